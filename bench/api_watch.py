@@ -19,7 +19,7 @@ import time
 from contextlib import nullcontext
 from pathlib import Path
 
-from bench.loopback import Loopback
+from bench.loopback import LoopbackCluster
 from hasys.api.client import Client, load_context
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
@@ -27,38 +27,38 @@ from hasys.v1.api_pb2 import WatchResponse
 REASON = "Benchmark"
 
 
-async def listen(client: Client, count: int, listening: asyncio.Event, seen: list[float]) -> None:
+async def collect_latencies(client: Client, count: int, listening: asyncio.Event, latencies: list[float]) -> None:
     """Collect the delay of each event since its report was begun, in seconds."""
-    async for answer in client.watch(["Event"]):
+    async for response in client.watch(["Event"]):
         now = time.perf_counter()
-        for change in answer.changes:
+        for change in response.changes:
             if change.type == WatchResponse.SYNCED:
                 listening.set()
             elif listening.is_set() and change.object.event.reason == REASON:
-                seen.append(now - float(change.object.event.message))
-        if len(seen) >= count:
+                latencies.append(now - float(change.object.event.message))
+        if len(latencies) >= count:
             return
 
 
-async def run(arguments: argparse.Namespace, settings: Path) -> None:
+async def run(arguments: argparse.Namespace, context_path: Path) -> None:
     """Write, listen, print."""
-    context = load_context(settings)
+    context = load_context(context_path)
     async with Client(context) as writer, Client(context) as watcher:
         node = next(obj.node.metadata.name for obj in (await writer.list("Node")).objects)
-        listening, seen = asyncio.Event(), list[float]()
-        task = asyncio.create_task(listen(watcher, arguments.events, listening, seen))
+        listening, latencies = asyncio.Event(), list[float]()
+        task = asyncio.create_task(collect_latencies(watcher, arguments.events, listening, latencies))
         await listening.wait()
-        begun = time.perf_counter()
+        start = time.perf_counter()
         for _ in range(0, arguments.events, arguments.batch):
             event = pb.Event(type="Normal", reason=REASON, message=repr(time.perf_counter()))
             await writer.report(node, events=[event] * arguments.batch)
         await task
-        elapsed = time.perf_counter() - begun
-    seen.sort()
+        elapsed = time.perf_counter() - start
+    latencies.sort()
     print(f"{os.cpu_count()} cores, {platform.platform()}, Python {platform.python_version()}")
     print(
-        f"{len(seen)} events in {elapsed:.2f} s: {len(seen) / elapsed:.0f}/s reached the watcher,"
-        f" median {statistics.median(seen) * 1e3:.1f} ms after the report began, worst {seen[-1] * 1e3:.1f} ms"
+        f"{len(latencies)} events in {elapsed:.2f} s: {len(latencies) / elapsed:.0f}/s reached the watcher,"
+        f" median {statistics.median(latencies) * 1e3:.1f} ms after the report began, worst {latencies[-1] * 1e3:.1f} ms"
     )
 
 
@@ -70,7 +70,7 @@ def main() -> None:
     parser.add_argument("--batch", type=int, default=50)
     arguments = parser.parse_args()
     print(f"load before {os.getloadavg()[0]:.1f}")
-    with nullcontext() if arguments.context else Loopback() as cluster:
+    with nullcontext() if arguments.context else LoopbackCluster() as cluster:
         asyncio.run(run(arguments, cluster.context if cluster else arguments.context))
 
 

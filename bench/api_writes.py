@@ -27,23 +27,23 @@ from typing import Any
 
 import grpc
 
-from bench.loopback import Loopback
+from bench.loopback import LoopbackCluster
 from hasys.api.client import Client, Context, load_context
-from hasys.api.client.tls import Identity
+from hasys.api.client.tls import TlsIdentity
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 GROUP = "bench-writes"
-BATCHES = 4
+BATCH_CLIENTS = 4
 """Clients that write many objects at once."""
 
 
-Write = Callable[[Sequence[pb.Object]], Awaitable[object]]
+ApplyFunction = Callable[[Sequence[pb.Object]], Awaitable[object]]
 """One apply, by whatever way."""
 
 
-def delay(number: int, nanos: int) -> pb.Object:
+def make_delay(number: int, nanos: int) -> pb.Object:
     """A Delay whose duration makes each write a change."""
     obj = pb.Object()
     obj.delay.metadata.name = f"d{number}"
@@ -52,55 +52,60 @@ def delay(number: int, nanos: int) -> pb.Object:
     return obj
 
 
-async def writer(write: Write, number: int, batch: int, until: float, latencies: list[float]) -> None:
+async def run_writer(write: ApplyFunction, number: int, batch: int, deadline: float, latencies: list[float]) -> None:
     """One client: write after write until a time."""
-    objects = [delay(number * batch + i, 0) for i in range(batch)]
-    while (begun := time.perf_counter()) < until:
+    objects = [make_delay(number * batch + i, 0) for i in range(batch)]
+    while (start := time.perf_counter()) < deadline:
         for obj in objects:
             obj.delay.spec.duration.nanos += 1
         await write(objects)
-        latencies.append(time.perf_counter() - begun)
+        latencies.append(time.perf_counter() - start)
 
 
 async def measure(
-    ways: Sequence[Write], count: int, seconds: float, cluster: Loopback | None, batch: int = 1
+    writers: Sequence[ApplyFunction], count: int, seconds: float, cluster: LoopbackCluster | None, batch: int = 1
 ) -> dict[str, float | dict[str, float]]:
     """Rate and latencies (milliseconds) of ``count`` clients, and what one object cost each process (milliseconds)."""
     latencies: list[float] = []
-    before = cluster.cpu() if cluster else {}
-    begun = time.perf_counter()
-    cpu = time.process_time()
-    until = begun + seconds
-    await asyncio.gather(*(writer(ways[i % len(ways)], i, batch, until, latencies) for i in range(count)))
-    elapsed = time.perf_counter() - begun
-    objects = batch * len(latencies)
+    store_cpu_before = cluster.cpu_seconds() if cluster else {}
+    start = time.perf_counter()
+    client_cpu_before = time.process_time()
+    deadline = start + seconds
+    await asyncio.gather(*(run_writer(writers[i % len(writers)], i, batch, deadline, latencies) for i in range(count)))
+    elapsed = time.perf_counter() - start
+    object_count = batch * len(latencies)
     latencies.sort()
     return {
         "clients": count,
         "batch": batch,
-        "writes": objects,
-        "per_second": objects / elapsed,
+        "writes": object_count,
+        "per_second": object_count / elapsed,
         "median_ms": statistics.median(latencies) * 1e3,
         "p99_ms": latencies[int(len(latencies) * 0.99)] * 1e3,
         "worst_ms": latencies[-1] * 1e3,
         "cpu_ms": {
-            "clients": (time.process_time() - cpu) / objects * 1e3,
-            **{n: (t - before[n]) / objects * 1e3 for n, t in (cluster.cpu() if cluster else {}).items()},
+            "clients": (time.process_time() - client_cpu_before) / object_count * 1e3,
+            **{
+                n: (t - store_cpu_before[n]) / object_count * 1e3
+                for n, t in (cluster.cpu_seconds() if cluster else {}).items()
+            },
         },
     }
 
 
-async def connect(client: Client, context: Context, connections: int, stack: AsyncExitStack) -> list[Write]:
+async def connect_stubs(
+    client: Client, context: Context, connections: int, stack: AsyncExitStack
+) -> list[ApplyFunction]:
     """Bare stubs of the leader's Apply, one for each connection."""
     leader = (await client.status()).cluster.leader
     node = (await client.get("Node", leader)).node
     address = node.spec.addresses[0]
     target = f"[{address}]:{node.spec.api_port}" if ":" in address else f"{address}:{node.spec.api_port}"
-    credentials = Identity(context.ca, context.certificate, context.key).client()
-    return [await _stub(target, credentials, stack) for _ in range(connections)]
+    credentials = TlsIdentity(context.ca, context.certificate, context.key).client_credentials()
+    return [await _open_stub(target, credentials, stack) for _ in range(connections)]
 
 
-async def _stub(target: str, credentials: grpc.ChannelCredentials, stack: AsyncExitStack) -> Write:
+async def _open_stub(target: str, credentials: grpc.ChannelCredentials, stack: AsyncExitStack) -> ApplyFunction:
     options = ("grpc.use_local_subchannel_pool", 1)  # a connection of its own
     channel = await stack.enter_async_context(grpc.aio.secure_channel(target, credentials, options=[options]))
     call = channel.unary_unary(
@@ -108,13 +113,13 @@ async def _stub(target: str, credentials: grpc.ChannelCredentials, stack: AsyncE
     )
 
     async def write(objects: Sequence[pb.Object]) -> None:
-        answer = await call(api_pb2.ApplyRequest(objects=objects))
-        assert all(result.action != "unchanged" for result in answer.results)
+        response = await call(api_pb2.ApplyRequest(objects=objects))
+        assert all(result.action != "unchanged" for result in response.results)
 
     return write
 
 
-async def prepared(client: Client) -> None:
+async def create_group(client: Client) -> None:
     """The group that the writes go to: paused, so that nobody starts it."""
     nodes = [obj.node for obj in (await client.list("Node")).objects]
     group = pb.Object()
@@ -124,18 +129,18 @@ async def prepared(client: Client) -> None:
     await client.apply([group])
 
 
-async def run(arguments: argparse.Namespace, cluster: Loopback | None) -> list[dict[str, Any]]:
+async def run(arguments: argparse.Namespace, cluster: LoopbackCluster | None) -> list[dict[str, Any]]:
     """Prepare, measure, remove."""
     context = load_context(cluster.context if cluster else arguments.context)
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(context))
-        await prepared(client)
+        await create_group(client)
         try:
-            ways = await connect(client, context, arguments.connections, stack)
+            stubs = await connect_stubs(client, context, arguments.connections, stack)
             return [
                 await measure([client.apply], 1, arguments.seconds, cluster),
-                await measure(ways, arguments.clients, arguments.seconds, cluster),
-                await measure(ways, BATCHES, arguments.seconds, cluster, arguments.batch),
+                await measure(stubs, arguments.clients, arguments.seconds, cluster),
+                await measure(stubs, BATCH_CLIENTS, arguments.seconds, cluster, arguments.batch),
             ]
         finally:
             await client.delete(Ref("Group", "", GROUP))
@@ -153,14 +158,14 @@ def main() -> None:
     parser.add_argument("--json", type=Path)
     arguments = parser.parse_args()
     load = os.getloadavg()[0]
-    with nullcontext() if arguments.context else Loopback(arguments.profile) as cluster:
+    with nullcontext() if arguments.context else LoopbackCluster(arguments.profile) as cluster:
         results = asyncio.run(run(arguments, cluster))
     print(f"{os.cpu_count()} cores, {platform.platform()}, Python {platform.python_version()}, load before {load:.1f}")
-    for one in results:
+    for result in results:
         print(
-            f"{one['clients']:3.0f} clients, {one['batch']:3.0f} in each: {one['per_second']:7.0f} writes/s,"
-            f" median {one['median_ms']:.2f} ms, p99 {one['p99_ms']:.2f} ms, worst {one['worst_ms']:.1f} ms"
-            f" (ms of processor per object: {', '.join(f'{n} {ms:.2f}' for n, ms in one['cpu_ms'].items())})"
+            f"{result['clients']:3.0f} clients, {result['batch']:3.0f} in each: {result['per_second']:7.0f} writes/s,"
+            f" median {result['median_ms']:.2f} ms, p99 {result['p99_ms']:.2f} ms, worst {result['worst_ms']:.1f} ms"
+            f" (ms of processor per object: {', '.join(f'{n} {ms:.2f}' for n, ms in result['cpu_ms'].items())})"
         )
     if arguments.json:
         data: dict[str, Any] = {"machine": platform.platform(), "cores": os.cpu_count(), "results": results}

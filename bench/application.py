@@ -2,7 +2,7 @@
 
     python -m bench.application [--runs 20] [--json FILE]
 
-``again``: from SIGKILL until the new process exists (its start time as the kernel has it, to 10 ms). ``elsewhere``:
+``measure_restarts``: from SIGKILL until the new process exists (its start time as the kernel has it, to 10 ms). ``measure_failovers``:
 from SIGKILL on a machine where every further start fails until the other node's process exists; default restart policy:
 three restarts in place, the first at once, 0.5 s between the others.
 """
@@ -17,19 +17,19 @@ import sys
 import time
 from pathlib import Path
 
-from bench.failover import machine_line, quantile, table
+from bench.failover import describe_host, format_table, quantile
 from hasys.lab.cluster import Cluster, address_manifest, application_manifest, group_manifest
 from hasys.lab.lab import Lab, missing
 from hasys.lab.shell import until
 from hasys.procfs import started_at
 
-SLEEPER = "sleep 86399"
-PROGRAM = ("sh", "-c", f"test ! -e /run/broken && exec {SLEEPER}")
-BREAKS = 3
+SLEEP_COMMAND = "sleep 86399"
+PROGRAM = ("sh", "-c", f"test ! -e /run/broken && exec {SLEEP_COMMAND}")
+RESTARTS_PER_FAILOVER = 3
 """How often the way to the other node is measured for each run in place: it takes a few seconds."""
 
 
-def born(pid: int) -> float:
+def process_start_time(pid: int) -> float:
     """When a process was started, on the monotonic clock."""
     ticks = started_at(pid)
     assert ticks is not None, "it runs"
@@ -37,41 +37,41 @@ def born(pid: int) -> float:
     return ticks / os.sysconf("SC_CLK_TCK") - suspended
 
 
-def strike(cluster: Cluster, victim: str, where: str) -> float:
+def kill_and_time_restart(cluster: Cluster, victim: str, target_name: str) -> float:
     """Kill the program on one machine; seconds until it exists on another (or the same) one."""
-    machine, target = cluster.machine(victim), cluster.machine(where)
-    before = set(target.processes("86399"))
-    struck = time.monotonic()
+    machine, target = cluster.machine(victim), cluster.machine(target_name)
+    old_pids = set(target.processes("86399"))
+    killed_at = time.monotonic()
     machine.kill("86399")
-    until(lambda: set(target.processes("86399")) - before, 60, f"the program on {where}")
-    return born(min(set(target.processes("86399")) - before)) - struck
+    until(lambda: set(target.processes("86399")) - old_pids, 60, f"the program on {target_name}")
+    return process_start_time(min(set(target.processes("86399")) - old_pids)) - killed_at
 
 
-def again(cluster: Cluster, runs: int) -> list[float]:
+def measure_restarts(cluster: Cluster, runs: int) -> list[float]:
     """Restarts in place, each the first one of its assignment: later ones wait, and too many are a failover."""
-    found = []
+    durations = []
     for _ in range(runs):
         active = cluster.wait_redundant("web")
-        found.append(strike(cluster, active, active))
+        durations.append(kill_and_time_restart(cluster, active, active))
         cluster.wait_running("web", active=active)
         cluster.hasys("switchover", "web")
-    return found
+    return durations
 
 
-def elsewhere(cluster: Cluster, runs: int) -> list[float]:
+def measure_failovers(cluster: Cluster, runs: int) -> list[float]:
     """Failovers after all restarts in place."""
-    found = []
+    durations = []
     for _ in range(runs):
         active = cluster.wait_redundant("web")
         standby = "n2" if active == "n1" else "n1"
         cluster.machine(active).run("touch", "/run/broken")
-        found.append(strike(cluster, active, standby))
+        durations.append(kill_and_time_restart(cluster, active, standby))
         cluster.machine(active).run("rm", "/run/broken")
         cluster.wait_running("web", active=standby)
         cluster.hasys("retry", "web")
         cluster.hasys("switchover", "web", "--to", active)  # forgets the failure
         cluster.wait_running("web", active=active)
-    return found
+    return durations
 
 
 def main() -> int:
@@ -80,25 +80,28 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=20)
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
-    lack = missing()
-    if lack:
-        print(f"bench/application {lack}", file=sys.stderr)
+    missing_requirement = missing()
+    if missing_requirement:
+        print(f"bench/application {missing_requirement}", file=sys.stderr)
         return 1
-    host = machine_line()
+    host = describe_host()
     with Lab() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
         cluster.apply(group_manifest() + address_manifest("10.77.0.100/24") + application_manifest(PROGRAM))
-        found = {"again": again(cluster, options.runs), "elsewhere": elsewhere(cluster, options.runs // BREAKS)}
+        results = {
+            "again": measure_restarts(cluster, options.runs),
+            "elsewhere": measure_failovers(cluster, options.runs // RESTARTS_PER_FAILOVER),
+        }
     print(host)
     rows = []
-    for name, times in found.items():
-        figures = (statistics.median(times), quantile(times, 0.95), max(times))
-        rows.append([name, "", str(len(times)), *(f"{t * 1000:.0f} ms" for t in figures)])
-    print(table(("what", "", "runs", "median", "p95", "worst"), rows))
+    for name, times in results.items():
+        stats = (statistics.median(times), quantile(times, 0.95), max(times))
+        rows.append([name, "", str(len(times)), *(f"{t * 1000:.0f} ms" for t in stats)])
+    print(format_table(("what", "", "runs", "median", "p95", "worst"), rows))
     if options.json:
-        options.json.write_text(json.dumps({"machine": host, **found}, indent=1) + "\n")
+        options.json.write_text(json.dumps({"machine": host, **results}, indent=1) + "\n")
     return 0
 
 

@@ -22,43 +22,43 @@ from contextlib import suppress
 from pathlib import Path
 from statistics import median
 
-from bench.failover import machine_line, table
-from tests.vm.guests import NET, SLOW, VIP, missing
-from tests.vm.test_load_balancer import PORT, Directors, RealServer
+from bench.failover import describe_host, format_table
+from tests.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite
+from tests.vm.test_load_balancer import PORT, DirectorEnv, RealServer
 
-SERVER = f"{NET}.11"
-UPLOAD = 32 << 20
+SERVER_ADDRESS = f"{NET}.11"
+UPLOAD_BYTES = 32 << 20
 
 
-class Sink(socketserver.StreamRequestHandler):
+class SinkHandler(socketserver.StreamRequestHandler):
     """Takes so many bytes as the first line says, and confirms them."""
 
     def handle(self) -> None:
         with suppress(OSError, ValueError):
-            left = int(self.rfile.readline())
-            while left:
-                left -= len(self.rfile.read(min(left, 1 << 16)))
+            remaining = int(self.rfile.readline())
+            while remaining:
+                remaining -= len(self.rfile.read(min(remaining, 1 << 16)))
             self.wfile.write(b"\n")
 
 
-def sent(address: str, size: int) -> None:
+def upload(address: str, size: int) -> None:
     """One connection that brings so many bytes."""
-    with socket.create_connection((address, PORT), timeout=SLOW) as connection:
+    with socket.create_connection((address, PORT), timeout=SLOW_TIMEOUT) as connection:
         connection.sendall(b"%d\n" % size + bytes(size))
         assert connection.recv(1) == b"\n"
 
 
-def rate(work: Callable[[], object], times: int = 1) -> float:
+def measure_rate(action: Callable[[], object], count: int = 1) -> float:
     """So often in a second."""
-    began = time.perf_counter()
-    for _ in range(times):
-        work()
-    return times / (time.perf_counter() - began)
+    start = time.perf_counter()
+    for _ in range(count):
+        action()
+    return count / (time.perf_counter() - start)
 
 
-LOADS: dict[str, tuple[str, Callable[[str], float]]] = {
-    "connections, one after the other": ("/s", lambda address: rate(lambda: sent(address, 0), 300)),
-    "upload": ("MB/s", lambda address: rate(lambda: sent(address, UPLOAD)) * UPLOAD / 1e6),
+WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
+    "connections, one after the other": ("/s", lambda address: measure_rate(lambda: upload(address, 0), 300)),
+    "upload": ("MB/s", lambda address: measure_rate(lambda: upload(address, UPLOAD_BYTES)) * UPLOAD_BYTES / 1e6),
 }
 
 
@@ -67,31 +67,31 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--json", type=Path)
     args = parser.parse_args(arguments)
-    if lack := missing():
-        sys.exit(lack)
-    rows, found = [], {}
-    with tempfile.TemporaryDirectory() as folder:
-        stage = Directors(Path(folder))
-        server = RealServer("s1", SERVER, Sink)
+    if missing_requirement := missing_prerequisite():
+        sys.exit(missing_requirement)
+    rows, results = [], {}
+    with tempfile.TemporaryDirectory() as directory:
+        directors = DirectorEnv(Path(directory))
+        server = RealServer("s1", SERVER_ADDRESS, SinkHandler)
         try:
-            server.up()
-            stage.guests["n1"].start()
-            stage.wait_boot("n1")
-            stage.serve("n1")
-            stage.balance("n1", SERVER)
-            for load, (unit, run) in LOADS.items():
-                rounds = [{"itself": run(SERVER), "balanced": run(VIP)} for _ in range(args.rounds)]
-                best = {name: max(one[name] for one in rounds) for name in rounds[0]}
-                ratio = median(one["balanced"] / one["itself"] for one in rounds)
-                rows.append((load, unit, f"{best['itself']:,.0f}", f"{best['balanced']:,.0f}", f"{ratio:.2f}"))
-                found[load] = rounds
+            server.start()
+            directors.guests["n1"].start()
+            directors.wait_boot("n1")
+            directors.start_step_server("n1")
+            directors.start_director("n1", SERVER_ADDRESS)
+            for workload, (unit, run) in WORKLOADS.items():
+                rounds = [{"itself": run(SERVER_ADDRESS), "balanced": run(VIP)} for _ in range(args.rounds)]
+                best = {name: max(sample[name] for sample in rounds) for name in rounds[0]}
+                ratio = median(sample["balanced"] / sample["itself"] for sample in rounds)
+                rows.append((workload, unit, f"{best['itself']:,.0f}", f"{best['balanced']:,.0f}", f"{ratio:.2f}"))
+                results[workload] = rounds
         finally:
             server.close()
-            stage.close()
-    print(machine_line())
-    print(table(("load", "unit", "the server itself", "through IPVS", "ratio"), rows))
+            directors.close()
+    print(describe_host())
+    print(format_table(("load", "unit", "the server itself", "through IPVS", "ratio"), rows))
     if args.json:
-        args.json.write_text(json.dumps(found, indent=2))
+        args.json.write_text(json.dumps(results, indent=2))
     return 0
 
 

@@ -14,75 +14,82 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
-LEFT, WIDTH, ROW, TOP = 290, 520, 24, 64
-SHORTEST, LONGEST = 0.005, 20.0
+PLOT_LEFT, PLOT_WIDTH, ROW_HEIGHT, PLOT_TOP = 290, 520, 24, 64
+AXIS_MIN_SECONDS, AXIS_MAX_SECONDS = 0.005, 20.0
 """Seconds at the ends of the axis."""
-_INK, _QUIET, _DOT, _BAD = "#1f2937", "#9ca3af", "#2563eb", "#dc2626"
+_TEXT_COLOR, _MUTED_COLOR, _DOT_COLOR, _OVERLAP_COLOR = "#1f2937", "#9ca3af", "#2563eb", "#dc2626"
 
 
-def place(seconds: float) -> float:
+def x_position(seconds: float) -> float:
     """Horizontal position of a duration."""
-    share = math.log(min(max(seconds, SHORTEST), LONGEST) / SHORTEST) / math.log(LONGEST / SHORTEST)
-    return LEFT + share * WIDTH
+    fraction = math.log(min(max(seconds, AXIS_MIN_SECONDS), AXIS_MAX_SECONDS) / AXIS_MIN_SECONDS) / math.log(
+        AXIS_MAX_SECONDS / AXIS_MIN_SECONDS
+    )
+    return PLOT_LEFT + fraction * PLOT_WIDTH
 
 
-def label(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """A duration in the unit that people say."""
     return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.2f} s"
 
 
-def draw(results: dict[str, Any]) -> str:
+def render_chart(results: dict[str, Any]) -> str:
     """The picture: one block for each fault, one row for each product."""
     series = [s for s in results["series"] if s["outages"] and not s["fault"].startswith("kill")]
     faults = list(dict.fromkeys(s["fault"] for s in series))
     lines: list[str] = []
-    y = TOP
+    y = PLOT_TOP
     for fault in faults:
-        lines.append(_text(12, y + 16, fault, bold=True))
-        y += ROW
-        for one in (s for s in series if s["fault"] == fault):
-            lines += _row(y, one)
-            y += ROW
+        lines.append(_render_text(12, y + 16, fault, bold=True))
+        y += ROW_HEIGHT
+        for entry in (s for s in series if s["fault"] == fault):
+            lines += _render_row(y, entry)
+            y += ROW_HEIGHT
         y += 10
     runs = max(len(s["outages"]) for s in series)
     title = f"How long a client misses the virtual IP ({runs} runs each; a dot is a run, the bar is the median)"
-    head = [_text(12, 22, title, bold=True), _text(12, 40, results["machine"], colour=_QUIET, size=11)]
-    size = f'width="{LEFT + WIDTH + 250}" height="{y + 24}"'
+    header = [
+        _render_text(12, 22, title, bold=True),
+        _render_text(12, 40, results["machine"], color=_MUTED_COLOR, size=11),
+    ]
+    size = f'width="{PLOT_LEFT + PLOT_WIDTH + 250}" height="{y + 24}"'
     svg = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif">'
-    ground = '<rect width="100%" height="100%" fill="white"/>'
-    return "\n".join([svg, ground, *head, *_axis(y), *lines, "</svg>", ""])
+    background = '<rect width="100%" height="100%" fill="white"/>'
+    return "\n".join([svg, background, *header, *_render_axis(y), *lines, "</svg>", ""])
 
 
-def _axis(bottom: float) -> Iterable[str]:
+def _render_axis(bottom: float) -> Iterable[str]:
     for seconds in (0.01, 0.1, 1.0, 10.0):
-        x = place(seconds)
-        yield f'<line x1="{x:.1f}" y1="{TOP - 8}" x2="{x:.1f}" y2="{bottom}" stroke="#e5e7eb"/>'
-        yield _text(x - 14, bottom + 14, label(seconds), colour=_QUIET, size=11)
+        x = x_position(seconds)
+        yield f'<line x1="{x:.1f}" y1="{PLOT_TOP - 8}" x2="{x:.1f}" y2="{bottom}" stroke="#e5e7eb"/>'
+        yield _render_text(x - 14, bottom + 14, format_duration(seconds), color=_MUTED_COLOR, size=11)
 
 
-def _row(y: float, one: dict[str, Any]) -> Iterable[str]:
-    outages: Sequence[float] = one["outages"]
-    double = len(one["overlaps"])
-    colour = _BAD if double else _DOT
-    yield _text(28, y + 16, one["product"], colour=_BAD if double else _INK)
+def _render_row(y: float, series: dict[str, Any]) -> Iterable[str]:
+    outages: Sequence[float] = series["outages"]
+    overlap_count = len(series["overlaps"])
+    color = _OVERLAP_COLOR if overlap_count else _DOT_COLOR
+    yield _render_text(28, y + 16, series["product"], color=_OVERLAP_COLOR if overlap_count else _TEXT_COLOR)
     for seconds in outages:
-        yield f'<circle cx="{place(seconds):.1f}" cy="{y + 12}" r="3.5" fill="{colour}" fill-opacity="0.35"/>'
+        yield f'<circle cx="{x_position(seconds):.1f}" cy="{y + 12}" r="3.5" fill="{color}" fill-opacity="0.35"/>'
     median = statistics.median(outages)
-    x = place(median)
-    yield f'<line x1="{x:.1f}" y1="{y + 4}" x2="{x:.1f}" y2="{y + 20}" stroke="{colour}" stroke-width="2.5"/>'
-    note = f"{label(median)}, worst {label(max(outages))}" + (f", two holders {double} times" if double else "")
-    yield _text(LEFT + WIDTH + 10, y + 16, note, colour=colour, size=11)
+    x = x_position(median)
+    yield f'<line x1="{x:.1f}" y1="{y + 4}" x2="{x:.1f}" y2="{y + 20}" stroke="{color}" stroke-width="2.5"/>'
+    note = f"{format_duration(median)}, worst {format_duration(max(outages))}" + (
+        f", two holders {overlap_count} times" if overlap_count else ""
+    )
+    yield _render_text(PLOT_LEFT + PLOT_WIDTH + 10, y + 16, note, color=color, size=11)
 
 
-def _text(x: float, y: float, text: str, colour: str = _INK, size: int = 13, bold: bool = False) -> str:
+def _render_text(x: float, y: float, text: str, color: str = _TEXT_COLOR, size: int = 13, bold: bool = False) -> str:
     weight = ' font-weight="bold"' if bold else ""
-    return f'<text x="{x:.1f}" y="{y:.1f}" font-size="{size}" fill="{colour}"{weight}>{escape(text)}</text>'
+    return f'<text x="{x:.1f}" y="{y:.1f}" font-size="{size}" fill="{color}"{weight}>{escape(text)}</text>'
 
 
 def main() -> None:
     """Command line."""
     source, target = map(Path, sys.argv[1:3])
-    target.write_text(draw(json.loads(source.read_text())), encoding="utf-8")
+    target.write_text(render_chart(json.loads(source.read_text())), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -25,88 +25,88 @@ from statistics import median
 
 import psutil
 
-from bench.directories import MIB, commits, creates, small, write
-from bench.failover import machine_line, table
-from bench.pgbench import transactions
-from tests.directories.stage import stage
+from bench.directories import MIB, create_rate, scattered_write_rate, sequential_write_rate, synced_write_rate
+from bench.failover import describe_host, format_table
+from bench.pgbench import transaction_rate
+from tests.directories.stage import create_environment
 
-ADDRESS = "10.99.0.1"
+HOST_ADDRESS = "10.99.0.1"
 """Of this machine, in a network of its own: GlusterFS takes no loopback address."""
-INSIDE = "HASYS_BENCH_INSIDE"
-FIRST = ("nice", "-n", "-10")
+IN_NAMESPACE_ENV = "HASYS_BENCH_INSIDE"
+NICE_PREFIX = ("nice", "-n", "-10")
 """The workers of hasys give themselves this priority: GlusterFS gets it too, as other programs may be at work."""
 
 
-LOADS: dict[str, tuple[str, Callable[[str], float]]] = {
-    "write 128 KiB": ("MB/s", lambda d: write(d, 128 << 10, 64 * MIB) / 1e6),
-    "write 1 MiB": ("MB/s", lambda d: write(d, MIB, 64 * MIB) / 1e6),
-    "write 1 MiB, fsync": ("MB/s", lambda d: write(d, MIB, 256 * MIB, synced=True) / 1e6),
-    "write 4 KiB": ("/s", lambda d: small(d, 2000)),
-    "write 4 KiB, fdatasync": ("/s", lambda d: commits(d, 1, 300)),
-    "write 4 KiB, fdatasync, 4 writers": ("/s", lambda d: commits(d, 4, 150)),
-    "create": ("/s", lambda d: creates(d, 300)),
-    "pgbench, 8 clients": ("/s", lambda d: transactions(d, 8, 5)),
+WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
+    "write 128 KiB": ("MB/s", lambda d: sequential_write_rate(d, 128 << 10, 64 * MIB) / 1e6),
+    "write 1 MiB": ("MB/s", lambda d: sequential_write_rate(d, MIB, 64 * MIB) / 1e6),
+    "write 1 MiB, fsync": ("MB/s", lambda d: sequential_write_rate(d, MIB, 256 * MIB, synced=True) / 1e6),
+    "write 4 KiB": ("/s", lambda d: scattered_write_rate(d, 2000)),
+    "write 4 KiB, fdatasync": ("/s", lambda d: synced_write_rate(d, 1, 300)),
+    "write 4 KiB, fdatasync, 4 writers": ("/s", lambda d: synced_write_rate(d, 4, 150)),
+    "create": ("/s", lambda d: create_rate(d, 300)),
+    "pgbench, 8 clients": ("/s", lambda d: transaction_rate(d, 8, 5)),
 }
 
 
 @contextmanager
-def hasys(top: Path) -> Iterator[str]:
+def hasys_directory(root: Path) -> Iterator[str]:
     """The directory that two workers keep the same."""
-    with stage(top, loss_timeout=10.0, direct=True) as s:
-        s.form()
-        for node in s.nodes:
+    with create_environment(root, loss_timeout=10.0, direct=True) as pair:
+        pair.init_replica_set()
+        for node in pair.nodes:
             node.start()
-        s.nodes[0].write()
-        s.in_step(*s.nodes)
-        yield str(s.nodes[0].path)
+        pair.nodes[0].promote()
+        pair.wait_in_sync(*pair.nodes)
+        yield str(pair.nodes[0].path)
 
 
 @contextmanager
-def gluster(top: Path) -> Iterator[str]:
+def gluster_volume(root: Path) -> Iterator[str]:
     """A volume with two bricks, mounted."""
-    own = {"lib": "/var/lib/glusterd", "log": "/var/log/glusterfs", "run": "/run/gluster"}
-    for name, path in own.items():
-        (top / name).mkdir(parents=True)
+    state_dirs = {"lib": "/var/lib/glusterd", "log": "/var/log/glusterfs", "run": "/run/gluster"}
+    for name, path in state_dirs.items():
+        (root / name).mkdir(parents=True)
         Path(path).mkdir(exist_ok=True)
-        subprocess.run(["mount", "--bind", top / name, path], check=True)
-    (top / "mnt").mkdir()
-    daemon = subprocess.Popen([*FIRST, "glusterd", "-N", f"--pid-file={top}/pid"])
+        subprocess.run(["mount", "--bind", root / name, path], check=True)
+    (root / "mnt").mkdir()
+    daemon = subprocess.Popen([*NICE_PREFIX, "glusterd", "-N", f"--pid-file={root}/pid"])
     try:
         for _ in range(100):
             if subprocess.run(["gluster", "--mode=script", "pool", "list"], capture_output=True).returncode == 0:
                 break
             time.sleep(0.1)
-        bricks = [f"{ADDRESS}:{top}/brick{number}" for number in (1, 2)]
-        for words in (
+        bricks = [f"{HOST_ADDRESS}:{root}/brick{number}" for number in (1, 2)]
+        for volume_args in (
             ["create", "copies", "replica", "2", *bricks, "force"],
             ["set", "copies", "performance.write-behind", "off"],
             ["start", "copies"],
         ):
-            subprocess.run(["gluster", "--mode=script", "volume", *words], check=True, stdout=subprocess.DEVNULL)
-        client = ["glusterfs", f"--volfile-server={ADDRESS}", "--volfile-id=copies", str(top / "mnt")]
-        subprocess.run([*FIRST, *client], check=True)
-        while not os.path.ismount(top / "mnt"):
+            subprocess.run(["gluster", "--mode=script", "volume", *volume_args], check=True, stdout=subprocess.DEVNULL)
+        client = ["glusterfs", f"--volfile-server={HOST_ADDRESS}", "--volfile-id=copies", str(root / "mnt")]
+        subprocess.run([*NICE_PREFIX, *client], check=True)
+        while not os.path.ismount(root / "mnt"):
             time.sleep(0.1)
-        yield str(top / "mnt")
-        subprocess.run(["umount", top / "mnt"], check=True)
+        yield str(root / "mnt")
+        subprocess.run(["umount", root / "mnt"], check=True)
         stop = ["gluster", "--mode=script", "volume", "stop", "copies", "force"]
         subprocess.run(stop, check=True, stdout=subprocess.DEVNULL)
     finally:
         daemon.terminate()
         daemon.wait()
-        for path in own.values():
+        for path in state_dirs.values():
             subprocess.run(["umount", path], check=True)
 
 
-def spent(top: Path) -> float:
+def cpu_seconds(root: Path) -> float:
     """Seconds of the processor, of all programs that work below a directory."""
-    found = 0.0
+    total = 0.0
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            if any(str(top) in word for word in process.cmdline()):
+            if any(str(root) in arg for arg in process.cmdline()):
                 times = process.cpu_times()
-                found += times.user + times.system
-    return found
+                total += times.user + times.system
+    return total
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -117,43 +117,43 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--gluster", action="store_true", help="also GlusterFS, if it is installed")
     parser.add_argument("--json", type=Path)
     args = parser.parse_args(arguments)
-    if INSIDE not in os.environ:
-        words = ["unshare", "--net", "--mount", sys.executable, "-m", "bench.copies", *(arguments or sys.argv[1:])]
-        return subprocess.run(words, env={**os.environ, INSIDE: "1"}).returncode
+    if IN_NAMESPACE_ENV not in os.environ:
+        argv = ["unshare", "--net", "--mount", sys.executable, "-m", "bench.copies", *(arguments or sys.argv[1:])]
+        return subprocess.run(argv, env={**os.environ, IN_NAMESPACE_ENV: "1"}).returncode
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    subprocess.run(["ip", "address", "add", f"{ADDRESS}/32", "dev", "lo"], check=True)
-    rows, found = [], {}
+    subprocess.run(["ip", "address", "add", f"{HOST_ADDRESS}/32", "dev", "lo"], check=True)
+    rows, results = [], {}
     ratio: dict[str, float] = {}
     with ExitStack() as stack:
-        top = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=args.at)))
-        top.chmod(0o755)  # PostgreSQL runs as its own user
-        (top / "plain").mkdir()
-        places = {"plain": str(top / "plain"), "hasys": stack.enter_context(hasys(top / "hasys"))}
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=args.at)))
+        root.chmod(0o755)  # PostgreSQL runs as its own user
+        (root / "plain").mkdir()
+        targets = {"plain": str(root / "plain"), "hasys": stack.enter_context(hasys_directory(root / "hasys"))}
         if args.gluster:
-            places["GlusterFS"] = stack.enter_context(gluster(top / "glusterfs"))
-        for load, (unit, run) in LOADS.items():
-            if args.only not in load:
+            targets["GlusterFS"] = stack.enter_context(gluster_volume(root / "glusterfs"))
+        for workload, (unit, run) in WORKLOADS.items():
+            if args.only not in workload:
                 continue
-            rounds, processor = [], dict.fromkeys(list(places)[1:], 0.0)
+            rounds, cpu_used = [], dict.fromkeys(list(targets)[1:], 0.0)
             for _ in range(args.rounds):
-                one = {}
-                for name, place in places.items():
-                    before = spent(top / name.lower())
-                    one[name] = run(place)
-                    if name in processor:
-                        processor[name] += spent(top / name.lower()) - before
-                rounds.append(one)
-            best = {name: max(one[name] for one in rounds) for name in places}
-            ratio = {f"{name}/plain": median(one[name] / one["plain"] for one in rounds) for name in processor}
+                sample = {}
+                for name, path in targets.items():
+                    before = cpu_seconds(root / name.lower())
+                    sample[name] = run(path)
+                    if name in cpu_used:
+                        cpu_used[name] += cpu_seconds(root / name.lower()) - before
+                rounds.append(sample)
+            best = {name: max(sample[name] for sample in rounds) for name in targets}
+            ratio = {f"{name}/plain": median(sample[name] / sample["plain"] for sample in rounds) for name in cpu_used}
             if args.gluster:
-                ratio["hasys/GlusterFS"] = median(one["hasys"] / one["GlusterFS"] for one in rounds)
-            found[load] = {"unit": unit, "best": best, "ratio": ratio, "seconds": processor}
-            figures = (*(f"{best[name]:,.0f}" for name in places), *(f"{r:.2f}" for r in ratio.values()))
-            rows.append((load, unit, *figures, *(f"{seconds:.2f}" for seconds in processor.values())))
-    print(machine_line())
-    print(table(("load", "unit", *places, *ratio, *(f"{name}: s" for name in processor)), rows))
+                ratio["hasys/GlusterFS"] = median(sample["hasys"] / sample["GlusterFS"] for sample in rounds)
+            results[workload] = {"unit": unit, "best": best, "ratio": ratio, "seconds": cpu_used}
+            cells = (*(f"{best[name]:,.0f}" for name in targets), *(f"{r:.2f}" for r in ratio.values()))
+            rows.append((workload, unit, *cells, *(f"{seconds:.2f}" for seconds in cpu_used.values())))
+    print(describe_host())
+    print(format_table(("load", "unit", *targets, *ratio, *(f"{name}: s" for name in cpu_used)), rows))
     if args.json:
-        args.json.write_text(json.dumps(found, indent=2))
+        args.json.write_text(json.dumps(results, indent=2))
     return 0
 
 

@@ -28,41 +28,50 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from statistics import median
 
-from bench.loopback import NAMES, Loopback
+from bench.loopback import VOTER_NAMES, LoopbackCluster
 from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.schema.convert import now as wall_clock
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.lease.effects import Effect, Revoke, Share
-from hasys.lease.keeping import Keeper
-from hasys.lease.wire import LARGEST, DatagramRefused, Grant, Health, Hint, decode, encode, parse_secret
+from hasys.lease.effects import Effect, Revoke, SetBuckets
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.wire import (
+    MAX_DATAGRAM_BYTES,
+    DatagramRefused,
+    Grant,
+    GuardHealth,
+    LeaderHint,
+    decode,
+    encode,
+    parse_secret,
+)
 from hasys.model.buckets import from_hex
 from hasys.model.errors import HasysError
-from hasys.model.farms import is_seat, seat
-from hasys.reconciler.watching import TELL
+from hasys.model.farms import instance_name, is_instance
+from hasys.reconciler.watching import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
-SETTLE = 10.0
+SETTLE_SECONDS = 10.0
 """Seconds after the last node was Ready."""
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 """Seconds within which every node must be Ready."""
-HEALTH = Health(armed=True, agent=True, version="bench")
+HEALTH = GuardHealth(armed=True, agent_connected=True, version="bench")
 
 
 @dataclass
-class Guard:
+class SimulatedGuard:
     """A node's guard without anything to fence: keeper and datagrams."""
 
     config: NodeConfig
-    answers: int = 0
-    moved: asyncio.Event = field(default_factory=asyncio.Event)
+    grant_count: int = 0
+    buckets_changed: asyncio.Event = field(default_factory=asyncio.Event)
     """Other buckets are open than before."""
-    _planned: dict[str, int] = field(default_factory=dict)
+    _planned_epochs: dict[str, int] = field(default_factory=dict)
     """Group -> epoch."""
-    given_up: int = 0
+    revocation_count: int = 0
     """How many groups it has lost."""
-    moved_at: float = 0.0
+    buckets_changed_at: float = 0.0
     """By the wall clock."""
     _timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
@@ -71,13 +80,13 @@ class Guard:
         config, loop = self.config, asyncio.get_running_loop()
         self._key = parse_secret(config.node_secret.read_bytes())
         stores = [m.name for m in config.voters]
-        nonces = lambda: secrets.randbits(64)  # noqa: E731
-        self._keeper = Keeper(config.cluster_id, config.name, stores, config.seed_timing(), "bench", nonces)
+        new_nonce = lambda: secrets.randbits(64)  # noqa: E731
+        self._holder = LeaseHolder(config.cluster_id, config.name, stores, config.seed_timing(), "bench", new_nonce)
         self._stores = {m.name: (m.addresses[0], m.lease_port) for m in config.voters}
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket.bind((config.me.addresses[0], 0))
-        loop.add_reader(self._socket, self._readable)
-        self._wake()
+        loop.add_reader(self._socket, self._on_readable)
+        self._on_timer()
 
     def stop(self) -> None:
         """As if its machine lost power."""
@@ -86,201 +95,205 @@ class Guard:
         asyncio.get_running_loop().remove_reader(self._socket)
         self._socket.close()
 
-    def holds(self) -> set[str]:
+    def held_groups(self) -> set[str]:
         """The groups that it may serve now."""
-        return {group for group, held in self._keeper.holdings().items() if held.permitted is not None}
+        return {group for group, held in self._holder.holdings().items() if held.permitted_version is not None}
 
-    def _wake(self) -> None:
-        now, keeper = time.monotonic(), self._keeper
-        self._obey(keeper.expire(now))
-        if keeper.asking.due(now):
-            message, targets = keeper.keepalive(now, HEALTH)
-            if keeper.seats:
-                message = replace(message, seats=keeper.seats.told(), taken=keeper.seats.taken)
+    def _on_timer(self) -> None:
+        now, holder = time.monotonic(), self._holder
+        self._apply_effects(holder.expire(now))
+        if holder.schedule.is_due(now):
+            message, targets = holder.make_keepalive(now, HEALTH)
+            if holder.instances:
+                message = replace(message, instances=holder.instances.report(), share_seq=holder.instances.share_seq)
             data = encode(message, self._key)
             for name in targets:
                 self._socket.sendto(data, self._stores[name])
         if self._timer is not None:
             self._timer.cancel()
-        delay = max(0.001, keeper.next_wakeup(time.monotonic()) - time.monotonic())
-        self._timer = asyncio.get_running_loop().call_later(delay, self._wake)
+        delay = max(0.001, holder.next_wakeup(time.monotonic()) - time.monotonic())
+        self._timer = asyncio.get_running_loop().call_later(delay, self._on_timer)
 
-    def _readable(self) -> None:
+    def _on_readable(self) -> None:
         try:
-            message = decode(self._socket.recv(LARGEST + 1), self.config.cluster_id, lambda _: self._key)
+            message = decode(self._socket.recv(MAX_DATAGRAM_BYTES + 1), self.config.cluster_id, lambda _: self._key)
         except (OSError, DatagramRefused):
             return
         if isinstance(message, Grant):
-            self._obey(self._keeper.received(message, time.monotonic()))
+            self._apply_effects(self._holder.on_grant(message, time.monotonic()))
             for group, epoch, version in message.groups:
-                if self._planned.get(group, 0) < epoch:
-                    self._planned[group] = epoch
-                    self._obey(self._keeper.plan(group, epoch, version, time.monotonic())[1])
-                    if is_seat(group):
-                        self._obey(self._keeper.seats.serving(group, ready=True))
-                    self._keeper.asking.at_once(time.monotonic())
-            self.answers += 1
-        elif isinstance(message, Hint):
-            self._keeper.asking.hinted(message, time.monotonic())
+                if self._planned_epochs.get(group, 0) < epoch:
+                    self._planned_epochs[group] = epoch
+                    self._apply_effects(self._holder.register_plan(group, epoch, version, time.monotonic())[1])
+                    if is_instance(group):
+                        self._apply_effects(self._holder.instances.set_ready(group, ready=True))
+                    self._holder.schedule.expedite(time.monotonic())
+            self.grant_count += 1
+        elif isinstance(message, LeaderHint):
+            self._holder.schedule.on_hint(message, time.monotonic())
 
-    def _obey(self, effects: Iterable[Effect]) -> None:
+    def _apply_effects(self, effects: Iterable[Effect]) -> None:
         """The filter of a seat is what it would do for; addresses it has none."""
         for effect in effects:
             if isinstance(effect, Revoke):  # this process was late
-                self.given_up += 1
-                self._keeper.seats.is_open(effect.group, 0, 0)
-                self._obey(self._keeper.released(effect.group, effect.epoch, time.monotonic()))
-            elif isinstance(effect, Share):
-                self._keeper.seats.is_open(effect.group, effect.mine, 0)
-                self.moved_at = time.time()
-                self.moved.set()
-                asyncio.get_running_loop().call_soon(self._wake)
+                self.revocation_count += 1
+                self._holder.instances.record_open(effect.group, 0, 0)
+                self._apply_effects(self._holder.on_released(effect.group, effect.epoch, time.monotonic()))
+            elif isinstance(effect, SetBuckets):
+                self._holder.instances.record_open(effect.group, effect.owned, 0)
+                self.buckets_changed_at = time.time()
+                self.buckets_changed.set()
+                asyncio.get_running_loop().call_soon(self._on_timer)
 
-    def open(self, farm: str) -> int:
+    def open_buckets(self, farm: str) -> int:
         """The buckets that this node serves."""
-        return self._keeper.seats.open().get(seat(farm, self.config.name), 0)
+        return self._holder.instances.open_buckets().get(instance_name(farm, self.config.name), 0)
 
 
-async def agent(config: NodeConfig) -> None:
+async def simulate_agent(config: NodeConfig) -> None:
     """What an agent asks of the cluster all the time."""
     async with Client(from_node_config(config)) as client, asyncio.TaskGroup() as tasks:
-        tasks.create_task(_drain(client, []))
-        tasks.create_task(_drain(client, ["Operation"]))
+        tasks.create_task(_consume_watch(client, []))
+        tasks.create_task(_consume_watch(client, ["Operation"]))
         while True:
-            await asyncio.sleep(TELL)
-            figures = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
+            await asyncio.sleep(METRICS_INTERVAL_SECONDS)
+            metrics = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
             with contextlib.suppress(HasysError):  # as agents do: the next ones come soon
-                await client.report(config.name, figures=figures)
+                await client.report(config.name, figures=metrics)
 
 
-async def agents(folder: Path) -> None:
+async def simulate_agents(directory: Path) -> None:
     """All of them. Each would have a machine of its own: here they come after what is measured."""
     os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))  # what is measured may have real-time priority
     os.nice(10)
     async with asyncio.TaskGroup() as tasks:
-        configs = _configs(folder)
+        configs = _load_configs(directory)
         for config in configs:
-            tasks.create_task(agent(config))
-            await asyncio.sleep(TELL / len(configs))  # machines do not start at the same instant
+            tasks.create_task(simulate_agent(config))
+            await asyncio.sleep(METRICS_INTERVAL_SECONDS / len(configs))  # machines do not start at the same instant
 
 
-def _configs(folder: Path) -> list[NodeConfig]:
+def _load_configs(directory: Path) -> list[NodeConfig]:
     """Of all nodes that run groups, in this order on each call."""
-    found = (load(file) for file in sorted(folder.glob("*/node.yaml")))
-    return [config for config in found if config.me.runs_groups]
+    configs = (load(file) for file in sorted(directory.glob("*/node.yaml")))
+    return [config for config in configs if config.me.runs_groups]
 
 
-async def _drain(client: Client, kinds: Sequence[str]) -> None:
+async def _consume_watch(client: Client, kinds: Sequence[str]) -> None:
     async for _ in client.watch(kinds):
         pass
 
 
-def groups(count: int, nodes: Sequence[str]) -> list[pb.Object]:
+def make_groups(count: int, nodes: Sequence[str]) -> list[pb.Object]:
     """Empty groups, one node each."""
-    made = []
+    objects = []
     for number in range(count):
         obj = pb.Object()
         obj.group.metadata.name = f"g{number}"
         obj.group.spec.nodes.add(name=nodes[number % len(nodes)], priority=10)
-        made.append(obj)
-    return made
+        objects.append(obj)
+    return objects
 
 
-def farm(number: int, nodes: Sequence[str], *, weight: int = 1) -> pb.Object:
+def make_farm(number: int, nodes: Sequence[str], *, weight: int = 1) -> pb.Object:
     """On all nodes; ``weight``: of the first one, beside the others' 1."""
     obj = pb.Object()
     obj.group.metadata.name, obj.group.spec.mode = f"farm{number}", pb.GroupSpec.Farm
-    for place, node in enumerate(nodes):
-        obj.group.spec.nodes.add(name=node, weight=1 if place else weight)
+    for index, node in enumerate(nodes):
+        obj.group.spec.nodes.add(name=node, weight=1 if index else weight)
     return obj
 
 
-class Farm:
+class FarmTracker:
     """What the leader has decided about the clients of ``farm0``, and whether every guard does so."""
 
-    def __init__(self, client: Client, guards: Sequence[Guard]) -> None:
+    def __init__(self, client: Client, guards: Sequence[SimulatedGuard]) -> None:
         self._client, self._guards = client, guards
         self._shares = dict[str, int]()
-        self._decided, self._news = 0.0, asyncio.Event()
+        self._decided_at, self._updated = 0.0, asyncio.Event()
         for guard in guards:
-            guard.moved = self._news
+            guard.buckets_changed = self._updated
 
-    async def follow(self) -> None:
+    async def watch_decisions(self) -> None:
         """Read each decision."""
-        async for answer in self._client.watch(["Group", "Event"], "farm0"):
-            for obj in (change.object for change in answer.changes):
+        async for response in self._client.watch(["Group", "Event"], "farm0"):
+            for obj in (change.object for change in response.changes):
                 if obj.event.reason == "ClientsShared":
-                    self._decided = max(self._decided, obj.event.time.ToNanoseconds() / 1e9)
+                    self._decided_at = max(self._decided_at, obj.event.time.ToNanoseconds() / 1e9)
                 elif obj.group.metadata.name == "farm0":
                     self._shares = {node: from_hex(text) for node, text in obj.group.status.farm.shares.items()}
-            self._news.set()
+            self._updated.set()
 
-    async def settled(self, begun: float = 0.0) -> float:
-        """Seconds from the last decision, which is younger than ``begun``, until the last guard had what it should."""
-        async with asyncio.timeout(PATIENCE):
-            while self._decided <= begun or not self._is_done():
-                self._news.clear()
-                await self._news.wait()
-        return max(guard.moved_at for guard in self._guards) - self._decided
+    async def wait_converged(self, since: float = 0.0) -> float:
+        """Seconds from the last decision, which is younger than ``since``, until the last guard had what it should."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while self._decided_at <= since or not self._is_converged():
+                self._updated.clear()
+                await self._updated.wait()
+        return max(guard.buckets_changed_at for guard in self._guards) - self._decided_at
 
-    def _is_done(self) -> bool:
-        everybody = len(self._shares) == len(self._guards)
-        return everybody and all(g.open("farm0") == self._shares[g.config.name] for g in self._guards)
+    def _is_converged(self) -> bool:
+        all_assigned = len(self._shares) == len(self._guards)
+        return all_assigned and all(g.open_buckets("farm0") == self._shares[g.config.name] for g in self._guards)
 
-    async def share(self, weight: int) -> float:
+    async def reweight(self, weight: int) -> float:
         """The same after another weight of the first node."""
-        begun = time.time()
-        await self._client.apply([farm(0, [guard.config.name for guard in self._guards], weight=weight)])
-        return await self.settled(begun)
+        start = time.time()
+        await self._client.apply([make_farm(0, [guard.config.name for guard in self._guards], weight=weight)])
+        return await self.wait_converged(start)
 
 
-async def run(cluster: Loopback, options: argparse.Namespace) -> dict[str, object]:
+async def run(cluster: LoopbackCluster, options: argparse.Namespace) -> dict[str, object]:
     """Share of a core that each store used, and how many keep-alives were answered a second."""
-    guards = [Guard(config) for config in _configs(cluster.folder)]
-    beside = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "bench.crowd", "--agents-of", str(cluster.folder), stderr=asyncio.subprocess.DEVNULL
+    guards = [SimulatedGuard(config) for config in _load_configs(cluster.directory)]
+    agents_process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "bench.crowd", "--agents-of", str(cluster.directory), stderr=asyncio.subprocess.DEVNULL
     )
     try:
-        return await _measured(cluster, options, guards)
+        return await _measure(cluster, options, guards)
     finally:
-        beside.kill()
-        await beside.wait()
+        agents_process.kill()
+        await agents_process.wait()
 
 
-async def _measured(cluster: Loopback, options: argparse.Namespace, guards: Sequence[Guard]) -> dict[str, object]:
+async def _measure(
+    cluster: LoopbackCluster, options: argparse.Namespace, guards: Sequence[SimulatedGuard]
+) -> dict[str, object]:
     async with Client(load_context(cluster.context)) as client, asyncio.TaskGroup() as tasks:
         for guard in guards:
             guard.start()
         names = [guard.config.name for guard in guards]
-        farms = [farm(number, names) for number in range(options.farms)]
-        await client.apply([*groups(options.groups - options.farms, names), *farms])
-        async with asyncio.timeout(PATIENCE):
+        farms = [make_farm(number, names) for number in range(options.farms)]
+        await client.apply([*make_groups(options.groups - options.farms, names), *farms])
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             ready = 0
             while ready < len(cluster.names):
                 await asyncio.sleep(0.5)
                 with contextlib.suppress(HasysError):  # so many that come at once may cost a leader its place
                     ready = sum(node.state == "Ready" for node in (await client.status()).nodes)
         if options.farms:
-            shares = Farm(client, guards)
-            following = tasks.create_task(shares.follow())
-            await shares.settled()
-        await asyncio.sleep(SETTLE)
-        used, answered, begun = cluster.cpu(), sum(g.answers for g in guards), time.monotonic()
+            tracker = FarmTracker(client, guards)
+            watch_task = tasks.create_task(tracker.watch_decisions())
+            await tracker.wait_converged()
+        await asyncio.sleep(SETTLE_SECONDS)
+        cpu_before, grants, start = cluster.cpu_seconds(), sum(g.grant_count for g in guards), time.monotonic()
         await asyncio.sleep(options.seconds)
-        took, answered = time.monotonic() - begun, sum(g.answers for g in guards) - answered
-        share = {name: 100 * (value - used[name]) / took for name, value in cluster.cpu().items()}
-        times = [await shares.share(weight) for weight in (50, 1) * 5] if options.farms else []
+        elapsed, grants = time.monotonic() - start, sum(g.grant_count for g in guards) - grants
+        cpu_percent = {
+            name: 100 * (value - cpu_before[name]) / elapsed for name, value in cluster.cpu_seconds().items()
+        }
+        times = [await tracker.reweight(weight) for weight in (50, 1) * 5] if options.farms else []
         status = await client.status()
         if options.farms:
-            following.cancel()
+            watch_task.cancel()
     return {
         "nodes": len(cluster.names),
         "groups": options.groups,
         "leader": status.cluster.leader,
         "ready": sum(node.state == "Ready" for node in status.nodes),
-        "answers_per_second": round(answered / took),
+        "answers_per_second": round(grants / elapsed),
         "shared": {"median": round(median(times), 3), "worst": round(max(times), 3)} if times else None,
-        "percent_of_a_core": {name: round(value, 1) for name, value in share.items()},
+        "percent_of_a_core": {name: round(value, 1) for name, value in cpu_percent.items()},
     }
 
 
@@ -296,12 +309,12 @@ def main() -> int:
     parser.add_argument("--agents-of", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.agents_of:
-        asyncio.run(agents(options.agents_of))
-    with Loopback(options.profile_to, observers=options.nodes - len(NAMES)) as cluster:
-        found = asyncio.run(run(cluster, options))
-    print(json.dumps(found, indent=1))
+        asyncio.run(simulate_agents(options.agents_of))
+    with LoopbackCluster(options.profile_to, observers=options.nodes - len(VOTER_NAMES)) as cluster:
+        results = asyncio.run(run(cluster, options))
+    print(json.dumps(results, indent=1))
     if options.json:
-        options.json.write_text(json.dumps(found, indent=1) + "\n")
+        options.json.write_text(json.dumps(results, indent=1) + "\n")
     return 0
 
 

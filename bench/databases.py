@@ -16,32 +16,32 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from bench import patroni
-from bench.failover import machine_line, table
+from bench.failover import describe_host, format_table
 from hasys.lab.database import Writer, install, version
 from hasys.lab.lab import missing
 from tests.lab.watched import Cluster, Lab
 
 VIP = "10.77.0.100"
 FAULTS = ("power loss", "switchover", "server killed")
-AFTER = 2.0
+OBSERVE_SECONDS = 2.0
 """Seconds watched after the client can write again."""
 
 
-class Product(ABC):
+class DatabaseProduct(ABC):
     """Keeps a copy of one database on each of two machines, and an address with the one that takes writes."""
 
     name: str
-    commands: int
+    setup_commands: int
     """Lines that a person types on three bare Debian machines until clients can write; bench/README.md lists them."""
-    files: int
+    edited_files: int
     """Files to edit meanwhile."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
-        self.passwords = lab.record.data / "n1/.pgpass"
+        self.password_file = lab.record.data / "n1/.pgpass"
 
     @abstractmethod
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         """Undo the last fault and wait until no confirmed row would be lost in the next; returns who takes writes."""
 
     @abstractmethod
@@ -49,10 +49,10 @@ class Product(ABC):
         """The orderly move."""
 
 
-class Hasys(Product):
+class Hasys(DatabaseProduct):
     """hasys with a witness."""
 
-    commands, files = 8, 0
+    setup_commands, edited_files = 8, 0
 
     def __init__(self, lab: Lab, profile: str) -> None:
         super().__init__(lab)
@@ -64,37 +64,37 @@ class Hasys(Product):
             install(self.cluster.machine(name))
         self.cluster.wait_ready()
         manifest = lab.record.data / "db.yaml"
-        new = self.cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+        new_command = self.cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
         first = self.cluster.machine("n1")
-        first.run("env", f"HOME={first.disk}", *new)
+        first.run("env", f"HOME={first.disk}", *new_command)
         self.cluster.apply(manifest.read_text())
 
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         return self.cluster.settle("db")
 
     def switchover(self) -> None:
         self.cluster.hasys("switchover", "db", timeout=60)
 
 
-class Patroni(Product):
+class Patroni(DatabaseProduct):
     """Patroni with etcd and vip-manager."""
 
-    commands, files = 12, 7
+    setup_commands, edited_files = 12, 7
 
     def __init__(self, lab: Lab, *, fastest: bool) -> None:
         super().__init__(lab)
         self.name = "Patroni, as fast as permitted" if fastest else "Patroni"
-        timing = patroni.FASTEST if fastest else {}
-        self._cluster = patroni.Patroni(lab, {"n1": 1, "n2": 2}, "w", VIP, int(version()), timing)
+        timing = patroni.FASTEST_TIMING if fastest else {}
+        self._cluster = patroni.PatroniCluster(lab, {"n1": 1, "n2": 2}, "w", VIP, int(version()), timing)
 
-    def settle(self) -> str:
-        return self._cluster.settle()
+    def stabilize(self) -> str:
+        return self._cluster.stabilize()
 
     def switchover(self) -> None:
         self._cluster.switchover()
 
 
-PRODUCTS: dict[str, Callable[[Lab], Product]] = {
+PRODUCTS: dict[str, Callable[[Lab], DatabaseProduct]] = {
     "hasys": lambda lab: Hasys(lab, "default"),
     "hasys-fast": lambda lab: Hasys(lab, "fast"),
     "patroni": lambda lab: Patroni(lab, fastest=False),
@@ -113,14 +113,14 @@ class Series:
     lost: int = 0
     """Confirmed rows that were missing after any of these runs or an earlier one."""
 
-    def row(self) -> list[str]:
-        middle, worst = statistics.median(self.outages), max(self.outages)
-        return [self.product, self.fault, str(len(self.outages)), f"{middle:.2f} s", f"{worst:.2f} s", str(self.lost)]
+    def table_row(self) -> list[str]:
+        median, worst = statistics.median(self.outages), max(self.outages)
+        return [self.product, self.fault, str(len(self.outages)), f"{median:.2f} s", f"{worst:.2f} s", str(self.lost)]
 
 
-def measure(product: Product, writer: Writer, series: Series) -> None:
+def measure(product: DatabaseProduct, writer: Writer, series: Series) -> None:
     """Do the fault once, and watch until another could follow."""
-    active = product.settle()
+    active = product.stabilize()
     writer.wait_answer(60)
     machine = product.lab.machines[active]
     start = time.monotonic()
@@ -132,8 +132,8 @@ def measure(product: Product, writer: Writer, series: Series) -> None:
         case "server killed":
             machine.kill("postgres")
     writer.wait_answer(180, since=time.monotonic())
-    time.sleep(AFTER)
-    product.settle()
+    time.sleep(OBSERVE_SECONDS)
+    product.stabilize()
     series.outages.append(writer.outage(start).longest)
     series.lost = max(series.lost, writer.lost())
     note = f"{series.outages[-1]:.3f} s, {series.lost} rows lost"
@@ -148,27 +148,27 @@ def main() -> int:
     parser.add_argument("--fault", action="append", choices=FAULTS, help="only these (default: all)")
     parser.add_argument("--json", type=Path, help="also write everything there")
     options = parser.parse_args()
-    lack = missing()
-    if lack:
-        print(f"bench/databases {lack}", file=sys.stderr)
+    missing_requirement = missing()
+    if missing_requirement:
+        print(f"bench/databases {missing_requirement}", file=sys.stderr)
         return 1
-    print(machine_line())
-    found: list[Series] = []
+    print(describe_host())
+    results: list[Series] = []
     for name in options.product or PRODUCTS:
         with Lab() as lab:
             product = PRODUCTS[name](lab)
-            product.settle()
-            writer = Writer(lab, VIP, product.passwords)
+            product.stabilize()
+            writer = Writer(lab, VIP, product.password_file)
             for fault in options.fault or FAULTS:
-                found.append(Series(product.name, fault))
+                results.append(Series(product.name, fault))
                 for _ in range(options.runs):
-                    measure(product, writer, found[-1])
-            print(f"{product.name}: {product.commands} commands typed, {product.files} files edited")
-    head = ("product", "fault", "runs", "median", "worst", "confirmed rows lost")
-    print("\nTime without a confirmed write\n" + table(head, [series.row() for series in found]))
+                    measure(product, writer, results[-1])
+            print(f"{product.name}: {product.setup_commands} commands typed, {product.edited_files} files edited")
+    header = ("product", "fault", "runs", "median", "worst", "confirmed rows lost")
+    print("\nTime without a confirmed write\n" + format_table(header, [series.table_row() for series in results]))
     if options.json:
-        options.json.write_text(json.dumps([asdict(series) for series in found], indent=1) + "\n")
-    return 1 if any(series.lost for series in found if series.product.startswith("hasys")) else 0
+        options.json.write_text(json.dumps([asdict(series) for series in results], indent=1) + "\n")
+    return 1 if any(series.lost for series in results if series.product.startswith("hasys")) else 0
 
 
 if __name__ == "__main__":

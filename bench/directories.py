@@ -21,10 +21,10 @@ from multiprocessing import get_context
 from pathlib import Path
 from statistics import median
 
-from bench.failover import machine_line, table
+from bench.failover import describe_host, format_table
 from hasys.fuse import mount
 
-SERVER = """
+SERVER_SCRIPT = """
 import os, sys
 from hasys.directories import kernel
 from hasys.directories.desk import Nobody
@@ -42,35 +42,35 @@ loop.run()
 MIB = 1 << 20
 
 
-def write(directory: str, size: int, total: int, synced: bool = False) -> float:
+def sequential_write_rate(directory: str, size: int, total: int, synced: bool = False) -> float:
     """Bytes a second, into a new file."""
     data = os.urandom(size)
     Path(f"{directory}/file").unlink(missing_ok=True)
     fd = os.open(f"{directory}/file", os.O_CREAT | os.O_WRONLY)
-    began = time.perf_counter()
+    start = time.perf_counter()
     for _ in range(total // size):
         os.write(fd, data)
     if synced:
         os.fsync(fd)
-    took = time.perf_counter() - began
+    elapsed = time.perf_counter() - start
     os.close(fd)
-    return total / took
+    return total / elapsed
 
 
-def small(directory: str, count: int) -> float:
+def scattered_write_rate(directory: str, count: int) -> float:
     """Writes of 4 KiB a second, here and there in a file that exists."""
     data, blocks = os.urandom(4096), 4096
     fd = os.open(f"{directory}/small", os.O_CREAT | os.O_WRONLY)
     os.truncate(fd, blocks * 4096)
-    began = time.perf_counter()
+    start = time.perf_counter()
     for number in range(count):
         os.pwrite(fd, data, number * 1543 % blocks * 4096)
-    took = time.perf_counter() - began
+    elapsed = time.perf_counter() - start
     os.close(fd)
-    return count / took
+    return count / elapsed
 
 
-def _commits(path: str, count: int) -> None:
+def _write_and_sync(path: str, count: int) -> None:
     data = os.urandom(4096)
     fd = os.open(path, os.O_CREAT | os.O_WRONLY)
     for number in range(count):
@@ -79,43 +79,43 @@ def _commits(path: str, count: int) -> None:
     os.close(fd)
 
 
-def commits(directory: str, writers: int, count: int) -> float:
+def synced_write_rate(directory: str, writers: int, count: int) -> float:
     """Writes of 4 KiB, each with fdatasync, a second, by so many processes with a file each."""
     context = get_context("fork")
-    processes = [context.Process(target=_commits, args=(f"{directory}/log{n}", count)) for n in range(writers)]
-    began = time.perf_counter()
+    processes = [context.Process(target=_write_and_sync, args=(f"{directory}/log{n}", count)) for n in range(writers)]
+    start = time.perf_counter()
     for process in processes:
         process.start()
     for process in processes:
         process.join()
-    return writers * count / (time.perf_counter() - began)
+    return writers * count / (time.perf_counter() - start)
 
 
-def creates(directory: str, count: int) -> float:
+def create_rate(directory: str, count: int) -> float:
     """New files a second, each with a few bytes."""
-    below = tempfile.mkdtemp(dir=directory)
-    began = time.perf_counter()
+    subdirectory = tempfile.mkdtemp(dir=directory)
+    start = time.perf_counter()
     for number in range(count):
-        fd = os.open(f"{below}/{number}", os.O_CREAT | os.O_EXCL | os.O_WRONLY)
+        fd = os.open(f"{subdirectory}/{number}", os.O_CREAT | os.O_EXCL | os.O_WRONLY)
         os.write(fd, b"some bytes")
         os.close(fd)
-    return count / (time.perf_counter() - began)
+    return count / (time.perf_counter() - start)
 
 
-def stats(directory: str, count: int) -> float:
+def stat_rate(directory: str, count: int) -> float:
     """Files a second that are listed and looked at, for the first time."""
-    below = Path(tempfile.mkdtemp(dir=directory))
+    subdirectory = Path(tempfile.mkdtemp(dir=directory))
     for number in range(count):
-        (below / str(number)).touch()
+        (subdirectory / str(number)).touch()
     Path("/proc/sys/vm/drop_caches").write_text("2")
-    began = time.perf_counter()
-    with os.scandir(below) as entries:
+    start = time.perf_counter()
+    with os.scandir(subdirectory) as entries:
         for entry in entries:
             entry.stat()
-    return count / (time.perf_counter() - began)
+    return count / (time.perf_counter() - start)
 
 
-def reads(directory: str, total: int, cached: bool) -> float:
+def read_rate(directory: str, total: int, cached: bool) -> float:
     """Bytes a second of a file, in pieces of 128 KiB."""
     path = f"{directory}/read"
     if not os.path.exists(path):
@@ -123,30 +123,30 @@ def reads(directory: str, total: int, cached: bool) -> float:
     fd = os.open(path, os.O_RDONLY)
     if not cached:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # of this mount alone: the directory below keeps it
-    began = time.perf_counter()
+    start = time.perf_counter()
     while os.read(fd, 128 << 10):
         pass
-    took = time.perf_counter() - began
+    elapsed = time.perf_counter() - start
     os.close(fd)
-    return total / took
+    return total / elapsed
 
 
-LOADS: dict[str, tuple[str, Callable[[str], float]]] = {
-    "write 128 KiB": ("MB/s", lambda d: write(d, 128 << 10, 256 * MIB) / 1e6),
-    "write 1 MiB": ("MB/s", lambda d: write(d, MIB, 256 * MIB) / 1e6),
-    "write 128 KiB, fsync": ("MB/s", lambda d: write(d, 128 << 10, 256 * MIB, True) / 1e6),
-    "write 4 KiB": ("/s", lambda d: small(d, 20000)),
-    "write 4 KiB, fdatasync": ("/s", lambda d: commits(d, 1, 500)),
-    "write 4 KiB, fdatasync, 4 writers": ("/s", lambda d: commits(d, 4, 250)),
-    "create": ("/s", lambda d: creates(d, 3000)),
-    "list and stat": ("/s", lambda d: stats(d, 5000)),
-    "read": ("MB/s", lambda d: reads(d, 256 * MIB, False) / 1e6),
-    "read again": ("MB/s", lambda d: reads(d, 256 * MIB, True) / 1e6),
+WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
+    "write 128 KiB": ("MB/s", lambda d: sequential_write_rate(d, 128 << 10, 256 * MIB) / 1e6),
+    "write 1 MiB": ("MB/s", lambda d: sequential_write_rate(d, MIB, 256 * MIB) / 1e6),
+    "write 128 KiB, fsync": ("MB/s", lambda d: sequential_write_rate(d, 128 << 10, 256 * MIB, True) / 1e6),
+    "write 4 KiB": ("/s", lambda d: scattered_write_rate(d, 20000)),
+    "write 4 KiB, fdatasync": ("/s", lambda d: synced_write_rate(d, 1, 500)),
+    "write 4 KiB, fdatasync, 4 writers": ("/s", lambda d: synced_write_rate(d, 4, 250)),
+    "create": ("/s", lambda d: create_rate(d, 3000)),
+    "list and stat": ("/s", lambda d: stat_rate(d, 5000)),
+    "read": ("MB/s", lambda d: read_rate(d, 256 * MIB, False) / 1e6),
+    "read again": ("MB/s", lambda d: read_rate(d, 256 * MIB, True) / 1e6),
 }
 
 
 @dataclass(frozen=True)
-class Result:
+class WorkloadResult:
     """One load."""
 
     load: str
@@ -156,12 +156,14 @@ class Result:
     ratio: float
 
 
-def measure(load: str, plain: str, served: str, rounds: int) -> Result:
+def measure(workload: str, plain: str, served: str, rounds: int) -> WorkloadResult:
     """Both in turn, so that what else the computer does hits both."""
-    unit, run = LOADS[load]
+    unit, run = WORKLOADS[workload]
     pairs = [(run(plain), run(served)) for _ in range(rounds)]
-    ratio = median(there / here for here, there in pairs)
-    return Result(load, unit, max(here for here, _ in pairs), max(there for _, there in pairs), ratio)
+    ratio = median(served_rate / plain_rate for plain_rate, served_rate in pairs)
+    return WorkloadResult(
+        workload, unit, max(plain_rate for plain_rate, _ in pairs), max(served_rate for _, served_rate in pairs), ratio
+    )
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -171,22 +173,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--at", default=tempfile.gettempdir(), help="a directory on the disk to measure")
     parser.add_argument("--json", type=Path)
     args = parser.parse_args(arguments)
-    with tempfile.TemporaryDirectory(dir=args.at) as top:
-        plain, served = f"{top}/plain", f"{top}/served"
+    with tempfile.TemporaryDirectory(dir=args.at) as root:
+        plain, served = f"{root}/plain", f"{root}/served"
         os.mkdir(plain)
         os.mkdir(served)
-        server = subprocess.Popen([sys.executable, "-c", SERVER, served], stdout=subprocess.PIPE)
+        server = subprocess.Popen([sys.executable, "-c", SERVER_SCRIPT, served], stdout=subprocess.PIPE)
         assert server.stdout is not None
         try:
             assert server.stdout.readline(), "it did not start"
-            results = [measure(load, plain, served, args.rounds) for load in LOADS if args.only in load]
+            results = [measure(workload, plain, served, args.rounds) for workload in WORKLOADS if args.only in workload]
         finally:
-            for path in mount.mounted(served):
-                mount.abort(path)
+            for path in mount.mount_points(served):
+                mount.force_unmount(path)
             server.wait(10)
-    print(machine_line())
+    print(describe_host())
     rows = [(r.load, r.unit, f"{r.plain:,.0f}", f"{r.served:,.0f}", f"{r.ratio:.2f}") for r in results]
-    print(table(("load", "unit", "plain", "served", "ratio"), rows))
+    print(format_table(("load", "unit", "plain", "served", "ratio"), rows))
     if args.json:
         args.json.write_text(json.dumps([asdict(result) for result in results], indent=2))
     return 0

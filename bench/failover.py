@@ -16,11 +16,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from bench.products import VIP, Hasys, HasysOnEtcd, Keepalived, Pacemaker, Product
+from bench.products import VIP, FailoverProduct, Hasys, HasysOnEtcd, Keepalived, Pacemaker
 from hasys.lab.lab import Lab, missing
 from tests.lab.etcds import EtcdLab
 
-PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], Product]] = {
+PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], FailoverProduct]] = {
     "hasys": lambda lab, timing: Hasys(lab, timing=timing),
     "hasys-fast": lambda lab, timing: Hasys(lab, "fast", timing),
     "hasys-wan": lambda lab, timing: Hasys(lab, "wan", timing),
@@ -32,13 +32,13 @@ PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], Product]] = {
     "pacemaker": lambda lab, _: Pacemaker(lab, None),
     "pacemaker-1000": lambda lab, _: Pacemaker(lab, 1000),
 }
-DEFAULT = ("hasys", "keepalived-1s", "keepalived-0.1s", "pacemaker", "pacemaker-1000")
+DEFAULT_PRODUCTS = ("hasys", "keepalived-1s", "keepalived-0.1s", "pacemaker", "pacemaker-1000")
 
-AFTER = 0.5
+OBSERVE_SECONDS = 0.5
 """Seconds watched after service has returned: a late second holder must show."""
-AFTER_KILL = 2.0
+OBSERVE_AFTER_KILL_SECONDS = 2.0
 """Seconds watched after a kill, which should not be felt at all: long enough for a restart to go wrong."""
-IDLE = 10.0
+IDLE_SECONDS = 10.0
 """Seconds over which the cost at rest is taken."""
 
 
@@ -55,16 +55,23 @@ class Series:
     blind: float = 0.0
     """Longest pause of probe or watcher in any run: nothing shorter than this can be told apart."""
 
-    def row(self) -> list[str]:
+    def table_row(self) -> list[str]:
         worst = max(self.overlaps, default=0.0)
-        two = f"{len(self.overlaps)} (longest {_ms(worst)})" if self.overlaps else "0"
-        taken = self.outages
-        figures = (statistics.median(taken), quantile(taken, 0.95), quantile(taken, 0.99), max(taken))
-        return [self.product, self.fault, str(len(taken)), *map(_ms, figures), two, _ms(self.blind)]
+        overlap_text = f"{len(self.overlaps)} (longest {_format_ms(worst)})" if self.overlaps else "0"
+        outages = self.outages
+        stats = (statistics.median(outages), quantile(outages, 0.95), quantile(outages, 0.99), max(outages))
+        return [
+            self.product,
+            self.fault,
+            str(len(outages)),
+            *map(_format_ms, stats),
+            overlap_text,
+            _format_ms(self.blind),
+        ]
 
 
 @dataclass(frozen=True)
-class Cost:
+class IdleCost:
     """One machine at rest."""
 
     product: str
@@ -81,56 +88,56 @@ def quantile(values: Sequence[float], q: float) -> float:
     return ordered[max(0, -(-len(ordered) * round(q * 100) // 100) - 1)]
 
 
-def measure(product: Product, fault: str, runs: int) -> Series:
+def measure(product: FailoverProduct, fault: str, runs: int) -> Series:
     """Do a fault ``runs`` times, each from a settled state."""
     series = Series(product.name, fault)
     for i in range(runs):
-        active = product.settle()
+        active = product.stabilize()
         start = time.monotonic()
-        product.strike(fault, active)
-        struck = time.monotonic()
-        product.probe.wait_answer(60, since=struck)
-        watch_until = time.monotonic() + (AFTER_KILL if fault.startswith("kill") else AFTER)
+        product.inject_fault(fault, active)
+        injected_at = time.monotonic()
+        product.probe.wait_answer(60, since=injected_at)
+        watch_until = time.monotonic() + (OBSERVE_AFTER_KILL_SECONDS if fault.startswith("kill") else OBSERVE_SECONDS)
         time.sleep(max(0.0, watch_until - time.monotonic()))
-        seen = product.probe.outage(start)
-        found = product.watch.overlaps(since=start)
-        series.outages.append(seen.longest)
-        series.lost.append(seen.lost)
-        series.overlaps += [o.end - o.start for o in found]
-        dark = max((b - a for a, b in product.watch.dark(since=start)), default=0.0)
-        series.blind = max(series.blind, seen.blind, dark)
-        note = f"  TWO HOLDERS: {'; '.join(map(str, found))}" if found else ""
+        outage = product.probe.outage(start)
+        overlaps = product.watch.overlaps(since=start)
+        series.outages.append(outage.longest)
+        series.lost.append(outage.lost)
+        series.overlaps += [o.end - o.start for o in overlaps]
+        observer_stall = max((b - a for a, b in product.watch.dark(since=start)), default=0.0)
+        series.blind = max(series.blind, outage.blind, observer_stall)
+        note = f"  TWO HOLDERS: {'; '.join(map(str, overlaps))}" if overlaps else ""
         print(
-            f"{product.name}: {fault} {i + 1}/{runs}: {_ms(seen.longest)}, blind {_ms(seen.blind)}{note}",
+            f"{product.name}: {fault} {i + 1}/{runs}: {_format_ms(outage.longest)}, blind {_format_ms(outage.blind)}{note}",
             file=sys.stderr,
         )
     return series
 
 
-def ratios(series: Sequence[Series]) -> list[list[str]]:
+def ratio_rows(series: Sequence[Series]) -> list[list[str]]:
     """Each median as a multiple of the first product's."""
-    first = {s.fault: statistics.median(s.outages) for s in series if s.product == series[0].product}
-    others = [s for s in series if s.product != series[0].product and s.fault in first]
-    return [[s.product, s.fault, f"{statistics.median(s.outages) / first[s.fault]:.2f}"] for s in others]
+    baseline = {s.fault: statistics.median(s.outages) for s in series if s.product == series[0].product}
+    others = [s for s in series if s.product != series[0].product and s.fault in baseline]
+    return [[s.product, s.fault, f"{statistics.median(s.outages) / baseline[s.fault]:.2f}"] for s in others]
 
 
-def cost(product: Product) -> list[Cost]:
+def measure_idle_cost(product: FailoverProduct) -> list[IdleCost]:
     """What each machine costs while nothing happens."""
-    product.settle()
+    product.stabilize()
     names = [n for n in product.lab.machines if n in ("n1", "n2", "w")]
     before = {n: product.lab.machines[n].usage() for n in names}
     start = time.monotonic()
-    time.sleep(IDLE)
-    passed = time.monotonic() - start
+    time.sleep(IDLE_SECONDS)
+    elapsed = time.monotonic() - start
     costs = []
     for n in names:
         after = product.lab.machines[n].usage()
-        share = 100 * (after.cpu - before[n].cpu) / passed
-        costs.append(Cost(product.name, n, share, after.resident / 2**20, after.proportional / 2**20))
+        cpu_percent = 100 * (after.cpu - before[n].cpu) / elapsed
+        costs.append(IdleCost(product.name, n, cpu_percent, after.resident / 2**20, after.proportional / 2**20))
     return costs
 
 
-def machine_line() -> str:
+def describe_host() -> str:
     """What this was measured on."""
     model = "unknown processor"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
@@ -145,16 +152,16 @@ def machine_line() -> str:
     )
 
 
-def table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Plain columns, first two to the left, figures to the right."""
-    widths = [max(len(r[i]) for r in (head, *rows)) for i in range(len(head))]
+    widths = [max(len(r[i]) for r in (header, *rows)) for i in range(len(header))]
     return "\n".join(
         "  ".join(c.ljust(w) if i < 2 else c.rjust(w) for i, (c, w) in enumerate(zip(r, widths, strict=True))).rstrip()
-        for r in (head, *rows)
+        for r in (header, *rows)
     )
 
 
-def _ms(seconds: float) -> str:
+def _format_ms(seconds: float) -> str:
     return f"{seconds * 1000:.0f} ms"
 
 
@@ -162,38 +169,42 @@ def main() -> int:
     """Run, print, and fail (1) when hasys ever had two holders."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=10, help="how often each fault (default 10)")
-    parser.add_argument("--product", action="append", choices=sorted(PRODUCTS), help=f"default: {', '.join(DEFAULT)}")
+    parser.add_argument(
+        "--product", action="append", choices=sorted(PRODUCTS), help=f"default: {', '.join(DEFAULT_PRODUCTS)}"
+    )
     parser.add_argument("--fault", action="append", help="only these faults")
     parser.add_argument("--json", type=Path, help="also write everything there")
     parser.add_argument("--timing", action="append", default=[], metavar="FIGURE=TIME", help="hasys: as ttl=400ms")
     options = parser.parse_args()
-    lack = missing()
-    if lack:
-        print(f"bench/failover {lack}", file=sys.stderr)
+    missing_requirement = missing()
+    if missing_requirement:
+        print(f"bench/failover {missing_requirement}", file=sys.stderr)
         return 1
-    host = machine_line()
+    host = describe_host()
     print(host)
     series: list[Series] = []
-    costs: list[Cost] = []
-    for name in options.product or DEFAULT:
+    costs: list[IdleCost] = []
+    for name in options.product or DEFAULT_PRODUCTS:
         with EtcdLab() if name == "hasys-etcd" else Lab() as lab:
             product = PRODUCTS[name](lab, options.timing)
-            costs += cost(product)
+            costs += measure_idle_cost(product)
             series += [
                 measure(product, f, options.runs) for f in product.faults if f in (options.fault or product.faults)
             ]
-    head = ("product", "fault", "runs", "median", "p95", "p99", "worst", "two holders", "blind")
-    print(f"\nOutage of {VIP} as the client saw it\n" + table(head, [s.row() for s in series]))
-    if shown := ratios(series):
-        print(f"\nMedians beside those of {series[0].product}\n" + table(("product", "fault", "ratio"), shown))
+    header = ("product", "fault", "runs", "median", "p95", "p99", "worst", "two holders", "blind")
+    print(f"\nOutage of {VIP} as the client saw it\n" + format_table(header, [s.table_row() for s in series]))
+    if comparison := ratio_rows(series):
+        print(
+            f"\nMedians beside those of {series[0].product}\n" + format_table(("product", "fault", "ratio"), comparison)
+        )
     rows = [
         [c.product, c.machine, f"{c.cpu_percent:.1f} %", f"{c.resident_mb:.0f} MB", f"{c.proportional_mb:.0f} MB"]
         for c in costs
     ]
-    print("\nCost at rest\n" + table(("product", "machine", "of one core", "resident", "proportional"), rows))
+    print("\nCost at rest\n" + format_table(("product", "machine", "of one core", "resident", "proportional"), rows))
     if options.json:
-        found = {"machine": host, "series": [asdict(s) for s in series], "costs": [asdict(c) for c in costs]}
-        options.json.write_text(json.dumps(found, indent=1) + "\n")
+        results = {"machine": host, "series": [asdict(s) for s in series], "costs": [asdict(c) for c in costs]}
+        options.json.write_text(json.dumps(results, indent=1) + "\n")
     return 1 if any(s.overlaps for s in series if s.product.startswith("hasys")) else 0
 
 

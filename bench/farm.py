@@ -24,17 +24,17 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from bench.failover import machine_line, table
-from hasys.model.buckets import ALL
+from bench.failover import describe_host, format_table
+from hasys.model.buckets import ALL_BUCKETS
 from tests.lab.farm import VIP4, Farm
 from tests.lab.guard_rig import Namespace, until
 
 PORT = 8090
-SIZE = 1 << 20
+TRANSFER_BYTES = 1 << 20
 """Bytes of one download or upload."""
-FRONT = "10.88.0.9"
+HAPROXY_ADDRESS = "10.88.0.9"
 """Of HAProxy."""
-SERVER = """\
+NGINX_CONFIG = """\
 user root; daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null crit;
 events {{ worker_connections 4096; }}
 http {{ access_log off; client_max_body_size 0; sendfile on; keepalive_requests 1000000;
@@ -43,7 +43,7 @@ http {{ access_log off; client_max_body_size 0; sendfile on; keepalive_requests 
   server {{ listen {port} backlog=4096; root {folder}/files; location = /name {{ return 200 "{name}"; }}
     location /new/ {{ dav_methods PUT; }} }} }}
 """
-BALANCER = """\
+HAPROXY_CONFIG = """\
 defaults
   mode tcp
   timeout connect 5s
@@ -53,25 +53,25 @@ listen shop
   bind :{port}
   balance roundrobin
 """
-UPLOAD = f'wrk.method = "PUT"; wrk.body = string.rep("x", {SIZE})\n'
-LOADS: Mapping[str, tuple[str, str, float]] = {
+UPLOAD_SCRIPT = f'wrk.method = "PUT"; wrk.body = string.rep("x", {TRANSFER_BYTES})\n'
+WORKLOADS: Mapping[str, tuple[str, str, float]] = {
     "new connections": ("/s", "-c 32 -H 'Connection: close' {at}/name", 1),
-    "download": ("MB/s", "-c 8 {at}/big", SIZE / 1e6),
-    "upload": ("MB/s", "-c 8 -s {folder}/upload.lua {at}/new/file", SIZE / 1e6),
+    "download": ("MB/s", "-c 8 {at}/big", TRANSFER_BYTES / 1e6),
+    "upload": ("MB/s", "-c 8 -s {folder}/upload.lua {at}/new/file", TRANSFER_BYTES / 1e6),
 }
 """Unit, words for wrk, and what one request counts."""
 
 
-def measured(client: Namespace, folder: Path, address: str, load: str, seconds: float) -> float:
+def run_wrk(client: Namespace, directory: Path, address: str, workload: str, seconds: float) -> float:
     """What wrk reaches; what fails counts as nothing."""
-    _, words, worth = LOADS[load]
-    said = client.run(
-        f"wrk -t 1 -d {seconds:g}s --timeout 5s {words.format(at=f'http://{address}:{PORT}', folder=folder)}"
+    _, wrk_args, units_per_request = WORKLOADS[workload]
+    output = client.run(
+        f"wrk -t 1 -d {seconds:g}s --timeout 5s {wrk_args.format(at=f'http://{address}:{PORT}', folder=directory)}"
     )
-    found = re.search(r"Requests/sec:\s+([\d.]+)", said)
-    if found is None or float(found[1]) == 0:
-        raise SystemExit(f"{load} at {address}: {said}")
-    return float(found[1]) * worth
+    match = re.search(r"Requests/sec:\s+([\d.]+)", output)
+    if match is None or float(match[1]) == 0:
+        raise SystemExit(f"{workload} at {address}: {output}")
+    return float(match[1]) * units_per_request
 
 
 @contextmanager
@@ -85,30 +85,30 @@ def _running(ns: Namespace, *argv: str) -> Iterator[None]:
 
 
 @contextmanager
-def stage(folder: Path) -> Iterator[Farm]:
+def farm_environment(directory: Path) -> Iterator[Farm]:
     """Three nodes with a web server each, and HAProxy on a machine of its own on the same switch."""
     with ExitStack() as stack:
-        farm = stack.enter_context(Farm(Path(stack.enter_context(tempfile.TemporaryDirectory(dir=folder)))))
+        farm = stack.enter_context(Farm(Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))))
         for node in farm.nodes:
-            config = folder / f"{node.name}.conf"
-            config.write_text(SERVER.format(folder=folder, name=node.name, port=PORT))
+            config = directory / f"{node.name}.conf"
+            config.write_text(NGINX_CONFIG.format(folder=directory, name=node.name, port=PORT))
             stack.enter_context(_running(node.ns, "nginx", "-c", str(config)))
-        front = Namespace()
-        stack.callback(front.close)
+        haproxy_ns = Namespace()
+        stack.callback(haproxy_ns.close)
         farm.switch.run(
-            f"ip link add port9 type veth peer name eth0 netns {front.pid}; ip link set port9 master br0 up"
+            f"ip link add port9 type veth peer name eth0 netns {haproxy_ns.pid}; ip link set port9 master br0 up"
         )
-        front.run(f"ip link set lo up; ip link set eth0 up; ip addr add {FRONT}/16 dev eth0")
-        config = folder / "haproxy.cfg"
+        haproxy_ns.run(f"ip link set lo up; ip link set eth0 up; ip addr add {HAPROXY_ADDRESS}/16 dev eth0")
+        config = directory / "haproxy.cfg"
         servers = "".join(f"  server {node.name} 10.88.0.{node.number}:{PORT}\n" for node in farm.nodes)
-        config.write_text(BALANCER.format(port=PORT) + servers)
-        stack.enter_context(_running(front, "haproxy", "-db", "-f", str(config)))
-        for address in (FRONT, *(f"10.88.0.{node.number}" for node in farm.nodes)):
-            until(partial(farm.client.inside, partial(_answers, address)), f"an answer of {address}", 30)
+        config.write_text(HAPROXY_CONFIG.format(port=PORT) + servers)
+        stack.enter_context(_running(haproxy_ns, "haproxy", "-db", "-f", str(config)))
+        for address in (HAPROXY_ADDRESS, *(f"10.88.0.{node.number}" for node in farm.nodes)):
+            until(partial(farm.client.call, partial(_is_responding, address)), f"an answer of {address}", 30)
         yield farm
 
 
-def _answers(address: str) -> bool:
+def _is_responding(address: str) -> bool:
     try:
         with socket.create_connection((address, PORT), timeout=1) as connection:
             connection.sendall(b"GET /name HTTP/1.0\r\n\r\n")
@@ -117,51 +117,56 @@ def _answers(address: str) -> bool:
         return False
 
 
-Rounds = dict[str, dict[str, list[float]]]
+Measurements = dict[str, dict[str, list[float]]]
 """Load -> way -> figures."""
 
 
-def compare(compared: Mapping[str, Callable[[str], float]], rounds: int) -> Rounds:
+def compare(setups: Mapping[str, Callable[[str], float]], rounds: int) -> Measurements:
     """All ways in turn, each load."""
-    found: Rounds = {load: {way: [] for way in compared} for load in LOADS}
+    results: Measurements = {workload: {setup: [] for setup in setups} for workload in WORKLOADS}
     for _ in range(rounds):
-        for load in LOADS:
-            for way, run in compared.items():
-                found[load][way].append(run(load))
-                print(f"  {load}, {way}: {found[load][way][-1]:,.0f}", file=sys.stderr, flush=True)
-    return found
+        for workload in WORKLOADS:
+            for setup, run in setups.items():
+                results[workload][setup].append(run(workload))
+                print(f"  {workload}, {setup}: {results[workload][setup][-1]:,.0f}", file=sys.stderr, flush=True)
+    return results
 
 
-def ways(farm: Farm, folder: Path, seconds: float) -> dict[str, dict[str, Callable[[str], float]]]:
+def build_comparisons(farm: Farm, directory: Path, seconds: float) -> dict[str, dict[str, Callable[[str], float]]]:
     """What is compared with what."""
 
-    def shared(load: str) -> float:
-        farm.begin()
-        return measured(farm.client, folder, VIP4, load, seconds)
+    def on_all_nodes(workload: str) -> float:
+        farm.reset()
+        return run_wrk(farm.client, directory, VIP4, workload, seconds)
 
-    def by_one(relay: int) -> Callable[[str], float]:
-        def run(load: str) -> float:
+    def on_one_node(relay: int) -> Callable[[str], float]:
+        def run(workload: str) -> float:
             for node in farm.nodes:
                 node.leave()
-            farm.nodes[0].serve(ALL)
-            farm.nodes[relay].relay()
-            return measured(farm.client, folder, VIP4, load, seconds)
+            farm.nodes[0].serve(ALL_BUCKETS)
+            farm.nodes[relay].become_relay()
+            return run_wrk(farm.client, directory, VIP4, workload, seconds)
 
         return run
 
     return {
-        "beside HAProxy": {"HAProxy": lambda load: measured(farm.client, folder, FRONT, load, seconds), "farm": shared},
-        "over the relay": {"relay on the node that serves": by_one(0), "relay on another node": by_one(1)},
+        "beside HAProxy": {
+            "HAProxy": lambda workload: run_wrk(farm.client, directory, HAPROXY_ADDRESS, workload, seconds),
+            "farm": on_all_nodes,
+        },
+        "over the relay": {"relay on the node that serves": on_one_node(0), "relay on another node": on_one_node(1)},
     }
 
 
-def rows(found: Rounds) -> list[list[str]]:
+def table_rows(results: Measurements) -> list[list[str]]:
     """Load, unit, both figures, and the second by the first."""
     lines = []
-    for load, ways in found.items():
-        first, second = ways.values()
+    for workload, by_setup in results.items():
+        first, second = by_setup.values()
         ratio = median(b / a for a, b in zip(first, second, strict=True))
-        lines.append([load, LOADS[load][0], f"{median(first):,.0f}", f"{median(second):,.0f}", f"{ratio:.2f}"])
+        lines.append(
+            [workload, WORKLOADS[workload][0], f"{median(first):,.0f}", f"{median(second):,.0f}", f"{ratio:.2f}"]
+        )
     return lines
 
 
@@ -175,22 +180,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for program in ("nginx", "haproxy", "wrk"):
         if shutil.which(program) is None:
             sys.exit(f"needs {program}: apt install {program}")
-    found = {}
+    results = {}
     with tempfile.TemporaryDirectory(dir="/dev/shm") as name:  # what is uploaded costs no disk
-        folder = Path(name)
-        folder.chmod(0o755)
-        (folder / "files" / "new").mkdir(parents=True)
-        (folder / "files" / "big").write_bytes(bytes(SIZE))
-        (folder / "upload.lua").write_text(UPLOAD)
-        with stage(folder) as farm:
-            for title, compared in ways(farm, folder, args.seconds).items():
-                found[title] = compare(compared, args.rounds)
-    print(machine_line(), f"; {subprocess.run(['haproxy', '-v'], capture_output=True, text=True).stdout.split()[2]}")
-    for measurements in found.values():
-        head = ["load", "unit", *next(iter(measurements.values())), "ratio"]
-        print(table(head, rows(measurements)), end="\n\n")
+        directory = Path(name)
+        directory.chmod(0o755)
+        (directory / "files" / "new").mkdir(parents=True)
+        (directory / "files" / "big").write_bytes(bytes(TRANSFER_BYTES))
+        (directory / "upload.lua").write_text(UPLOAD_SCRIPT)
+        with farm_environment(directory) as farm:
+            for title, setups in build_comparisons(farm, directory, args.seconds).items():
+                results[title] = compare(setups, args.rounds)
+    print(describe_host(), f"; {subprocess.run(['haproxy', '-v'], capture_output=True, text=True).stdout.split()[2]}")
+    for measurements in results.values():
+        header = ["load", "unit", *next(iter(measurements.values())), "ratio"]
+        print(format_table(header, table_rows(measurements)), end="\n\n")
     if args.json:
-        args.json.write_text(json.dumps(found, indent=2))
+        args.json.write_text(json.dumps(results, indent=2))
     return 0
 
 

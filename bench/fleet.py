@@ -26,150 +26,157 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from bench.crowd import Guard
-from bench.loopback import NAMES, Loopback, used
+from bench.crowd import SimulatedGuard
+from bench.loopback import VOTER_NAMES, LoopbackCluster, process_usage
 from bench.stores import Etcd
 from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.schema.convert import duration
 from hasys.api.schema.convert import now as wall_clock
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.main import NICE
-from hasys.cli.folders import write_member
-from hasys.cli.pki import Authority
-from hasys.cli.seed import Seed
+from hasys.cli.folders import write_member_dir
+from hasys.cli.pki import CertificateAuthority
+from hasys.cli.seed import ClusterPlan
 from hasys.config import Member, NodeConfig
 from hasys.config.members import spec_of
 from hasys.config.reading import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster, Report, batch
-from hasys.reconciler.watching import TELL
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import AgentReport, StoreClient, to_batch
+from hasys.reconciler.watching import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
-PATIENCE = 300.0
+TIMEOUT_SECONDS = 300.0
 """Seconds for each step."""
-BOOTS = 0.02
+START_INTERVAL_SECONDS = 0.02
 """Seconds between the starts of two machines."""
-TIMING = {"ttl": 15, "heartbeat": 1, "keepalive": 2, "leader_fallback": 4.5, "election_min": 5, "election_max": 7}
+TIMING_SECONDS = {
+    "ttl": 15,
+    "heartbeat": 1,
+    "keepalive": 2,
+    "leader_fallback": 4.5,
+    "election_min": 5,
+    "election_max": 7,
+}
 """Seconds, as docs/reference/large.md recommends."""
-APPLIED = 250
+GROUPS_PER_APPLY = 250
 """Groups of one apply; the next one follows when they run."""
 
 
 # ---------------------------------------------------------------- the machines
-class Agent:
+class SimulatedAgent:
     """Runs nothing, and says that all runs."""
 
     def __init__(self, config: NodeConfig) -> None:
-        self._config, self.cache = config, Cache()
-        self._news = asyncio.Event()
-        self.heard = 0
+        self._config, self.cache = config, ObjectCache()
+        self._report_due = asyncio.Event()
+        self.received_count = 0
         """Objects that it was told."""
 
     async def run(self) -> None:
         async with Client(from_node_config(self._config), lasting=True) as client, asyncio.TaskGroup() as tasks:
-            cluster = Cluster(client, self._config.name)
-            tasks.create_task(self._operations(cluster))
-            tasks.create_task(self._tell(cluster))
-            async for news in cluster.watch():
-                self.cache.take(news)
-                self.heard += len(news.changes)
-                if self._started():
-                    self._news.set()
+            store = StoreClient(client, self._config.name)
+            tasks.create_task(self._watch_operations(store))
+            tasks.create_task(self._report_loop(store))
+            async for batch in store.watch():
+                self.cache.apply(batch)
+                self.received_count += len(batch.changes)
+                if self._pending_statuses():
+                    self._report_due.set()
 
-    async def _operations(self, cluster: Cluster) -> None:
-        async for _ in cluster.operations():
+    async def _watch_operations(self, store: StoreClient) -> None:
+        async for _ in store.watch_operations():
             pass
 
-    def _started(self) -> dict[Ref, pb.ResourceStatus]:
+    def _pending_statuses(self) -> dict[Ref, pb.ResourceStatus]:
         """What was assigned to this node, and is not reported yet."""
-        node, found = self._config.name, {}
+        node, statuses = self._config.name, {}
         for name, group in self.cache.groups.items():
-            a = group.status.assignment
-            for step, one in self.cache.resources(name).items() if a.node == node else ():
-                if one.status.epoch != a.epoch:
-                    status = pb.ResourceStatus(node=node, epoch=a.epoch, state="Running")
-                    status.observed_generation = one.metadata.generation
-                    found[Ref("Delay", name, step)] = status
-        return found
+            assignment = group.status.assignment
+            for resource_name, delay in self.cache.resources(name).items() if assignment.node == node else ():
+                if delay.status.epoch != assignment.epoch:
+                    status = pb.ResourceStatus(node=node, epoch=assignment.epoch, state="Running")
+                    status.observed_generation = delay.metadata.generation
+                    statuses[Ref("Delay", name, resource_name)] = status
+        return statuses
 
-    async def _tell(self, cluster: Cluster) -> None:
+    async def _report_loop(self, store: StoreClient) -> None:
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(max(TELL, cluster.pause)):
-                    await self._news.wait()
-            self._news.clear()
-            figures = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
+                async with asyncio.timeout(max(METRICS_INTERVAL_SECONDS, store.metrics_interval)):
+                    await self._report_due.wait()
+            self._report_due.clear()
+            metrics = mpb.NodeFigures(cpu=3.0, memory=20.0, processes=100, time=wall_clock())
             with contextlib.suppress(HasysError):  # as agents do: the next one comes soon
-                await cluster.report(Report(self._started(), figures=figures))
+                await store.report(AgentReport(self._pending_statuses(), metrics=metrics))
 
 
-def _as_urgent_as_a_store() -> None:
+def _use_store_priority() -> None:
     """Processors are shared among sessions, and these stand for a thousand machines."""
     os.setsid()
     with contextlib.suppress(OSError):
         Path("/proc/self/autogroup").write_text(str(NICE))
 
 
-async def _agents(configs: Sequence[NodeConfig], pipe: Connection) -> None:
-    _as_urgent_as_a_store()
-    agents = {config.name: Agent(config) for config in configs}
+async def _run_agents(configs: Sequence[NodeConfig], pipe: Connection) -> None:
+    _use_store_priority()
+    agents = {config.name: SimulatedAgent(config) for config in configs}
     running: dict[str, asyncio.Task[None]] = {}
 
-    def answer(order: str, name: str) -> object:
-        return running[name].cancel() if order == "lose" else sum(agent.heard for agent in agents.values())
+    def handle_command(command: str, name: str) -> object:
+        return running[name].cancel() if command == "lose" else sum(agent.received_count for agent in agents.values())
 
     async with asyncio.TaskGroup() as tasks:
         for name, agent in agents.items():
             running[name] = tasks.create_task(agent.run())
-            await asyncio.sleep(BOOTS)
-        await _obey(pipe, answer)
+            await asyncio.sleep(START_INTERVAL_SECONDS)
+        await _serve_commands(pipe, handle_command)
 
 
-async def _guards(configs: Sequence[NodeConfig], pipe: Connection) -> None:
-    _as_urgent_as_a_store()
-    guards = {config.name: Guard(config) for config in configs}
+async def _run_guards(configs: Sequence[NodeConfig], pipe: Connection) -> None:
+    _use_store_priority()
+    guards = {config.name: SimulatedGuard(config) for config in configs}
     for guard in guards.values():
         guard.start()
-        await asyncio.sleep(BOOTS)
+        await asyncio.sleep(START_INTERVAL_SECONDS)
 
-    def answer(order: str, name: str) -> object:
-        if order == "lose":
+    def handle_command(command: str, name: str) -> object:
+        if command == "lose":
             lost = guards.pop(name)
             lost.stop()
-            return len(lost.holds())
-        return sum(len(g.holds()) for g in guards.values()), sum(g.given_up for g in guards.values())
+            return len(lost.held_groups())
+        return sum(len(g.held_groups()) for g in guards.values()), sum(g.revocation_count for g in guards.values())
 
-    await _obey(pipe, answer)
+    await _serve_commands(pipe, handle_command)
 
 
-async def _obey(pipe: Connection, answer: Callable[[str, str], object]) -> None:
+async def _serve_commands(pipe: Connection, handler: Callable[[str, str], object]) -> None:
     """Without a thread, which would keep a process that failed from ending and saying why."""
-    asyncio.get_running_loop().add_reader(pipe, lambda: pipe.send(answer(*pipe.recv())))
+    asyncio.get_running_loop().add_reader(pipe, lambda: pipe.send(handler(*pipe.recv())))
     await asyncio.Event().wait()
 
 
-def _machines(role: str, folder: Path, pipe: Connection) -> None:
-    configs = [config for file in sorted(folder.glob("*/node.yaml")) if (config := load(file)).me.runs_groups]
+def _run_simulator(role: str, directory: Path, pipe: Connection) -> None:
+    configs = [config for file in sorted(directory.glob("*/node.yaml")) if (config := load(file)).me.runs_groups]
     gc.set_threshold(100_000, 50, 1_000)  # a collection of one machine would stop all of them
-    asyncio.run({"agents": _agents, "guards": _guards}[role](configs, pipe))
+    asyncio.run({"agents": _run_agents, "guards": _run_guards}[role](configs, pipe))
 
 
-class Machines:
+class SimulatorProcess:
     """The process of all guards, or of all agents."""
 
-    def __init__(self, role: str, folder: Path) -> None:
-        processes = multiprocessing.get_context("spawn")
-        self._pipe, theirs = processes.Pipe()
-        self._process = processes.Process(target=_machines, args=(role, folder, theirs), daemon=True)
+    def __init__(self, role: str, directory: Path) -> None:
+        context = multiprocessing.get_context("spawn")
+        self._pipe, child_pipe = context.Pipe()
+        self._process = context.Process(target=_run_simulator, args=(role, directory, child_pipe), daemon=True)
         self._process.start()
-        theirs.close()
+        child_pipe.close()
 
-    async def ask(self, order: str = "count", name: str = "") -> Any:
+    async def send_command(self, command: str = "count", name: str = "") -> Any:
         """Guards: groups held and given up; agents: objects heard. ``lose``: that machine falls silent."""
-        self._pipe.send((order, name))
+        self._pipe.send((command, name))
         return await asyncio.to_thread(self._pipe.recv)
 
     def stop(self) -> None:
@@ -178,141 +185,150 @@ class Machines:
 
 
 # ---------------------------------------------------------------- what is measured
-async def retime(client: Client) -> None:
-    (whole,) = (await client.list("Cluster")).objects
-    whole.cluster.metadata.ClearField("resource_version")
-    for name, value in TIMING.items():
-        getattr(whole.cluster.spec.timing, name).CopyFrom(duration(value))
-    await client.apply([whole])
+async def apply_timing(client: Client) -> None:
+    (obj,) = (await client.list("Cluster")).objects
+    obj.cluster.metadata.ClearField("resource_version")
+    for name, value in TIMING_SECONDS.items():
+        getattr(obj.cluster.spec.timing, name).CopyFrom(duration(value))
+    await client.apply([obj])
 
 
-async def add_nodes(client: Client, cluster: Loopback, count: int) -> list[str]:
+async def add_nodes(client: Client, cluster: LoopbackCluster, count: int) -> list[str]:
     """Observers, as 'hasys member add' makes them; returns their names."""
-    first, authority = load(cluster.folder / NAMES[0] / "node.yaml"), Authority.load(cluster.folder / "ca")
+    first, ca = (
+        load(cluster.directory / VOTER_NAMES[0] / "node.yaml"),
+        CertificateAuthority.load(cluster.directory / "ca"),
+    )
     secret, network = parse_secret(first.lease_secret.read_bytes()), first.me.addresses[0].split(".")[2]
     members = [Member(f"o{i}", "Observer", (f"127.{78 + i // 250}.{network}.{1 + i % 250}",)) for i in range(count)]
     for member in members:
-        seed = Seed(first.cluster, first.cluster_id, (*first.members, member), "wan")
-        write_member(cluster.folder / member.name, member, authority, seed, secret)
+        seed = ClusterPlan(first.cluster, first.cluster_id, (*first.members, member), "wan")
+        write_member_dir(cluster.directory / member.name, member, ca, seed, secret)
     for begin in range(0, count, 25):
         await asyncio.gather(*(client.add_member(m.name, spec_of(m)) for m in members[begin : begin + 25]))
     return [member.name for member in members]
 
 
-def group(number: int, nodes: Sequence[str]) -> list[pb.Object]:
+def make_group(number: int, nodes: Sequence[str]) -> list[pb.Object]:
     """It prefers one node; the groups of that one have different second ones."""
-    name, home = f"g{number}", number % len(nodes)
-    whole, step = pb.Object(), pb.Object()
-    whole.group.metadata.name = name
-    whole.group.spec.nodes.add(name=nodes[home], priority=100)
-    whole.group.spec.nodes.add(name=nodes[(home + 1 + number // len(nodes)) % len(nodes)], priority=50)
-    step.delay.metadata.name, step.delay.metadata.group = "step", name
-    step.delay.spec.duration.nanos = 1
-    return [whole, step]
+    name, preferred = f"g{number}", number % len(nodes)
+    group, delay = pb.Object(), pb.Object()
+    group.group.metadata.name = name
+    group.group.spec.nodes.add(name=nodes[preferred], priority=100)
+    group.group.spec.nodes.add(name=nodes[(preferred + 1 + number // len(nodes)) % len(nodes)], priority=50)
+    delay.delay.metadata.name, delay.delay.metadata.group = "step", name
+    delay.delay.spec.duration.nanos = 1
+    return [group, delay]
 
 
-class Watcher:
+class ClusterWatcher:
     """A client that follows every node and group."""
 
     def __init__(self) -> None:
-        self.cache, self._news = Cache(), asyncio.Event()
+        self.cache, self._updated = ObjectCache(), asyncio.Event()
 
     async def run(self, client: Client) -> None:
-        async for answer in client.watch(["Node", "Group"]):
-            self.cache.take(batch(answer))
-            self._news.set()
+        async for response in client.watch(["Node", "Group"]):
+            self.cache.apply(to_batch(response))
+            self._updated.set()
 
-    async def until(self, holds: Callable[[], bool]) -> float:
+    async def wait_until(self, condition: Callable[[], bool]) -> float:
         """Seconds that it took."""
-        begun = time.monotonic()
-        async with asyncio.timeout(PATIENCE):
-            while not (self.cache.synced and holds()):
-                self._news.clear()
+        start = time.monotonic()
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while not (self.cache.synced and condition()):
+                self._updated.clear()
                 await asyncio.sleep(0.05)
-                await self._news.wait()
-        return round(time.monotonic() - begun, 2)
+                await self._updated.wait()
+        return round(time.monotonic() - start, 2)
 
-    def ready(self) -> int:
+    def count_ready(self) -> int:
         return sum(node.status.state == "Ready" for node in self.cache.nodes.values())
 
-    def runs(self, count: int) -> bool:
-        return self.running() == count
+    def has_running(self, count: int) -> bool:
+        return self.count_running() == count
 
-    def running(self, *, without: str = "") -> int:
-        statuses = (one.status for one in self.cache.groups.values())
+    def count_running(self, *, without: str = "") -> int:
+        statuses = (group.status for group in self.cache.groups.values())
         return sum(s.phase == "Running" and s.assignment.node != without for s in statuses)
 
 
-async def at_rest(pids: dict[str, int], seconds: float) -> dict[str, object]:
+async def measure_idle_cost(pids: dict[str, int], seconds: float) -> dict[str, object]:
     """Percent of a core, and resident megabytes."""
-    before = {name: used(pid)[0] for name, pid in pids.items()}
+    before = {name: process_usage(pid)[0] for name, pid in pids.items()}
     await asyncio.sleep(seconds)
-    after = {name: used(pid) for name, pid in pids.items()}
+    after = {name: process_usage(pid) for name, pid in pids.items()}
     return {n: {"percent": round(100 * (t - before[n]) / seconds, 1), "MB": round(mb)} for n, (t, mb) in after.items()}
 
 
-async def measure(cluster: Loopback, etcd: Etcd | None, options: argparse.Namespace) -> dict[str, object]:
+async def measure(cluster: LoopbackCluster, etcd: Etcd | None, options: argparse.Namespace) -> dict[str, object]:
     """Each figure is printed when it is known."""
-    found: dict[str, object] = {}
+    results: dict[str, object] = {}
 
-    def note(what: str, figure: object) -> None:
-        found[what] = figure
-        print(f"{what}: {json.dumps(figure)}", flush=True)
+    def record(label: str, value: object) -> None:
+        results[label] = value
+        print(f"{label}: {json.dumps(value)}", flush=True)
 
     async with contextlib.AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(load_context(cluster.context)))
         if not options.wan:
-            await retime(client)
-        begun = time.monotonic()
-        nodes = await add_nodes(client, cluster, options.nodes - len(NAMES))
-        note("nodes added, s", round(time.monotonic() - begun, 1))
-        guards, agents, watcher = Machines("guards", cluster.folder), Machines("agents", cluster.folder), Watcher()
-        for end in (guards.stop, agents.stop, asyncio.create_task(watcher.run(client)).cancel):
-            stack.callback(end)
-        note("all started and Ready, s", await watcher.until(lambda: watcher.ready() == options.nodes))
-        begun = time.monotonic()
-        for first in range(0, options.groups, APPLIED):
-            numbers = range(first, min(first + APPLIED, options.groups))
-            await client.apply([obj for number in numbers for obj in group(number, nodes)], timeout=PATIENCE)
-            await watcher.until(partial(watcher.runs, numbers.stop))
-        note("all groups applied and Running, s", round(time.monotonic() - begun, 1))
-        note("objects that an agent has heard by then", round(await agents.ask() / options.nodes))
+            await apply_timing(client)
+        start = time.monotonic()
+        nodes = await add_nodes(client, cluster, options.nodes - len(VOTER_NAMES))
+        record("nodes added, s", round(time.monotonic() - start, 1))
+        guards, agents, watcher = (
+            SimulatorProcess("guards", cluster.directory),
+            SimulatorProcess("agents", cluster.directory),
+            ClusterWatcher(),
+        )
+        for cleanup in (guards.stop, agents.stop, asyncio.create_task(watcher.run(client)).cancel):
+            stack.callback(cleanup)
+        record("all started and Ready, s", await watcher.wait_until(lambda: watcher.count_ready() == options.nodes))
+        start = time.monotonic()
+        for first in range(0, options.groups, GROUPS_PER_APPLY):
+            numbers = range(first, min(first + GROUPS_PER_APPLY, options.groups))
+            await client.apply(
+                [obj for number in numbers for obj in make_group(number, nodes)], timeout=TIMEOUT_SECONDS
+            )
+            await watcher.wait_until(partial(watcher.has_running, numbers.stop))
+        record("all groups applied and Running, s", round(time.monotonic() - start, 1))
+        record("objects that an agent has heard by then", round(await agents.send_command() / options.nodes))
         await asyncio.sleep(10)  # not measured: the leader looks whether the groups are redundant
 
-        begun = time.monotonic()
-        leader = (await client.status(timeout=PATIENCE)).cluster.leader
-        note("status of everything, s", round(time.monotonic() - begun, 2))
+        start = time.monotonic()
+        leader = (await client.status(timeout=TIMEOUT_SECONDS)).cluster.leader
+        record("status of everything, s", round(time.monotonic() - start, 2))
         pids = {"leader" if name == leader else name: process.pid for name, process in cluster.processes.items()}
         pids |= {f"etcd {name}": pid for name, pid in etcd.pids().items()} if etcd is not None else {}
-        note("at rest", await at_rest(pids, options.seconds))
+        record("at rest", await measure_idle_cost(pids, options.seconds))
         if etcd is not None:
-            note("database of etcd, MB", round(etcd.stored() / 2**20))
-        late = Watcher()
-        listing = asyncio.create_task(late.run(client))
-        note("a new watcher has all nodes and groups, s", await late.until(lambda: True))
+            record("database of etcd, MB", round(etcd.database_bytes() / 2**20))
+        new_watcher = ClusterWatcher()
+        listing = asyncio.create_task(new_watcher.run(client))
+        record("a new watcher has all nodes and groups, s", await new_watcher.wait_until(lambda: True))
         listing.cancel()
 
-        await agents.ask("lose", nodes[0])
-        note("groups of the lost node", await guards.ask("lose", nodes[0]))
-        moved = await watcher.until(lambda: watcher.running(without=nodes[0]) == options.groups)
-        note("a watcher sees them Running elsewhere, s", moved)
+        await agents.send_command("lose", nodes[0])
+        record("groups of the lost node", await guards.send_command("lose", nodes[0]))
+        failover_seconds = await watcher.wait_until(lambda: watcher.count_running(without=nodes[0]) == options.groups)
+        record("a watcher sees them Running elsewhere, s", failover_seconds)
         await asyncio.sleep(5)
-        _, before = await guards.ask()
-        note("groups that living nodes gave up so far", before)
+        _, lost_before = await guards.send_command()
+        record("groups that living nodes gave up so far", lost_before)
 
         cluster.processes[leader].kill()
-        begun = time.monotonic()
-        await client.apply(group(options.groups, nodes[1:]), timeout=PATIENCE)
-        await watcher.until(lambda: watcher.running() == options.groups + 1)
-        note("leader killed: a new group is Running, s", round(time.monotonic() - begun, 1))
-        living = options.nodes - 1 - (leader == "w")  # a witness is its store
-        await watcher.until(lambda: watcher.ready() == living)
-        note("... and all living nodes are Ready, s", round(time.monotonic() - begun, 1))
-        await asyncio.sleep(TIMING["ttl"] + 5)  # not measured: every lease of the old leader is over
-        held, after = await guards.ask()
-        note("groups given up for that", after - before)
-        note("groups held in the end", held)
-    return found
+        start = time.monotonic()
+        await client.apply(make_group(options.groups, nodes[1:]), timeout=TIMEOUT_SECONDS)
+        await watcher.wait_until(lambda: watcher.count_running() == options.groups + 1)
+        record("leader killed: a new group is Running, s", round(time.monotonic() - start, 1))
+        live_nodes = options.nodes - 1 - (leader == "w")  # a witness is its store
+        await watcher.wait_until(lambda: watcher.count_ready() == live_nodes)
+        record("... and all living nodes are Ready, s", round(time.monotonic() - start, 1))
+        await asyncio.sleep(TIMING_SECONDS["ttl"] + 5)  # not measured: every lease of the old leader is over
+        held, lost_after = await guards.send_command()
+        record("groups given up for that", lost_after - lost_before)
+        record("groups held in the end", held)
+    return results
 
 
 async def run(options: argparse.Namespace) -> dict[str, object]:
@@ -321,8 +337,10 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
         if etcd is not None:
             stack.push_async_callback(etcd.stop)
             await etcd.start()
-        more = etcd.for_hasys() if etcd is not None else ["--profile=wan"]
-        cluster = stack.enter_context(Loopback(options.profile_to, options=more, apart=True))
+        init_options = etcd.hasys_init_options() if etcd is not None else ["--profile=wan"]
+        cluster = stack.enter_context(
+            LoopbackCluster(options.profile_to, init_options=init_options, separate_sessions=True)
+        )
         return await measure(cluster, etcd, options)
 
 
@@ -337,11 +355,11 @@ def main() -> int:
     parser.add_argument("--json", type=Path)
     parser.add_argument("--profile-to", type=Path)
     options = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    found = asyncio.run(run(options))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    results = asyncio.run(run(options))
     if options.json:
-        options.json.write_text(json.dumps(found, indent=1) + "\n")
+        options.json.write_text(json.dumps(results, indent=1) + "\n")
     return 0
 
 

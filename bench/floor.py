@@ -20,14 +20,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 
-from bench.directories import write
-from bench.failover import machine_line, table
-from hasys.directories.secured import RECORD
+from bench.directories import sequential_write_rate
+from bench.failover import describe_host, format_table
+from hasys.directories.secured import TLS_RECORD_BYTES
 from hasys.fuse import mount
 from hasys.mutual import tls_context
 from tests.certs import issue, make_ca
 
-SERVER = """
+SERVER_SCRIPT = """
 import os, sys
 from hasys.fuse import mount
 from hasys.fuse.connection import Connection
@@ -48,32 +48,37 @@ loop.watch(kernel.fd, kernel.ready)
 print("mounted", flush=True)
 loop.run()
 """
-WRITES = 200
+WRITES_PER_ROUND = 200
 
 
-class Tls:
+class TlsPair:
     """Both ends of a connection between two nodes."""
 
-    def __init__(self, folder: Path) -> None:
-        authority, there, back = make_ca(), ssl.MemoryBIO(), ssl.MemoryBIO()
-        own = [issue(authority, folder / name, name) for name in ("n1", "n2")]
-        dials, accepts = (tls_context(f.ca, f.certificate, f.key, server=f is own[1]) for f in own)
-        self._near, self._far = dials.wrap_bio(back, there), accepts.wrap_bio(there, back, server_side=True)
-        for end in (self._near, self._far) * 2:
+    def __init__(self, directory: Path) -> None:
+        ca, to_server, to_client = make_ca(), ssl.MemoryBIO(), ssl.MemoryBIO()
+        identities = [issue(ca, directory / name, name) for name in ("n1", "n2")]
+        client_context, server_context = (
+            tls_context(f.ca, f.certificate, f.key, server=f is identities[1]) for f in identities
+        )
+        self._client, self._server = (
+            client_context.wrap_bio(to_client, to_server),
+            server_context.wrap_bio(to_server, to_client, server_side=True),
+        )
+        for end in (self._client, self._server) * 2:
             try:
                 end.do_handshake()
             except ssl.SSLWantReadError:
                 continue
 
-    def seconds(self, size: int) -> float:
+    def time_transfer(self, size: int) -> float:
         """For so many bytes, there and out of it again."""
-        data, room = memoryview(os.urandom(size)), bytearray(RECORD)
-        began = time.perf_counter()
-        for _ in range(WRITES):
-            for at in range(0, size, RECORD):
-                self._near.write(data[at : at + RECORD])
-                self._far.read(RECORD, room)
-        return (time.perf_counter() - began) / WRITES
+        data, buffer = memoryview(os.urandom(size)), bytearray(TLS_RECORD_BYTES)
+        start = time.perf_counter()
+        for _ in range(WRITES_PER_ROUND):
+            for offset in range(0, size, TLS_RECORD_BYTES):
+                self._client.write(data[offset : offset + TLS_RECORD_BYTES])
+                self._server.read(TLS_RECORD_BYTES, buffer)
+        return (time.perf_counter() - start) / WRITES_PER_ROUND
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -82,29 +87,34 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=30)
     args = parser.parse_args(arguments)
     rounds = []
-    with tempfile.TemporaryDirectory() as top:
-        plain, served = Path(top, "plain"), Path(top, "served")
+    with tempfile.TemporaryDirectory() as root:
+        plain, served = Path(root, "plain"), Path(root, "served")
         plain.mkdir()
         served.mkdir()
-        server = subprocess.Popen([sys.executable, "-c", SERVER, served, __file__], stdout=subprocess.PIPE)
+        server = subprocess.Popen([sys.executable, "-c", SERVER_SCRIPT, served, __file__], stdout=subprocess.PIPE)
         assert server.stdout is not None
         try:
             assert server.stdout.readline(), "it did not start"
-            tls = Tls(Path(top))
+            tls = TlsPair(Path(root))
             for _ in range(args.rounds):
-                times = [args.size / write(str(place), args.size, WRITES * args.size) for place in (plain, served)]
-                rounds.append((*times, tls.seconds(args.size)))
+                times = [
+                    args.size / sequential_write_rate(str(directory), args.size, WRITES_PER_ROUND * args.size)
+                    for directory in (plain, served)
+                ]
+                rounds.append((*times, tls.time_transfer(args.size)))
         finally:
-            for path in mount.mounted(str(served)):
-                mount.abort(path)
+            for path in mount.mount_points(str(served)):
+                mount.force_unmount(path)
             server.wait(10)
     names = ("plain directory", "FUSE, nothing kept", "TLS, no network")
-    rows = [(name, f"{median(one) * 1e6:.0f}") for name, one in zip(names, zip(*rounds, strict=True), strict=True)]
-    print(machine_line())
-    print(table((f"{args.size >> 10} KiB", "µs"), rows))
-    turns = median(here / (fuse + crypto) for here, fuse, crypto in rounds)
-    together = median(here / max(fuse, crypto) for here, fuse, crypto in rounds)
-    print(f"of the plain directory: {turns:.2f}; if both could be done at the same time, {together:.2f}")
+    rows = [
+        (name, f"{median(samples) * 1e6:.0f}") for name, samples in zip(names, zip(*rounds, strict=True), strict=True)
+    ]
+    print(describe_host())
+    print(format_table((f"{args.size >> 10} KiB", "µs"), rows))
+    serial_ratio = median(baseline / (fuse + crypto) for baseline, fuse, crypto in rounds)
+    parallel_ratio = median(baseline / max(fuse, crypto) for baseline, fuse, crypto in rounds)
+    print(f"of the plain directory: {serial_ratio:.2f}; if both could be done at the same time, {parallel_ratio:.2f}")
     return 0
 
 

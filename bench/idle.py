@@ -19,20 +19,20 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from bench.failover import machine_line, table
+from bench.failover import describe_host, format_table
 from hasys.lab.cluster import Cluster, address_manifest, group_manifest
 from hasys.lab.lab import Lab, missing
 
 ROLES = ("node", "witness", "store", "guard", "agent", "telemetry")
-SCRAPE = 15.0
+SCRAPE_INTERVAL_SECONDS = 15.0
 """Seconds between two readings of the page for Prometheus."""
-READ = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
-SETTLE = 10.0
+SCRAPE_SCRIPT = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
+SETTLE_SECONDS = 10.0
 """Seconds after the cluster has come to rest: connections are tried again, caches are filled."""
 
 
 @dataclass(frozen=True)
-class Cost:
+class ProcessCost:
     """One process, over the time of the measurement."""
 
     machine: str
@@ -45,13 +45,13 @@ class Cost:
     """Voluntary context switches of all of its threads."""
 
 
-def ticks(pid: int) -> int:
+def cpu_ticks(pid: int) -> int:
     """Processor time of a process so far, in clock ticks."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     return int(fields[11]) + int(fields[12])
 
 
-def wakes(pid: int) -> int:
+def count_wakeups(pid: int) -> int:
     """Voluntary context switches of a process so far."""
     return sum(
         int(line.split()[1])
@@ -61,38 +61,38 @@ def wakes(pid: int) -> int:
     )
 
 
-def memory(pid: int) -> tuple[float, float]:
+def memory_mib(pid: int) -> tuple[float, float]:
     """Resident and proportional MiB."""
-    found = {
+    sizes_kib = {
         key: int(rest.split()[0])
         for key, _, rest in (
             line.partition(":") for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()[1:]
         )
     }
-    return found["Rss"] / 1024, found["Pss"] / 1024
+    return sizes_kib["Rss"] / 1024, sizes_kib["Pss"] / 1024
 
 
-def measure(cluster: Cluster, seconds: float, read: Sequence[str] = ()) -> list[Cost]:
-    """Every process of every member, while the pages of the members in ``read`` are read."""
+def measure_processes(cluster: Cluster, seconds: float, scraped: Sequence[str] = ()) -> list[ProcessCost]:
+    """Every process of every member, while the pages of the members in ``scraped`` are read."""
     pids = [
         (name, role, pid) for name in cluster.members for role in ROLES for pid in cluster.machine(name).processes(role)
     ]
-    before = {pid: (ticks(pid), wakes(pid)) for _, _, pid in pids}
-    begun = time.monotonic()
-    while (left := begun + seconds - time.monotonic()) > 0:
-        for name in read:
+    before = {pid: (cpu_ticks(pid), count_wakeups(pid)) for _, _, pid in pids}
+    start = time.monotonic()
+    while (remaining := start + seconds - time.monotonic()) > 0:
+        for name in scraped:
             url = f"http://{cluster.machine(name).address()}:7414/metrics"
-            cluster.lab.client.run(sys.executable, "-c", READ, url)
-        time.sleep(min(left, SCRAPE))
-    passed = time.monotonic() - begun
+            cluster.lab.client.run(sys.executable, "-c", SCRAPE_SCRIPT, url)
+        time.sleep(min(remaining, SCRAPE_INTERVAL_SECONDS))
+    elapsed = time.monotonic() - start
     hertz = os.sysconf("SC_CLK_TCK")
     return [
-        Cost(
+        ProcessCost(
             name,
             role,
-            100 * (ticks(pid) - before[pid][0]) / hertz / passed,
-            *memory(pid),
-            (wakes(pid) - before[pid][1]) / passed,
+            100 * (cpu_ticks(pid) - before[pid][0]) / hertz / elapsed,
+            *memory_mib(pid),
+            (count_wakeups(pid) - before[pid][1]) / elapsed,
         )
         for name, role, pid in pids
     ]
@@ -105,11 +105,11 @@ def main() -> int:
     parser.add_argument("--telemetry", action="store_true")
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
-    lack = missing()
-    if lack:
-        print(f"bench/idle {lack}", file=sys.stderr)
+    missing_requirement = missing()
+    if missing_requirement:
+        print(f"bench/idle {missing_requirement}", file=sys.stderr)
         return 1
-    host = machine_line()
+    host = describe_host()
     with Lab() as lab:
         cluster = Cluster(lab)
         exporting = cluster.nodes if options.telemetry else ()
@@ -121,23 +121,27 @@ def main() -> int:
         cluster.apply(group_manifest() + address_manifest("10.77.0.100/24"))
         active = cluster.wait_redundant("web")
         cluster.feed.close()
-        time.sleep(SETTLE)
+        time.sleep(SETTLE_SECONDS)
         leader = cluster.status()["cluster"]["leader"]
-        costs = measure(cluster, options.seconds, exporting)
+        costs = measure_processes(cluster, options.seconds, exporting)
     print(f"{host}\nActive {active}, leader {leader}, {options.seconds:g} s")
     rows = []
     for name in dict.fromkeys(c.machine for c in costs):
-        mine = [c for c in costs if c.machine == name]
-        parts = (sum(c.cpu_percent for c in mine), sum(c.resident_mb for c in mine))
-        total = Cost(
-            name, "together", *parts, sum(c.proportional_mb for c in mine), sum(c.wakes_per_second for c in mine)
+        machine_costs = [c for c in costs if c.machine == name]
+        sums = (sum(c.cpu_percent for c in machine_costs), sum(c.resident_mb for c in machine_costs))
+        total = ProcessCost(
+            name,
+            "together",
+            *sums,
+            sum(c.proportional_mb for c in machine_costs),
+            sum(c.wakes_per_second for c in machine_costs),
         )
         rows += [
             [c.machine, c.role, f"{c.cpu_percent:.2f} %", f"{c.resident_mb:.0f} MB", f"{c.proportional_mb:.0f} MB",
              f"{c.wakes_per_second:.0f}"]
-            for c in (*mine, total)
+            for c in (*machine_costs, total)
         ]  # fmt: skip
-    print(table(("machine", "process", "of one core", "resident", "proportional", "wakes/s"), rows))
+    print(format_table(("machine", "process", "of one core", "resident", "proportional", "wakes/s"), rows))
     if options.json:
         options.json.write_text(json.dumps({"machine": host, "costs": [asdict(c) for c in costs]}, indent=1) + "\n")
     return 0

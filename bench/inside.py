@@ -19,7 +19,7 @@ from collections import Counter
 from pathlib import Path
 from types import FrameType
 
-KINDS = 40
+TOP_TYPES = 40
 """So many of the most frequent types of objects are told."""
 
 
@@ -35,24 +35,24 @@ _libc = ctypes.CDLL(None)
 _libc.mallinfo2.restype = _Mallinfo
 
 
-def _pages() -> dict[str, float]:
+def _page_usage() -> dict[str, float]:
     """Resident and proportional size, and the part of it that no file stands behind, in MiB."""
-    found = {}
+    sizes = {}
     for line in Path("/proc/self/smaps_rollup").read_text("ascii").splitlines()[1:]:
         name, _, rest = line.partition(":")
-        found[name] = int(rest.split()[0]) / 1024
-    return {"rss": found["Rss"], "pss": found["Pss"], "anonymous": found["Anonymous"]}
+        sizes[name] = int(rest.split()[0]) / 1024
+    return {"rss": sizes["Rss"], "pss": sizes["Pss"], "anonymous": sizes["Anonymous"]}
 
 
-def census(label: str = "") -> dict[str, object]:
+def sample_memory(label: str = "") -> dict[str, object]:
     """What there is now. ``used``, ``free``, ``mapped``: of the C library's allocator, in MiB; ``blocks``: Python's
-    small objects; ``objects``, ``kinds``: those that its collector knows."""
+    small objects; ``objects``, ``type_counts``: those that its collector knows."""
     blocks = sys.getallocatedblocks()
     info = _libc.mallinfo2()
     mib = 1024.0 * 1024.0
-    kinds = Counter(type(one).__name__ for one in gc.get_objects())
+    type_counts = Counter(type(obj).__name__ for obj in gc.get_objects())
     sizes = {
-        **_pages(),
+        **_page_usage(),
         "used": info.uordblks / mib,
         "free": info.fordblks / mib,
         "mapped": info.hblkhd / mib,
@@ -63,40 +63,40 @@ def census(label: str = "") -> dict[str, object]:
         "label": label,
         **{name: round(value, 2) for name, value in sizes.items()},
         "blocks": blocks,
-        "objects": kinds.total(),
-        "kinds": dict(kinds.most_common(KINDS)),
+        "objects": type_counts.total(),
+        "kinds": dict(type_counts.most_common(TOP_TYPES)),
     }
 
 
-def garbage() -> dict[str, object]:
+def collect_garbage() -> dict[str, object]:
     """Free what only waited for the collector; tell what it was, and which functions' frames were in it."""
     gc.set_debug(gc.DEBUG_SAVEALL)
     gc.collect()
     gc.set_debug(0)
-    kinds = Counter(type(one).__name__ for one in gc.garbage)
-    frames = Counter(one.f_code.co_qualname for one in gc.garbage if isinstance(one, FrameType))
+    type_counts = Counter(type(obj).__name__ for obj in gc.garbage)
+    frames = Counter(obj.f_code.co_qualname for obj in gc.garbage if isinstance(obj, FrameType))
     gc.garbage.clear()
     gc.collect()
-    return {"garbage": dict(kinds.most_common(KINDS)), "frames": dict(frames.most_common(KINDS))}
+    return {"garbage": dict(type_counts.most_common(TOP_TYPES)), "frames": dict(frames.most_common(TOP_TYPES))}
 
 
 def main() -> None:
     """Install the signals, then be hasys."""
-    into = Path(sys.argv[1])
+    output_path = Path(sys.argv[1])
 
-    def write(label: str = "", **more: object) -> None:
-        with into.open("a") as file:
-            file.write(json.dumps({**census(label), **more}) + "\n")
+    def write_sample(label: str = "", **extra: object) -> None:
+        with output_path.open("a") as file:
+            file.write(json.dumps({**sample_memory(label), **extra}) + "\n")
 
-    def settle(*_: object) -> None:
-        write("before")
-        waiting = garbage()
-        write("collected", **waiting)
+    def collect_and_trim(*_: object) -> None:
+        write_sample("before")
+        garbage = collect_garbage()
+        write_sample("collected", **garbage)
         _libc.malloc_trim(0)
-        write("trimmed")
+        write_sample("trimmed")
 
-    signal.signal(signal.SIGUSR1, lambda *_: write())
-    signal.signal(signal.SIGUSR2, settle)
+    signal.signal(signal.SIGUSR1, lambda *_: write_sample())
+    signal.signal(signal.SIGUSR2, collect_and_trim)
     sys.argv[:2] = ["hasys"]
     runpy.run_module("hasys", run_name="__main__")
 

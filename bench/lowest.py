@@ -15,79 +15,86 @@ import sys
 import time
 from dataclasses import fields
 
-from bench.failover import machine_line, table
+from bench.failover import describe_host, format_table
 from hasys.lab.cluster import CommandFailed
 from hasys.lab.lab import missing
 from hasys.lab.shell import LabError
-from hasys.model.timing import PROFILES, Timing, figures
-from tests.lab.endurance.judged import endure
-from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, Stage
+from hasys.model.timing import PROFILES, Timing, timing_settings
+from tests.lab.endurance.judged import run_load
+from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
 from tests.lab.watched import Cluster, Lab
 
-FIXED = ("rtt", "fsync", "agent_grace")
-REST = 10.0
+UNSCALED_FIELDS = ("rtt", "fsync", "agent_grace")
+IDLE_SECONDS = 10.0
 """Seconds over which the cost at rest is taken."""
 
 
-def scaled(factor: float) -> Timing:
+def scaled_timing(factor: float) -> Timing:
     """The profile with every time that is free to choose multiplied; whole microseconds."""
     base = PROFILES["fast"]
     values = {f.name: getattr(base, f.name) for f in fields(base)}
-    return Timing(**{name: value if name in FIXED else round(value * factor, 6) for name, value in values.items()})
+    return Timing(
+        **{name: value if name in UNSCALED_FIELDS else round(value * factor, 6) for name, value in values.items()}
+    )
 
 
-def spelled(timing: Timing) -> dict[str, str]:
+def format_timing(timing: Timing) -> dict[str, str]:
     """As in a manifest."""
-    return {key: f"{value * 1000:g}ms" for key, (_, value) in figures(timing).items()}
+    return {key: f"{value * 1000:g}ms" for key, (_, value) in timing_settings(timing).items()}
 
 
 def measure(factor: float, options: argparse.Namespace) -> list[str]:
     """One row."""
-    timing = scaled(factor)
+    timing = scaled_timing(factor)
     name = f"x {factor:g} (ttl {timing.ttl * 1000:.0f} ms)"
     with Lab() as lab:
         cluster = Cluster(lab, profile="fast")
         cluster.start()
         cluster.wait_ready()
         try:
-            cluster.retime(spelled(timing))
+            cluster.retime(format_timing(timing))
         except CommandFailed as e:
             return [name, f"refused: {e.said.strip()}"]
         cluster.apply(MANIFEST)
         cluster.wait_running(GROUP)
-        stage = Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
-        row = [name, f"{timing.failover_bound * 1000:.0f} ms", _rest(stage), _lost(stage, options.runs)]
-        row += [_loaded(stage, load, options.seconds) for load in options.loads.split(",")]
+        env = FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+        row = [
+            name,
+            f"{timing.failover_bound * 1000:.0f} ms",
+            _measure_idle_cpu(env),
+            _measure_power_losses(env, options.runs),
+        ]
+        row += [_measure_overload(env, load, options.seconds) for load in options.loads.split(",")]
         return row
 
 
-def _rest(stage: Stage) -> str:
-    active = stage.machine(stage.settle())
+def _measure_idle_cpu(env: FailoverEnv) -> str:
+    active = env.machine(env.settle())
     before = active.usage().cpu
-    time.sleep(REST)
-    return f"{100 * (active.usage().cpu - before) / REST:.1f} %"
+    time.sleep(IDLE_SECONDS)
+    return f"{100 * (active.usage().cpu - before) / IDLE_SECONDS:.1f} %"
 
 
-def _lost(stage: Stage, runs: int) -> str:
+def _measure_power_losses(env: FailoverEnv, runs: int) -> str:
     """Power losses of the Active: median and worst outage."""
     outages = []
     for _ in range(runs):
-        active = stage.settle()
-        struck = time.monotonic()
-        stage.lab.power_off(active)
-        stage.probe.wait_answer(60, since=time.monotonic())
-        outages.append(stage.probe.outage(struck).longest)
-        stage.watch.assert_never_two(struck)
+        active = env.settle()
+        injected_at = time.monotonic()
+        env.lab.power_off(active)
+        env.probe.wait_answer(60, since=time.monotonic())
+        outages.append(env.probe.outage(injected_at).longest)
+        env.watch.assert_never_two(injected_at)
     return f"{statistics.median(outages) * 1000:.0f}, {max(outages) * 1000:.0f} ms" if outages else "-"
 
 
-def _loaded(stage: Stage, load: str, seconds: float) -> str:
+def _measure_overload(env: FailoverEnv, load: str, seconds: float) -> str:
     try:
-        result = endure(stage, load, None, seconds)
+        result = run_load(env, load, None, seconds)
     except (LabError, TimeoutError, AssertionError) as e:
         return f"FAILED: {str(e).splitlines()[0]}"
-    moved = f"moved {len(result.moves)} times" if not result.well else "nothing moved"
-    return f"{moved}, elections {result.terms}, longest {result.longest * 1000:.0f} ms"
+    moved = f"moved {len(result.move_events)} times" if not result.passed else "nothing moved"
+    return f"{moved}, elections {result.elections}, longest {result.longest_outage * 1000:.0f} ms"
 
 
 def main() -> int:
@@ -98,16 +105,16 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=60.0, help="of each load")
     parser.add_argument("--loads", default="processors,disk")
     options = parser.parse_args()
-    if lack := missing():
-        print(f"bench/lowest {lack}", file=sys.stderr)
+    if missing_requirement := missing():
+        print(f"bench/lowest {missing_requirement}", file=sys.stderr)
         return 1
-    print(machine_line())
-    head = ("timings", "bound", "Active at rest", "power loss: median, worst", *options.loads.split(","))
+    print(describe_host())
+    header = ("timings", "bound", "Active at rest", "power loss: median, worst", *options.loads.split(","))
     rows = []
     for factor in options.factors.split(","):
         rows.append(measure(float(factor), options))
         print("; ".join(rows[-1]), flush=True)
-    print("\n" + table(head, [row + [""] * (len(head) - len(row)) for row in rows]))
+    print("\n" + format_table(header, [row + [""] * (len(header) - len(row)) for row in rows]))
     return 0
 
 

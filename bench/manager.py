@@ -31,30 +31,30 @@ import psutil
 import websockets
 from playwright.sync_api import CDPSession, Page, sync_playwright
 
-from hasys.api.client.tls import SERVER_OPTIONS, Identity
-from hasys.cli.folders import write_client_folder
-from hasys.cli.pki import Authority
+from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
+from hasys.cli.folders import write_client_dir
+from hasys.cli.pki import CertificateAuthority
 from hasys.files import write_new
-from hasys.manager.accounts import Accounts
+from hasys.manager.accounts import AccountStore
 from hasys.manager.database import Database
-from hasys.manager.home import Home
-from hasys.manager.sessions import Sessions
+from hasys.manager.home import DataDirectory
+from hasys.manager.sessions import SessionStore
 from hasys.manager.v1 import manager_pb2
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-CLUSTERS, GROUPS, BROWSERS = 50, 10, 20
-PORT, FIRST = 7543, 20_000
-SITE = f"https://127.0.0.1:{PORT}"
-CHANGES = 5.0
+CLUSTERS, GROUPS_PER_CLUSTER, BROWSERS = 50, 10, 20
+MANAGER_PORT, FIRST_CLUSTER_PORT = 7543, 20_000
+MANAGER_URL = f"https://127.0.0.1:{MANAGER_PORT}"
+CHANGES_PER_SECOND = 5.0
 """A second, of all clusters together."""
-PERSON = "bench"
-OPENED = 5
+USER_NAME = "bench"
+PAGE_LOADS = 5
 """Times that the first page is opened."""
 NODES = ("n1", "n2", "w")
 
 
-class Simulated:
+class SimulatedCluster:
     """One cluster: what its leader would tell."""
 
     def __init__(self, name: str) -> None:
@@ -64,17 +64,17 @@ class Simulated:
         view.name, view.leader, view.quorum, view.voters, view.profile = name, "n1", True, 3, "default"
         view.failover_bound.FromMilliseconds(2300)
         for node in NODES:
-            one = self.status.nodes.add(name=node, role="Witness" if node == "w" else "Voter", state="Ready")
-            one.lease.valid, one.guard.armed = node != "w", node != "w"
-        for number in range(GROUPS):
+            node_status = self.status.nodes.add(name=node, role="Witness" if node == "w" else "Voter", state="Ready")
+            node_status.lease.valid, node_status.guard.armed = node != "w", node != "w"
+        for number in range(GROUPS_PER_CLUSTER):
             group = self.status.groups.add(
                 name=f"{name}-g{number}", phase="Running", active="n1", epoch=1, redundant=True, failover_mode="Auto"
             )
             group.nodes.update({"n1": "Active", "n2": "Standby"})
-            for kind, step in (("VirtualIP", "ip"), ("Application", "app")):
-                group.resources.add(kind=kind, name=f"{group.name}-{step}", node="n1", state="Running")
+            for kind, suffix in (("VirtualIP", "ip"), ("Application", "app")):
+                group.resources.add(kind=kind, name=f"{group.name}-{suffix}", node="n1", state="Running")
 
-    async def change(self) -> None:
+    async def change_group(self) -> None:
         """A group has a new reason: the time."""
         group = random.choice(self.status.groups)
         group.redundant, group.phase = False, "Degraded"
@@ -98,20 +98,20 @@ class Simulated:
                     continue
 
     async def watch_objects(self, request: bytes, context: Any) -> AsyncIterator[bytes]:
-        answer = api.WatchResponse(resource_version=1)
-        access = pb.Access(metadata=pb.Metadata(name=PERSON, uid="1-1", resource_version=1))
-        access.spec.person = PERSON
-        answer.changes.add(object=pb.Object(access=access))
+        response = api.WatchResponse(resource_version=1)
+        access = pb.Access(metadata=pb.Metadata(name=USER_NAME, uid="1-1", resource_version=1))
+        access.spec.person = USER_NAME
+        response.changes.add(object=pb.Object(access=access))
         for group in self.status.groups:
-            one = pb.Group(metadata=pb.Metadata(name=group.name, uid=f"1-{group.name}", resource_version=1))
-            answer.changes.add(object=pb.Object(group=one))
-        answer.changes.add(type=api.WatchResponse.SYNCED)
-        yield answer.SerializeToString()
+            group_object = pb.Group(metadata=pb.Metadata(name=group.name, uid=f"1-{group.name}", resource_version=1))
+            response.changes.add(object=pb.Object(group=group_object))
+        response.changes.add(type=api.WatchResponse.SYNCED)
+        yield response.SerializeToString()
         await asyncio.Event().wait()
 
 
-class Handler(grpc.GenericRpcHandler):
-    def __init__(self, cluster: Simulated) -> None:
+class RpcHandler(grpc.GenericRpcHandler):
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self._calls = {
             "/hasys.v1.Status/Watch": grpc.unary_stream_rpc_method_handler(cluster.watch_status),
             "/hasys.v1.Resources/Watch": grpc.unary_stream_rpc_method_handler(cluster.watch_objects),
@@ -121,52 +121,54 @@ class Handler(grpc.GenericRpcHandler):
         return self._calls.get(handler_call_details.method)
 
 
-def simulate(folder: Path) -> None:
+def serve_clusters(directory: Path) -> None:
     """Every cluster, until this process is ended."""
 
     async def run() -> None:
-        clusters = [Simulated(f"c{number}") for number in range(CLUSTERS)]
+        clusters = [SimulatedCluster(f"c{number}") for number in range(CLUSTERS)]
         servers = []
         for number, cluster in enumerate(clusters):
-            identity = Identity(folder / "ca.crt", folder / "node.crt", folder / "node.key").server()
+            identity = TlsIdentity(
+                directory / "ca.crt", directory / "node.crt", directory / "node.key"
+            ).server_credentials()
             server = grpc.aio.server(options=list(SERVER_OPTIONS))
-            server.add_generic_rpc_handlers((Handler(cluster),))
-            server.add_secure_port(f"127.0.0.1:{FIRST + number}", identity)
+            server.add_generic_rpc_handlers((RpcHandler(cluster),))
+            server.add_secure_port(f"127.0.0.1:{FIRST_CLUSTER_PORT + number}", identity)
             await server.start()
             servers.append(server)
         while True:
-            await asyncio.sleep(random.expovariate(CHANGES))
-            await random.choice(clusters if random.random() < 0.5 else clusters[:1]).change()
+            await asyncio.sleep(random.expovariate(CHANGES_PER_SECOND))
+            await random.choice(clusters if random.random() < 0.5 else clusters[:1]).change_group()
 
     asyncio.run(run())
 
 
-async def prepare(folder: Path) -> str:
+async def prepare(directory: Path) -> str:
     """Keys, the manager's folder with all clusters, and a session of somebody; returns its secret."""
-    authority = Authority.create("bench", "bench")
-    node, admin = authority.issue_node("n1", ["127.0.0.1"]), authority.issue_admin("admin")
-    write_new(folder / "ca.crt", authority.issued.certificate_pem)
-    write_new(folder / "node.crt", node.certificate_pem)
-    write_new(folder / "node.key", node.key_pem)
-    home = Home(folder / "manager")
-    home.make()
+    ca = CertificateAuthority.create("bench", "bench")
+    node, admin = ca.issue_node("n1", ["127.0.0.1"]), ca.issue_admin("admin")
+    write_new(directory / "ca.crt", ca.issued.certificate_pem)
+    write_new(directory / "node.crt", node.certificate_pem)
+    write_new(directory / "node.key", node.key_pem)
+    data_dir = DataDirectory(directory / "manager")
+    data_dir.create()
     for number in range(CLUSTERS):
-        place = home.clusters / f"c{number}"
-        write_client_folder(place, authority, admin, f"c{number}", [f"127.0.0.1:{FIRST + number}"])
-    database = Database(home.database)
-    accounts = Accounts(database, time.time, time.monotonic)
-    await accounts.enter(await accounts.first_link(), PERSON, "horse battery")
-    secret = await Sessions(database, time.time, time.monotonic).begin(PERSON, "127.0.0.1", "bench")
+        client_dir = data_dir.clusters / f"c{number}"
+        write_client_dir(client_dir, ca, admin, f"c{number}", [f"127.0.0.1:{FIRST_CLUSTER_PORT + number}"])
+    database = Database(data_dir.database_url)
+    accounts = AccountStore(database, time.time, time.monotonic)
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), USER_NAME, "horse battery")
+    secret = await SessionStore(database, time.time, time.monotonic).create(USER_NAME, "127.0.0.1", "bench")
     database.close()
     return secret
 
 
-async def read(secret: str, until: float, latencies: list[float]) -> None:
+async def read_stream(secret: str, deadline: float, latencies: list[float]) -> None:
     """One browser's stream; notes how old each change is when it comes."""
     context = ssl._create_unverified_context()
     cookie = {"Cookie": f"hasys-session={secret}"}
     async with websockets.connect(
-        f"wss://127.0.0.1:{PORT}/api/live", ssl=context, additional_headers=cookie, max_size=None
+        f"wss://127.0.0.1:{MANAGER_PORT}/api/live", ssl=context, additional_headers=cookie, max_size=None
     ) as socket:
         first = True
         async for message in socket:
@@ -176,23 +178,23 @@ async def read(secret: str, until: float, latencies: list[float]) -> None:
                 for cluster in live.clusters:
                     latencies += [now - float(g.view.reason[3:]) for g in cluster.groups if g.view.reason]
             first = False
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 return
 
 
-def read_many(secret: str, seconds: float, results: Any) -> None:
+def read_streams(secret: str, seconds: float, results: Any) -> None:
     """The streams of all browsers but one."""
 
     async def run() -> list[float]:
         latencies: list[float] = []
-        until = time.monotonic() + seconds
-        await asyncio.gather(*(read(secret, until, latencies) for _ in range(BROWSERS - 1)))
+        deadline = time.monotonic() + seconds
+        await asyncio.gather(*(read_stream(secret, deadline, latencies) for _ in range(BROWSERS - 1)))
         return latencies
 
     results.put(asyncio.run(run()))
 
 
-SEEN = """() => {
+OBSERVE_CHANGES_JS = """() => {
   window.seen = []
   const began = Date.now()
   new MutationObserver((changes) => {
@@ -206,17 +208,17 @@ SEEN = """() => {
 
 
 @contextmanager
-def chromium(secret: str) -> Iterator[Page]:
+def chromium_page(secret: str) -> Iterator[Page]:
     """A real browser of somebody who has logged in, with nothing in its cache."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path="/usr/bin/chromium")
         context = browser.new_context(ignore_https_errors=True, viewport={"width": 1440, "height": 900})
-        context.add_cookies([{"name": "hasys-session", "value": secret, "url": SITE, "secure": True}])
+        context.add_cookies([{"name": "hasys-session", "value": secret, "url": MANAGER_URL, "secure": True}])
         yield context.new_page()
         browser.close()
 
 
-FIRST_GROUP = """() => new Promise((done) => {
+WAIT_FIRST_GROUP_JS = """() => new Promise((done) => {
   const look = () =>
     requestAnimationFrame(() => {
       const there = [...document.querySelectorAll('tbody tr')].some((row) => row.textContent.includes('-g'))
@@ -227,33 +229,33 @@ FIRST_GROUP = """() => new Promise((done) => {
 })"""
 
 
-def open_page(secret: str) -> dict[str, float]:
+def measure_page_load(secret: str) -> dict[str, float]:
     """From the address typed until the first groups are there, nothing cached: the best of several times."""
-    took, busy, worked = [], [], []
-    for _ in range(OPENED):
-        with chromium(secret) as page:
+    load_times, cpu_times, thread_times = [], [], []
+    for _ in range(PAGE_LOADS):
+        with chromium_page(secret) as page:
             page.goto("about:blank")  # a browser that has just started is not counted
             session = page.context.new_cdp_session(page)
             session.send("Performance.enable", {"timeDomain": "threadTicks"})
-            before = _processor_time()
-            page.goto(SITE, wait_until="commit")
-            took.append(page.evaluate(FIRST_GROUP) / 1000)
-            busy.append(_processor_time() - before)
-            worked.append(_tasks(session))
+            before = _browser_cpu_seconds()
+            page.goto(MANAGER_URL, wait_until="commit")
+            load_times.append(page.evaluate(WAIT_FIRST_GROUP_JS) / 1000)
+            cpu_times.append(_browser_cpu_seconds() - before)
+            thread_times.append(_page_thread_seconds(session))
     return {
-        "first page, s": min(took),
-        "first page, s of processor": min(busy),
-        "of that the page's own thread, s": min(worked),
+        "first page, s": min(load_times),
+        "first page, s of processor": min(cpu_times),
+        "of that the page's own thread, s": min(thread_times),
     }
 
 
-def _processor_time() -> float:
+def _browser_cpu_seconds() -> float:
     """Seconds that the browser has used, all its processes together."""
-    times = [one.cpu_times() for one in psutil.Process().children(recursive=True) if one.name().startswith("chrom")]
-    return sum(one.user + one.system for one in times)
+    times = [item.cpu_times() for item in psutil.Process().children(recursive=True) if item.name().startswith("chrom")]
+    return sum(item.user + item.system for item in times)
 
 
-SCROLL = """(pixels) => new Promise((done) => {
+SCROLL_JS = """(pixels) => new Promise((done) => {
   const frames = []
   let way = pixels
   const step = (now) => {
@@ -265,54 +267,66 @@ SCROLL = """(pixels) => new Promise((done) => {
   }
   requestAnimationFrame(step)
 })"""
-A_FRAME = 100
+PIXELS_PER_FRAME = 100
 """Pixels: at 60 frames a second somebody sees all 500 groups pass in three seconds."""
 
 
-def scroll(secret: str) -> dict[str, float]:
+def measure_scrolling(secret: str) -> dict[str, float]:
     """To the last group and back. 60 frames a second leave the page 16.7 ms of work for each, beside the live news."""
-    with chromium(secret) as page:
-        page.goto(SITE)
+    with chromium_page(secret) as page:
+        page.goto(MANAGER_URL)
         page.get_by_role("row").filter(has_text="-g").first.wait_for()
         page.wait_for_timeout(1000)
         session = page.context.new_cdp_session(page)
         session.send("Performance.enable", {"timeDomain": "threadTicks"})  # not the wall clock: others work here
-        rest, began = _tasks(session), time.monotonic()
+        idle_before, start = _page_thread_seconds(session), time.monotonic()
         page.wait_for_timeout(3000)
-        news = (_tasks(session) - rest) / (time.monotonic() - began)
-        before = _tasks(session)
-        frames = page.evaluate(SCROLL, A_FRAME)
-        worked = _tasks(session) - before - news * (frames[-1] - frames[0]) / 1000
+        update_load = (_page_thread_seconds(session) - idle_before) / (time.monotonic() - start)
+        before = _page_thread_seconds(session)
+        frames = page.evaluate(SCROLL_JS, PIXELS_PER_FRAME)
+        scroll_work = _page_thread_seconds(session) - before - update_load * (frames[-1] - frames[0]) / 1000
     gaps = [later - earlier for earlier, later in itertools.pairwise(frames)]
     return {
         "scrolling, frames a second": 1000 / statistics.mean(gaps),
-        "work for a frame, ms of processor": worked * 1000 / len(gaps),
+        "work for a frame, ms of processor": scroll_work * 1000 / len(gaps),
     }
 
 
-def _tasks(session: CDPSession) -> float:
+def _page_thread_seconds(session: CDPSession) -> float:
     """Seconds that the page's thread has worked."""
-    metrics = {one["name"]: one["value"] for one in session.send("Performance.getMetrics")["metrics"]}
+    metrics = {metric["name"]: metric["value"] for metric in session.send("Performance.getMetrics")["metrics"]}
     return metrics["TaskDuration"]
 
 
-def look(secret: str, seconds: float) -> dict[str, float]:
+def measure_render_latency(secret: str, seconds: float) -> dict[str, float]:
     """How long until a change is text."""
-    with chromium(secret) as page:
-        page.goto(f"{SITE}/?find=c0-g")  # all groups of one cluster are in view, and half of the changes are there
+    with chromium_page(secret) as page:
+        page.goto(
+            f"{MANAGER_URL}/?find=c0-g"
+        )  # all groups of one cluster are in view, and half of the changes are there
         page.get_by_role("row").filter(has_text="c0-g0").first.wait_for()
-        page.evaluate(SEEN)
+        page.evaluate(OBSERVE_CHANGES_JS)
         page.wait_for_timeout(seconds * 1000)
-        newest: dict[str, float] = {}
+        first_ages: dict[str, float] = {}
         for change, age in page.evaluate("window.seen"):
-            newest.setdefault(change, age)
-    ages = sorted(newest.values())
+            first_ages.setdefault(change, age)
+    ages = sorted(first_ages.values())
     return {"changes seen": len(ages), "to pixel p95, ms": ages[int(len(ages) * 0.95)]}
 
 
 @contextmanager
-def manager(folder: Path) -> Iterator[psutil.Process]:
-    command = [sys.executable, "-m", "hasys", "manager", "run", "--data", str(folder), "--listen", f"127.0.0.1:{PORT}"]
+def run_manager(directory: Path) -> Iterator[psutil.Process]:
+    command = [
+        sys.executable,
+        "-m",
+        "hasys",
+        "manager",
+        "run",
+        "--data",
+        str(directory),
+        "--listen",
+        f"127.0.0.1:{MANAGER_PORT}",
+    ]
     with subprocess.Popen(command, env={**os.environ, "HASYS_LOG": "WARNING"}, stdout=subprocess.PIPE) as process:
         assert process.stdout
         process.stdout.readline()
@@ -326,36 +340,36 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=30)
     parser.add_argument("--json", type=Path)
-    asked = parser.parse_args()
+    options = parser.parse_args()
     spawn = multiprocessing.get_context("spawn")
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        secret = asyncio.run(prepare(folder))
-        clusters = spawn.Process(target=simulate, args=(folder,), daemon=True)
+        directory = Path(name)
+        secret = asyncio.run(prepare(directory))
+        clusters = spawn.Process(target=serve_clusters, args=(directory,), daemon=True)
         clusters.start()
         try:
-            with manager(folder / "manager") as process:
+            with run_manager(directory / "manager") as process:
                 time.sleep(10)  # every cluster is heard
-                found = open_page(secret) | scroll(secret)
+                report = measure_page_load(secret) | measure_scrolling(secret)
                 results = spawn.Queue()
-                browsers = spawn.Process(target=read_many, args=(secret, asked.seconds + 15, results), daemon=True)
+                browsers = spawn.Process(target=read_streams, args=(secret, options.seconds + 15, results), daemon=True)
                 browsers.start()
                 time.sleep(5)  # every stream is open
-                before, began = process.cpu_times(), time.monotonic()
-                found |= look(secret, asked.seconds)
-                after, took = process.cpu_times(), time.monotonic() - began
-                used = after.user + after.system - before.user - before.system
-                found |= {"manager, cores": used / took, "manager, MB": process.memory_info().rss / 1e6}
+                before, start = process.cpu_times(), time.monotonic()
+                report |= measure_render_latency(secret, options.seconds)
+                after, elapsed = process.cpu_times(), time.monotonic() - start
+                cpu_used = after.user + after.system - before.user - before.system
+                report |= {"manager, cores": cpu_used / elapsed, "manager, MB": process.memory_info().rss / 1e6}
                 latencies = results.get(timeout=120)
-                found["to stream p95, ms"] = statistics.quantiles(latencies, n=20)[-1]
+                report["to stream p95, ms"] = statistics.quantiles(latencies, n=20)[-1]
         finally:
             clusters.terminate()
             clusters.join()
-    found["load of the machine"] = os.getloadavg()[0]
-    for what, value in found.items():
-        print(f"{what:<34} {value:8.2f}")
-    if asked.json:
-        asked.json.write_text(json.dumps(found, indent=2) + "\n")
+    report["load of the machine"] = os.getloadavg()[0]
+    for label, value in report.items():
+        print(f"{label:<34} {value:8.2f}")
+    if options.json:
+        options.json.write_text(json.dumps(report, indent=2) + "\n")
 
 
 if __name__ == "__main__":

@@ -17,54 +17,54 @@ from pathlib import Path
 
 import anyio
 
-from hasys.monitors.catalogue import Catalogue, complete, pace_of, settings_of
-from hasys.monitors.commands import Commands
+from hasys.monitors.catalogue import CheckFactory, check_schedule, evaluation_policy, with_defaults
+from hasys.monitors.commands import MonitorCommandRunner
 from hasys.monitors.evaluation import Verdict
-from hasys.monitors.port import Surroundings
-from hasys.monitors.watcher import Outside, Watcher
+from hasys.monitors.port import CheckContext
+from hasys.monitors.watcher import MonitorCallbacks, MonitorTask
 from hasys.netlink import Link
-from hasys.resources.cgroup import Cgroup, base_of
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
-LIMIT = 3.0
+MAX_CPU_PERCENT = 3.0
 """Percent of one core."""
-BYSTANDERS = 1000
+IDLE_PROCESSES = 1000
 
 
-class Machine:
+class FakeAgentState:
     """Everything is well."""
 
     def link(self, name: str) -> Link | None:
         return Link(name, 2, b"", up=True, carrier=True)
 
-    def holder(self, address: str) -> str:
+    def interface_of(self, address: str) -> str:
         return "eth0"
 
-    def addresses(self, group: str) -> Mapping[str, str]:
+    def virtual_ips(self, group: str) -> Mapping[str, str]:
         return {"ip": "10.0.0.1"}
 
-    def replicated(self, group: str) -> Mapping[str, tuple[str, str]]:
+    def replicated_volumes(self, group: str) -> Mapping[str, tuple[str, str]]:
         return {}
 
-    def group(self, name: str) -> pb.GroupStatus | None:
+    def group_status(self, name: str) -> pb.GroupStatus | None:
         return pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n1"))
 
-    async def own(self) -> Mapping[str, str]:
+    async def check_own_processes(self) -> Mapping[str, str]:
         return {"Guard": "", "Store": ""}
 
 
-def fifty(web: int) -> Iterator[mpb.MonitorSpec]:
+def monitor_specs(web_port: int) -> Iterator[mpb.MonitorSpec]:
     """A mix as a busy server has it: half of them about processes."""
     for number in range(15):
         yield mpb.MonitorSpec(process=mpb.ProcessMonitor(names=["sleep", f"none-{number}"], need=mpb.Any))
         yield mpb.MonitorSpec(process=mpb.ProcessMonitor(patterns=["*sleep 86400*"]))
     for _ in range(3):
         yield mpb.MonitorSpec(process_count=mpb.ProcessCountMonitor(name="sleep", minimum=1))
-        yield mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=web))
+        yield mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=web_port))
         yield mpb.MonitorSpec(mount=mpb.MountMonitor(paths=["/"], read_only_allowed=True))
     for _ in range(2):
-        yield mpb.MonitorSpec(http=mpb.HttpMonitor(url=f"http://127.0.0.1:{web}/"))
+        yield mpb.MonitorSpec(http=mpb.HttpMonitor(url=f"http://127.0.0.1:{web_port}/"))
         yield mpb.MonitorSpec(ping=mpb.PingMonitor(addresses=["127.0.0.1"]))
         yield mpb.MonitorSpec(script=mpb.ScriptMonitor(command=["true"]))
     yield mpb.MonitorSpec(volume=mpb.VolumeMonitor(path="/", used_limit=100))
@@ -75,13 +75,13 @@ def fifty(web: int) -> Iterator[mpb.MonitorSpec]:
 
 
 @contextmanager
-def bystanders() -> Iterator[int]:
+def background_processes() -> Iterator[int]:
     """Processes that only exist, and a web server; its port."""
-    children = [subprocess.Popen(["sleep", "86400"]) for _ in range(BYSTANDERS)]
+    children = [subprocess.Popen(["sleep", "86400"]) for _ in range(IDLE_PROCESSES)]
     port = 20_000 + os.getpid() % 10_000
-    quiet = subprocess.DEVNULL
+    devnull = subprocess.DEVNULL
     command = [sys.executable, "-m", "http.server", str(port), "--bind", "127.0.0.1", "--directory", "/proc/net"]
-    children.append(subprocess.Popen(command, stdout=quiet, stderr=quiet))
+    children.append(subprocess.Popen(command, stdout=devnull, stderr=devnull))
     try:
         yield port
     finally:
@@ -91,39 +91,41 @@ def bystanders() -> Iterator[int]:
             child.wait()
 
 
-def spent() -> tuple[float, float]:
+def cpu_seconds() -> tuple[float, float]:
     """Seconds of processor time: of this process, and of the commands that it ran."""
     own, children = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
     return own.ru_utime + own.ru_stime, children.ru_utime + children.ru_stime
 
 
-async def measure(seconds: float, web: int, base: Cgroup) -> tuple[float, float, int, int]:
+async def measure(seconds: float, web_port: int, base: Cgroup) -> tuple[float, float, int, int]:
     """Percent of one core for ourselves and for commands; monitors, and how many are well."""
-    catalogue = Catalogue()
-    watchers = []
-    for number, spec in enumerate(fifty(web)):
-        spec = complete(spec)
-        commands = Commands(Cgroup(base.path / f"m{number}"))
-        check = catalogue.make(spec, Surroundings("web", f"m{number}", commands, Machine(), "n1"))
-        outside = Outside(_ignore, lambda reason, cause: None, lambda: None, lambda value, unit: None, _nothing)
-        watchers.append(Watcher(check, settings_of(spec), pace_of(spec), outside))
+    factory = CheckFactory()
+    monitors = []
+    for number, spec in enumerate(monitor_specs(web_port)):
+        spec = with_defaults(spec)
+        commands = MonitorCommandRunner(Cgroup(base.path / f"m{number}"))
+        check = factory.create(spec, CheckContext("web", f"m{number}", commands, FakeAgentState(), "n1"))
+        callbacks = MonitorCallbacks(
+            _ignore_verdict, lambda reason, cause: None, lambda: None, lambda value, unit: None, _return_empty
+        )
+        monitors.append(MonitorTask(check, evaluation_policy(spec), check_schedule(spec), callbacks))
     async with anyio.create_task_group() as tasks:
-        for watcher in watchers:
-            tasks.start_soon(watcher.run)
+        for monitor in monitors:
+            tasks.start_soon(monitor.run)
         await anyio.sleep(11)  # two rounds: what is read once is read
-        before = spent()
+        before = cpu_seconds()
         await anyio.sleep(seconds)
-        after = spent()
+        after = cpu_seconds()
         tasks.cancel_scope.cancel()
-    own, children = (100 * (late - early) / seconds for early, late in zip(before, after, strict=True))
-    return own, children, len(watchers), sum(w.verdict.state.value == "Ok" for w in watchers)
+    own, children = (100 * (last - first) / seconds for first, last in zip(before, after, strict=True))
+    return own, children, len(monitors), sum(w.verdict.state.value == "Ok" for w in monitors)
 
 
-def _ignore(verdict: Verdict) -> None:
+def _ignore_verdict(verdict: Verdict) -> None:
     return
 
 
-async def _nothing() -> str:
+async def _return_empty() -> str:
     return ""
 
 
@@ -132,14 +134,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=60.0)
     seconds = parser.parse_args().seconds
-    base = Cgroup(Path(base_of(f"bench-monitors-{os.getpid()}")))
-    with bystanders() as web:
+    base = Cgroup(Path(node_cgroup_path(f"bench-monitors-{os.getpid()}")))
+    with background_processes() as web_port:
         processes = sum(name.isdecimal() for name in os.listdir("/proc"))
-        own, children, monitors, well = anyio.run(measure, seconds, web, base)
+        own, children, monitors, healthy = anyio.run(measure, seconds, web_port, base)
     base.remove()
-    print(f"{monitors} monitors ({well} well) every 5 s, {processes} processes, {seconds:g} s:")
+    print(f"{monitors} monitors ({healthy} well) every 5 s, {processes} processes, {seconds:g} s:")
     print(f"  {own:.2f} % of one core for the monitors, {children:.2f} % for the commands that they run")
-    return 0 if own + children < LIMIT and well == monitors else 1
+    return 0 if own + children < MAX_CPU_PERCENT and healthy == monitors else 1
 
 
 if __name__ == "__main__":

@@ -39,9 +39,11 @@ nodelist {{
 }}
 """
 
-_NODE = "  node {{\n name: {name}\n nodeid: {host}\n ring0_addr: 10.77.0.{host}\n ring1_addr: 10.78.0.{host}\n }}"
+_NODE_CONFIG = (
+    "  node {{\n name: {name}\n nodeid: {host}\n ring0_addr: 10.77.0.{host}\n ring1_addr: 10.78.0.{host}\n }}"
+)
 
-_BOOT = """
+_BOOT_SCRIPT = """
 set -e
 if [ ! -e /run/mounted ]; then
   mount -t tmpfs tmpfs /dev/shm
@@ -59,7 +61,7 @@ corosync -f -c "$1" &
 exec pacemakerd
 """
 
-_RESOURCES = """\
+_RESOURCE_XML = """\
 <primitive id="vip" class="ocf" provider="heartbeat" type="IPaddr2">
   <instance_attributes id="vip-a">
     <nvpair id="vip-ip" name="ip" value="{address}"/><nvpair id="vip-mask" name="cidr_netmask" value="{prefix}"/>
@@ -70,7 +72,7 @@ _RESOURCES = """\
 </primitive>"""
 
 
-def missing() -> str | None:
+def missing_requirement() -> str | None:
     """What this machine lacks; None: nothing."""
     for program in ("corosync", "pacemakerd", "crm_resource", "cibadmin"):
         if shutil.which(program) is None:
@@ -78,7 +80,7 @@ def missing() -> str | None:
     return None
 
 
-class Pacemaker:
+class PacemakerCluster:
     """A running cluster in a lab."""
 
     def __init__(self, lab: Lab, nodes: Mapping[str, int], voter: str, address: str, token: int | None) -> None:
@@ -87,49 +89,51 @@ class Pacemaker:
         self._nodes = tuple(nodes)
         self._members = {**nodes, voter: len(nodes) + 1}
         config = lab.record.data / "corosync.conf"
-        listed = "\n".join(_NODE.format(name=n, host=h) for n, h in self._members.items())
-        config.write_text(_CONFIG.format(token=f"token: {token}" if token else "", nodes=listed), encoding="ascii")
+        node_list = "\n".join(_NODE_CONFIG.format(name=n, host=h) for n, h in self._members.items())
+        config.write_text(_CONFIG.format(token=f"token: {token}" if token else "", nodes=node_list), encoding="ascii")
         for name, host in self._members.items():
             disk = lab.record.data / name
-            lab.machine(name, host, ("sh", "-c", _BOOT, str(disk), str(config)))
-        until(lambda: len(self._online()) == len(self._members), 90, "every Pacemaker node to be online")
+            lab.machine(name, host, ("sh", "-c", _BOOT_SCRIPT, str(disk), str(config)))
+        until(lambda: len(self._online_nodes()) == len(self._members), 90, "every Pacemaker node to be online")
         first = lab.machines[self._nodes[0]]
         for option, value in (("stonith-enabled", "false"), ("no-quorum-policy", "stop")):
             first.run("crm_attribute", "-t", "crm_config", "-n", option, "-v", value)
         ip, _, prefix = address.partition("/")
-        first.run("cibadmin", "-o", "resources", "-C", "-X", _RESOURCES.format(address=ip, prefix=prefix))
-        first.run("cibadmin", "-o", "constraints", "-C", "-X", _never(voter))
+        first.run("cibadmin", "-o", "resources", "-C", "-X", _RESOURCE_XML.format(address=ip, prefix=prefix))
+        first.run("cibadmin", "-o", "constraints", "-C", "-X", _ban_constraint(voter))
 
-    def settle(self) -> None:
+    def stabilize(self) -> None:
         """Every node on and online, the address started, no order to move left."""
         for name in self._members:
             if not self._lab.machines[name].on:
                 self._lab.power_on(name)
-        until(lambda: len(self._online()) == len(self._members), 90, "every Pacemaker node to be online")
-        self._any().run("crm_resource", "--clear", "-r", "vip")
-        until(partial(self._idle), 60, "Pacemaker to come to rest")
+        until(lambda: len(self._online_nodes()) == len(self._members), 90, "every Pacemaker node to be online")
+        self._any_running_machine().run("crm_resource", "--clear", "-r", "vip")
+        until(partial(self._is_stable), 60, "Pacemaker to come to rest")
 
     def move(self, away_from: str) -> None:
         """The orderly move."""
-        to = next(n for n in self._nodes if n != away_from)
-        self._lab.machines[to].run("crm_resource", "--move", "-r", "vip", "-N", to)
+        target = next(n for n in self._nodes if n != away_from)
+        self._lab.machines[target].run("crm_resource", "--move", "-r", "vip", "-N", target)
 
-    def _any(self) -> Machine:
+    def _any_running_machine(self) -> Machine:
         return next(m for n in self._members if (m := self._lab.machines[n]).on)
 
     def _status(self) -> ElementTree.Element | None:
         try:
-            return ElementTree.fromstring(self._any().run("crm_mon", "-1", "--output-as=xml", timeout=20))
+            return ElementTree.fromstring(
+                self._any_running_machine().run("crm_mon", "-1", "--output-as=xml", timeout=20)
+            )
         except (LabError, ElementTree.ParseError):
             return None
 
-    def _online(self) -> list[str]:
+    def _online_nodes(self) -> list[str]:
         status = self._status()
         if status is None:
             return []
         return [n.attrib["name"] for n in status.iterfind("./nodes/node") if n.attrib["online"] == "true"]
 
-    def _idle(self) -> bool:
+    def _is_stable(self) -> bool:
         dc = next((m for n in self._members if (m := self._lab.machines[n]).on), None)
         status = self._status()
         if dc is None or status is None:
@@ -142,5 +146,5 @@ class Pacemaker:
         return len(started) == 1 and len(started[0].findall("node")) == 1
 
 
-def _never(voter: str) -> str:
+def _ban_constraint(voter: str) -> str:
     return f'<rsc_location id="vote-only" rsc="vip" node="{voter}" score="-INFINITY" resource-discovery="never"/>'

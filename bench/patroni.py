@@ -14,10 +14,10 @@ from hasys.lab.lab import Lab
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 
-FASTEST = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
+FASTEST_TIMING = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3}
 """The least that Patroni's documentation permits, in seconds."""
 
-_BOOT = """
+_BOOT_SCRIPT = """
 set -e
 disk=$0 name=$1 host=$2 members=$3 version=$4
 if [ ! -e /run/mounted ]; then
@@ -51,7 +51,7 @@ service postgres patroni /etc/patroni/$version-main.yml
 """
 """What systemd would start."""
 
-_TEMPLATE = r"""
+_SETUP_SCRIPT = r"""
 set -e
 cd /etc/patroni
 printf 'etcd:\n  hosts:\n' > dcs.yml
@@ -65,7 +65,7 @@ touch enabled
 """
 
 
-class Patroni:
+class PatroniCluster:
     """A running cluster in a lab."""
 
     def __init__(
@@ -79,11 +79,11 @@ class Patroni:
         hosts = {name: f"10.77.0.{host}" for name, host in self._members.items()}
         peers = ",".join(f"{name}=http://{host}:2380" for name, host in hosts.items())
         for name, host in self._members.items():
-            boot = ("sh", "-c", _BOOT, str(lab.record.data / name), name, hosts[name], peers, str(version))
+            boot = ("sh", "-c", _BOOT_SCRIPT, str(lab.record.data / name), name, hosts[name], peers, str(version))
             lab.machine(name, host, boot)
         for name in nodes:
-            until(partial(self._healthy, lab.machines[name]), 30, f"etcd of {name}")
-            script = _TEMPLATE.format(
+            until(partial(self._is_etcd_healthy, lab.machines[name]), 30, f"etcd of {name}")
+            script = _SETUP_SCRIPT.format(
                 hosts=" ".join(hosts.values()),
                 address=address,
                 version=version,
@@ -91,37 +91,40 @@ class Patroni:
                 interval=f"echo VIP_INTERVAL=100 >> {version}-main.vip" if timing else "",
             )
             lab.machines[name].run("sh", "-c", script)
-        self.settle()
+        self.stabilize()
 
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         """Every machine on, one database leads and the other is its synchronous standby; returns who leads."""
         for name in self._members:
             if not self._lab.machines[name].on:
                 self._lab.power_on(name)
-        until(self._paired, 180, "Patroni to have a leader and a synchronous standby")
-        return next(m["Member"] for m in self._list() if m["Role"] == "Leader")
+        until(self._has_sync_standby, 180, "Patroni to have a leader and a synchronous standby")
+        return next(m["Member"] for m in self._list_members() if m["Role"] == "Leader")
 
     def switchover(self) -> None:
         """The orderly move."""
-        self._ctl("switchover", "--force")
+        self._patronictl("switchover", "--force")
 
-    def _paired(self) -> bool:
-        found = {m["Role"]: m["State"] for m in self._list()}
-        return found.get("Leader") == "running" and found.get("Sync Standby") in ("running", "streaming")
+    def _has_sync_standby(self) -> bool:
+        state_by_role = {m["Role"]: m["State"] for m in self._list_members()}
+        return state_by_role.get("Leader") == "running" and state_by_role.get("Sync Standby") in (
+            "running",
+            "streaming",
+        )
 
-    def _list(self) -> list[dict[str, str]]:
+    def _list_members(self) -> list[dict[str, str]]:
         try:
-            found: list[dict[str, str]] = json.loads(self._ctl("list", "-f", "json"))
+            members: list[dict[str, str]] = json.loads(self._patronictl("list", "-f", "json"))
         except (LabError, ValueError):
             return []
-        return found
+        return members
 
-    def _ctl(self, *argv: str) -> str:
+    def _patronictl(self, *argv: str) -> str:
         machine = next(m for n in self._nodes if (m := self._lab.machines[n]).on)
         return machine.run("patronictl", "-c", self._config, *argv, timeout=60)
 
     @staticmethod
-    def _healthy(machine: Machine) -> bool:
+    def _is_etcd_healthy(machine: Machine) -> bool:
         try:
             machine.run("etcdctl", "endpoint", "health")
         except LabError:

@@ -24,7 +24,7 @@ VIP = "10.77.0.100"
 NODES = ("n1", "n2")
 
 
-class Product(ABC):
+class FailoverProduct(ABC):
     """A product that keeps one address on one of two machines."""
 
     name: str
@@ -43,25 +43,25 @@ class Product(ABC):
         """Boot the machines and set the product up."""
 
     @abstractmethod
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         """Undo the last fault and wait until the product could survive the next; returns the Active."""
 
     @abstractmethod
-    def planned_move(self, active: str) -> None:
+    def switchover(self, active: str) -> None:
         """Move the address away from the Active in the product's orderly way; returns when it is asked for or done."""
 
-    def strike(self, fault: str, active: str) -> None:
+    def inject_fault(self, fault: str, active: str) -> None:
         """Do a fault to the Active. Raises :class:`KeyError` for a fault unknown to this product."""
         machine = self.lab.machines[active]
-        acts: dict[str, Callable[[], object]] = {
+        actions: dict[str, Callable[[], object]] = {
             "power loss": partial(self.lab.power_off, active),
             "silent drop": machine.drop,
-            "switchover": partial(self.planned_move, active),
+            "switchover": partial(self.switchover, active),
             **{f"kill {role}": partial(machine.kill, role, signal.SIGKILL) for role in _ROLES},
         }
-        acts[fault]()
+        actions[fault]()
 
-    def _one_holder(self) -> str:
+    def _wait_single_holder(self) -> str:
         until(lambda: len(self.watch.holders(VIP)) == 1, 30, f"one holder of {VIP}")
         return self.watch.holders(VIP)[0]
 
@@ -69,7 +69,7 @@ class Product(ABC):
 _ROLES = ("agent", "store", "node", "guard")
 
 
-class Hasys(Product):
+class Hasys(FailoverProduct):
     """hasys with a witness, both networks, default profile unless told otherwise."""
 
     faults: tuple[str, ...] = (
@@ -84,15 +84,15 @@ class Hasys(Product):
         self._systemd = systemd
         if systemd:
             self.faults = tuple(fault for fault in self.faults if fault != "kill node")
-        named = ", ".join(
+        variant = ", ".join(
             (*(() if profile == "default" else (profile,)), *timing, *(("under systemd",) if systemd else ()))
         )
-        self.name = f"hasys ({named})" if named else "hasys"
-        self.cluster = self._cluster(lab, profile)
-        self._timing = dict(figure.split("=", 1) for figure in timing)
+        self.name = f"hasys ({variant})" if variant else "hasys"
+        self.cluster = self._create_cluster(lab, profile)
+        self._timing = dict(setting.split("=", 1) for setting in timing)
         super().__init__(lab)
 
-    def _cluster(self, lab: Lab, profile: str) -> Cluster:
+    def _create_cluster(self, lab: Lab, profile: str) -> Cluster:
         return Cluster(lab, profile=profile)
 
     def start(self) -> None:
@@ -106,11 +106,11 @@ class Hasys(Product):
         self.cluster.apply(group_manifest() + address_manifest(f"{VIP}/24"))
         self.cluster.wait_redundant("web")
 
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         self.cluster.restore()
         return self.cluster.wait_redundant("web")
 
-    def planned_move(self, active: str) -> None:
+    def switchover(self, active: str) -> None:
         self.cluster.hasys("switchover", "web")
 
 
@@ -123,12 +123,12 @@ class HasysOnEtcd(Hasys):
         super().__init__(lab, "wan")
         self.name = "hasys on etcd"
 
-    def _cluster(self, lab: Lab, profile: str) -> Cluster:
+    def _create_cluster(self, lab: Lab, profile: str) -> Cluster:
         assert isinstance(lab, EtcdLab)
         return EtcdCluster(lab)
 
 
-class Keepalived(Product):
+class Keepalived(FailoverProduct):
     """keepalived with its defaults; stopping it is its planned move."""
 
     faults = ("power loss", "silent drop", "switchover")
@@ -141,25 +141,25 @@ class Keepalived(Product):
     def start(self) -> None:
         keepalived.start(self.lab, {n: i for i, n in enumerate(NODES, start=1)}, f"{VIP}/24", self._interval)
 
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         self.lab.heal()
         for name in NODES:
             if not self.lab.machines[name].on:
                 self.lab.power_on(name)
-                until(partial(self._runs, name), 10, f"keepalived on {name}")
+                until(partial(self._is_backup, name), 10, f"keepalived on {name}")
                 time.sleep(3 * self._interval)  # until it has heard adverts, a farewell does not hurry it
-        return self._one_holder()
+        return self._wait_single_holder()
 
-    def _runs(self, name: str) -> bool:
+    def _is_backup(self, name: str) -> bool:
         """It has come so far since its last start that it would take over."""
         since_start = self.lab.machines[name].tail(100).rpartition("Starting Keepalived")[2]
         return "Entering BACKUP STATE" in since_start
 
-    def planned_move(self, active: str) -> None:
+    def switchover(self, active: str) -> None:
         self.lab.shutdown(active, keepalived.ROLE)
 
 
-class Pacemaker(Product):
+class Pacemaker(FailoverProduct):
     """Pacemaker with a third node that only votes, both networks."""
 
     faults = ("power loss", "silent drop", "switchover")
@@ -170,17 +170,17 @@ class Pacemaker(Product):
         super().__init__(lab)
 
     def start(self) -> None:
-        lack = pacemaker.missing()
-        if lack:
-            raise LabError(lack)
+        problem = pacemaker.missing_requirement()
+        if problem:
+            raise LabError(problem)
         hosts = {n: i for i, n in enumerate(NODES, start=1)}
-        self._cluster = pacemaker.Pacemaker(self.lab, hosts, "w", f"{VIP}/24", self._token)
+        self._cluster = pacemaker.PacemakerCluster(self.lab, hosts, "w", f"{VIP}/24", self._token)
 
-    def settle(self) -> str:
+    def stabilize(self) -> str:
         self.lab.heal()
-        self._cluster.settle()
-        return self._one_holder()
+        self._cluster.stabilize()
+        return self._wait_single_holder()
 
-    def planned_move(self, active: str) -> None:
+    def switchover(self, active: str) -> None:
         self._cluster.move(active)
         until(lambda: self.watch.holders(VIP) not in ([active], []), 60, f"another holder than {active}")

@@ -20,16 +20,16 @@ import time
 from datetime import datetime
 from pathlib import Path
 
-from bench.failover import machine_line
+from bench.failover import describe_host
 from hasys.lab.cluster import Cluster, address_manifest, application_manifest, group_manifest
 from hasys.lab.feed import Status
 from hasys.lab.lab import Lab, missing
 
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 """Seconds after which the measurement is given up."""
 
 
-def manifest(groups: int) -> str:
+def startup_manifest(groups: int) -> str:
     """Groups on alternating nodes, three resources each."""
     parts = []
     for i in range(groups):
@@ -45,7 +45,7 @@ def manifest(groups: int) -> str:
     return "".join(parts)
 
 
-def addresses(groups: int) -> str:
+def failover_manifest(groups: int) -> str:
     """Groups of one address each: half prefer n1, half n2, all go to n3."""
     parts = []
     for i in range(groups):
@@ -57,62 +57,63 @@ def addresses(groups: int) -> str:
     return "".join(parts)
 
 
-def failover(cluster: Cluster, groups: int) -> dict[str, float]:
+def measure_failover(cluster: Cluster, groups: int) -> dict[str, float]:
     """Seconds from the power loss of n1 until the first and until every group of it runs on n3."""
-    wanted = {f"g{i}" for i in range(0, groups, 2)}
+    affected = {f"g{i}" for i in range(0, groups, 2)}
 
-    def moved(status: Status) -> int:
-        return sum(g["active"] == "n3" and g["phase"] == "Running" for g in status["groups"] if g["name"] in wanted)
+    def count_moved(status: Status) -> int:
+        return sum(g["active"] == "n3" and g["phase"] == "Running" for g in status["groups"] if g["name"] in affected)
 
     bound = max(float(g["failoverBound"].removesuffix("s")) for g in cluster.wait_ready()["groups"])
-    begun = time.monotonic()
+    start = time.monotonic()
     cluster.machine("n1").power_off()
-    cluster.wait(lambda s: moved(s) > 0, PATIENCE, "the first group to run on n3")
-    first = time.monotonic() - begun
-    cluster.wait(lambda s: moved(s) == len(wanted), PATIENCE, f"{len(wanted)} groups to run on n3")
-    return {"groups": len(wanted), "bound": bound, "first": first, "all": time.monotonic() - begun}
+    cluster.wait(lambda s: count_moved(s) > 0, TIMEOUT_SECONDS, "the first group to run on n3")
+    first = time.monotonic() - start
+    cluster.wait(lambda s: count_moved(s) == len(affected), TIMEOUT_SECONDS, f"{len(affected)} groups to run on n3")
+    return {"groups": len(affected), "bound": bound, "first": first, "all": time.monotonic() - start}
 
 
-def stages(cluster: Cluster) -> str:
+def format_event_timeline(cluster: Cluster) -> str:
     """When each kind of event of the last failover was first and last recorded, from the first of them on."""
-    said = json.loads(cluster.hasys("events", "--limit", "2000", "-o", "json"))
-    events = said["events"] if isinstance(said, dict) else said
-    lost = max(i for i, event in enumerate(events) if event["reason"] == "NodeLost")
+    response = json.loads(cluster.hasys("events", "--limit", "2000", "-o", "json"))
+    events = response["events"] if isinstance(response, dict) else response
+    lost_index = max(i for i, event in enumerate(events) if event["reason"] == "NodeLost")
     times: dict[str, list[float]] = {}
-    for event in events[lost:]:
-        at = datetime.fromisoformat(event["time"]).timestamp()
-        times.setdefault(event["reason"], []).append(at)
-    zero = times["NodeLost"][0]
+    for event in events[lost_index:]:
+        when = datetime.fromisoformat(event["time"]).timestamp()
+        times.setdefault(event["reason"], []).append(when)
+    origin = times["NodeLost"][0]
     return "\n".join(
-        f"  {reason}: {len(at)} from {min(at) - zero:.2f} s to {max(at) - zero:.2f} s" for reason, at in times.items()
+        f"  {reason}: {len(when)} from {min(when) - origin:.2f} s to {max(when) - origin:.2f} s"
+        for reason, when in times.items()
     )
 
 
-def failovers(options: argparse.Namespace) -> list[dict[str, float]]:
+def measure_failovers(options: argparse.Namespace) -> list[dict[str, float]]:
     """Several in a row: afterwards the node comes back and gets its groups again."""
-    found = []
+    results = []
     with Lab() as lab:
         cluster = Cluster(lab, nodes=("n1", "n2", "n3"), witness=None)
         cluster.start()
         cluster.wait_ready()
-        begun = time.monotonic()
-        cluster.apply(addresses(options.groups))
-        cluster.wait(lambda s: running(s) == options.groups, PATIENCE, f"{options.groups} groups to run")
-        print(f"{options.groups} groups applied and running after {time.monotonic() - begun:.1f} s", flush=True)
+        start = time.monotonic()
+        cluster.apply(failover_manifest(options.groups))
+        cluster.wait(lambda s: count_running(s) == options.groups, TIMEOUT_SECONDS, f"{options.groups} groups to run")
+        print(f"{options.groups} groups applied and running after {time.monotonic() - start:.1f} s", flush=True)
         for run in range(options.runs):
             if run:
                 cluster.machine("n1").power_on()
                 cluster.wait_ready()
                 cluster.hasys("drain", "n3")
-                cluster.wait(lambda s: running(s) == options.groups, PATIENCE, "every group to run again")
+                cluster.wait(lambda s: count_running(s) == options.groups, TIMEOUT_SECONDS, "every group to run again")
                 cluster.hasys("undrain", "n3")
-            found.append(failover(cluster, options.groups))
-            print("  ".join(f"{name} {value:.2f}" for name, value in found[-1].items()), flush=True)
-            print(stages(cluster), flush=True)
-    return found
+            results.append(measure_failover(cluster, options.groups))
+            print("  ".join(f"{name} {value:.2f}" for name, value in results[-1].items()), flush=True)
+            print(format_event_timeline(cluster), flush=True)
+    return results
 
 
-def running(status: Status) -> int:
+def count_running(status: Status) -> int:
     """Groups that run, with all their resources."""
     return sum(
         group["phase"] == "Running" and all(r["state"] == "Running" for r in group["resources"])
@@ -120,15 +121,15 @@ def running(status: Status) -> int:
     )
 
 
-def measure(cluster: Cluster, groups: int) -> dict[str, float]:
+def measure_startup(cluster: Cluster, groups: int) -> dict[str, float]:
     """Seconds until applied, and until everything runs."""
     cluster.wait_ready()
-    text = manifest(groups)
-    begun = time.monotonic()
+    text = startup_manifest(groups)
+    start = time.monotonic()
     cluster.apply(text)
-    applied = time.monotonic() - begun
-    cluster.wait(lambda s: running(s) == groups, PATIENCE, f"{groups} groups to run")
-    return {"groups": groups, "applied": applied, "running": time.monotonic() - begun}
+    applied = time.monotonic() - start
+    cluster.wait(lambda s: count_running(s) == groups, TIMEOUT_SECONDS, f"{groups} groups to run")
+    return {"groups": groups, "applied": applied, "running": time.monotonic() - start}
 
 
 def main() -> int:
@@ -139,25 +140,25 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
-    lack = missing()
-    if lack:
-        print(f"bench/scale {lack}", file=sys.stderr)
+    missing_requirement = missing()
+    if missing_requirement:
+        print(f"bench/scale {missing_requirement}", file=sys.stderr)
         return 1
-    host = machine_line()
+    host = describe_host()
     print(host, flush=True)
     result: dict[str, object]
     options.groups = options.groups or (256 if options.failover else 32)
     if options.failover:
-        result = {"failovers": failovers(options)}
+        result = {"failovers": measure_failovers(options)}
     else:
         with Lab() as lab:
             cluster = Cluster(lab)
             cluster.start()
-            found = measure(cluster, options.groups)
-        result = dict(found)
+            startup = measure_startup(cluster, options.groups)
+        result = dict(startup)
         print(
-            f"{options.groups} groups of 3 resources: applied after {found['applied']:.1f} s,"
-            f" all running after {found['running']:.1f} s"
+            f"{options.groups} groups of 3 resources: applied after {startup['applied']:.1f} s,"
+            f" all running after {startup['running']:.1f} s"
         )
     if options.json:
         options.json.write_text(json.dumps({"machine": host, **result}, indent=1) + "\n")

@@ -12,17 +12,17 @@ import argparse
 import sys
 from statistics import median
 
-from bench.failover import machine_line, table
+from bench.failover import describe_host, format_table
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.lab import missing
 from hasys.lab.shell import until
 from tests.lab.copied import PATH
-from tests.lab.faraway import LONG, SHOP, two_sites
+from tests.lab.faraway import SHOP_PRIORITIES, SLOW_WAN, start_two_sites
 from tests.lab.watched import Cluster, Lab
 
-NEAR = "/media"
+LOCAL_ONLY_PATH = "/media"
 """There on every Debian, as the other path."""
-WRITE = """
+WRITE_SCRIPT = """
 import os, random, sys, time
 file, seconds, count = os.open(sys.argv[1] + "/table", os.O_RDWR | os.O_CREAT, 0o600), float(sys.argv[2]), 0
 os.ftruncate(file, 16 << 20)
@@ -35,16 +35,16 @@ print(count / seconds)
 """
 
 
-def directory(name: str, path: str, nodes: dict[str, int], address: str) -> str:
+def directory_manifest(name: str, path: str, nodes: dict[str, int], address: str) -> str:
     """A group with nothing but that and an address."""
     kind = "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\n"
     data = f"{kind}metadata: {{name: {name}-data, group: {name}}}\nspec: {{path: {path}}}\n"
     return group_manifest(name, nodes) + data + address_manifest(f"{address}/24", f"{name}-ip", name)
 
 
-def copies(cluster: Cluster, name: str) -> dict[str, str]:
+def replica_states(cluster: Cluster, name: str) -> dict[str, str]:
     """Node -> state of its copy."""
-    return {one["node"]: one["state"] for one in cluster.group(name)["resources"][0].get("copies", ())}
+    return {replica["node"]: replica["state"] for replica in cluster.group(name)["resources"][0].get("copies", ())}
 
 
 def main() -> int:
@@ -52,33 +52,38 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=35.0, help="of each turn")
     options = parser.parse_args()
-    if lack := missing():
-        parser.error(lack)
-    host, found = machine_line(), []
+    if missing_requirement := missing():
+        parser.error(missing_requirement)
+    host, results = describe_host(), []
     with Lab() as lab:
-        cluster = two_sites(lab, LONG, "wan")
+        cluster = start_two_sites(lab, SLOW_WAN, "wan")
         for name in cluster.nodes:
-            own = cluster.machine(name).disk / "near"
-            own.mkdir()
-            cluster.machine(name).run("mount", "--bind", str(own), NEAR)
+            backing_dir = cluster.machine(name).disk / "near"
+            backing_dir.mkdir()
+            cluster.machine(name).run("mount", "--bind", str(backing_dir), LOCAL_ONLY_PATH)
         cluster.apply(
-            directory("far", PATH, SHOP, "10.77.0.101") + directory("near", NEAR, {"n1": 100, "n2": 50}, "10.77.0.102")
+            directory_manifest("far", PATH, SHOP_PRIORITIES, "10.77.0.101")
+            + directory_manifest("near", LOCAL_ONLY_PATH, {"n1": 100, "n2": 50}, "10.77.0.102")
         )
-        for name, wanted in (("far", 3), ("near", 2)):
+        for name, expected in (("far", 3), ("near", 2)):
             cluster.wait_running(name, "n1", timeout=120)
-            until(lambda n=name, w=wanted: len({*copies(cluster, n).values()} - {"Behind", "Joining"}) == w, 120, name)
+            until(
+                lambda n=name, w=expected: len({*replica_states(cluster, n).values()} - {"Behind", "Joining"}) == w,
+                120,
+                name,
+            )
         for number in range(options.rounds):
-            turn = {}
-            for name, path in (("far", PATH), ("near", NEAR))[:: 1 if number % 2 else -1]:
-                words = (sys.executable, "-c", WRITE, path, str(options.seconds))
-                turn[name] = float(cluster.machine("n1").run(*words, timeout=options.seconds + 120))
-            found.append(turn)
-            print(f"round {number + 1}: {turn['far']:.0f} and {turn['near']:.0f} writes a second", file=sys.stderr)
-    best = {name: max(turn[name] for turn in found) for name in ("far", "near")}
-    ratio = median(turn["far"] / turn["near"] for turn in found)
+            rates = {}
+            for name, path in (("far", PATH), ("near", LOCAL_ONLY_PATH))[:: 1 if number % 2 else -1]:
+                argv = (sys.executable, "-c", WRITE_SCRIPT, path, str(options.seconds))
+                rates[name] = float(cluster.machine("n1").run(*argv, timeout=options.seconds + 120))
+            results.append(rates)
+            print(f"round {number + 1}: {rates['far']:.0f} and {rates['near']:.0f} writes a second", file=sys.stderr)
+    best = {name: max(rates[name] for rates in results) for name in ("far", "near")}
+    ratio = median(rates["far"] / rates["near"] for rates in results)
     print(host)
-    head = ("writes a second", "", "with a far copy", "without", "ratio")
-    print(table(head, [("4 KiB, fdatasync", "", f"{best['far']:.0f}", f"{best['near']:.0f}", f"{ratio:.2f}")]))
+    header = ("writes a second", "", "with a far copy", "without", "ratio")
+    print(format_table(header, [("4 KiB, fdatasync", "", f"{best['far']:.0f}", f"{best['near']:.0f}", f"{ratio:.2f}")]))
     return 0
 
 

@@ -28,7 +28,7 @@ from tests.ports import free_ports
 NAMES = ("n1", "n2", "n3")
 
 
-class Counter:
+class CountingStateMachine:
     """The smallest state machine: it counts."""
 
     def __init__(self) -> None:
@@ -45,54 +45,54 @@ class Counter:
         self.count = int(data)
 
 
-def configurations(folder: Path) -> list[NodeConfig]:
+def make_configs(directory: Path) -> list[NodeConfig]:
     """Three voters on loopback with certificates of one authority."""
     ca = make_ca("bench")
     members = tuple(
         Member(name, "Voter", ("127.0.0.1",), raft_port=port)
         for name, port in zip(NAMES, free_ports(len(NAMES)), strict=True)
     )
-    found = []
+    configs = []
     for name in NAMES:
-        files = issue(ca, folder / name, name, ips=("127.0.0.1",))
-        found.append(
+        files = issue(ca, directory / name, name, ips=("127.0.0.1",))
+        configs.append(
             NodeConfig(
-                path=folder / name / "node.yaml", cluster="bench", cluster_id="bench", name=name, members=members,
+                path=directory / name / "node.yaml", cluster="bench", cluster_id="bench", name=name, members=members,
                 profile="default", ca=files.ca, certificate=files.certificate, key=files.key,
-                lease_secret=folder / "none", node_secret=folder / "none", data_dir=folder / name / "data",
-                run_dir=folder / name / "run",
+                lease_secret=directory / "none", node_secret=directory / "none", data_dir=directory / name / "data",
+                run_dir=directory / name / "run",
             )
         )  # fmt: skip
-    return found
+    return configs
 
 
 async def serve(config: NodeConfig, pipe: Connection) -> None:
     """One member: run the engine, do what comes through the pipe."""
-    engine = RaftEngine(config, PROFILES["default"], Counter(), data_dir=config.data_dir)
+    engine = RaftEngine(config, PROFILES["default"], CountingStateMachine(), data_dir=config.data_dir)
     running = asyncio.create_task(engine.run())
     loop = asyncio.get_running_loop()
     while not running.done():
-        order = await loop.run_in_executor(None, pipe.recv)
-        if order == "stop":
+        request = await loop.run_in_executor(None, pipe.recv)
+        if request == "stop":
             running.cancel()
             break
-        pipe.send(await perform(engine, order))
+        pipe.send(await handle_request(engine, request))
     await asyncio.gather(running, return_exceptions=True)
 
 
-async def perform(engine: RaftEngine, order: Any) -> Any:
+async def handle_request(engine: RaftEngine, request: Any) -> Any:
     loop = asyncio.get_running_loop()
-    if order == "leader":
+    if request == "leader":
         return engine.status().leader
-    if order == "cpu":
-        used = resource.getrusage(resource.RUSAGE_SELF)
-        return used.ru_utime + used.ru_stime
-    writers, seconds, size = order
-    until = loop.time() + seconds
+    if request == "cpu":
+        usage = resource.getrusage(resource.RUSAGE_SELF)
+        return usage.ru_utime + usage.ru_stime
+    writers, seconds, size = request
+    deadline = loop.time() + seconds
     times: list[float] = []
 
     async def write() -> None:
-        while (start := loop.time()) < until:
+        while (start := loop.time()) < deadline:
             await engine.propose(b"x" * size, timeout=5)
             times.append(loop.time() - start)
 
@@ -101,7 +101,7 @@ async def perform(engine: RaftEngine, order: Any) -> Any:
     return len(times) / seconds, statistics.median(times), times[int(len(times) * 0.99)]
 
 
-def member(config: NodeConfig, pipe: Connection) -> None:
+def run_member(config: NodeConfig, pipe: Connection) -> None:
     asyncio.run(serve(config, pipe))
 
 
@@ -109,27 +109,27 @@ async def measure(pipes: dict[str, Connection], seconds: float) -> dict[str, Any
     leader = None
     while leader is None:
         await asyncio.sleep(0.1)
-        leader = ask(pipes["n1"], "leader")
+        leader = send_request(pipes["n1"], "leader")
     follower = next(n for n in NAMES if n != leader)
-    found: dict[str, Any] = {}
-    for title, where, writers in (
+    results: dict[str, Any] = {}
+    for title, member, writers in (
         ("sequential on the leader", leader, 1),
         ("64 writers on the leader", leader, 64),
         ("sequential on a follower", follower, 1),
         ("16 writers on a follower", follower, 16),
     ):
-        rate, median, p99 = ask(pipes[where], (writers, seconds, 200))
-        found[title] = {"per second": round(rate), "median ms": round(median * 1e3, 2), "p99 ms": round(p99 * 1e3, 2)}
-    before = {n: ask(p, "cpu") for n, p in pipes.items()}
+        rate, median, p99 = send_request(pipes[member], (writers, seconds, 200))
+        results[title] = {"per second": round(rate), "median ms": round(median * 1e3, 2), "p99 ms": round(p99 * 1e3, 2)}
+    before = {n: send_request(p, "cpu") for n, p in pipes.items()}
     await asyncio.sleep(seconds)
     for name, pipe in pipes.items():
         role = "leader" if name == leader else "follower"
-        found[f"idle CPU of {name} ({role})"] = f"{(ask(pipe, 'cpu') - before[name]) / seconds:.2%}"
-    return found
+        results[f"idle CPU of {name} ({role})"] = f"{(send_request(pipe, 'cpu') - before[name]) / seconds:.2%}"
+    return results
 
 
-def ask(pipe: Connection, order: Any) -> Any:
-    pipe.send(order)
+def send_request(pipe: Connection, request: Any) -> Any:
+    pipe.send(request)
     return pipe.recv()
 
 
@@ -138,13 +138,13 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=4.0)
     arguments = parser.parse_args()
     context = multiprocessing.get_context("spawn")
-    with tempfile.TemporaryDirectory(dir=".") as folder:
+    with tempfile.TemporaryDirectory(dir=".") as directory:
         pipes: dict[str, Connection] = {}
         processes = []
-        for config in configurations(Path(folder).resolve()):
-            ours, theirs = context.Pipe()
-            pipes[config.name] = ours
-            processes.append(context.Process(target=member, args=(config, theirs), daemon=True))
+        for config in make_configs(Path(directory).resolve()):
+            parent_end, child_end = context.Pipe()
+            pipes[config.name] = parent_end
+            processes.append(context.Process(target=run_member, args=(config, child_end), daemon=True))
             processes[-1].start()
         print(json.dumps(asyncio.run(measure(pipes, arguments.seconds)), indent=2))
         for pipe in pipes.values():

@@ -11,15 +11,15 @@ from typing import Any
 
 from pysyncobj import SyncObj, SyncObjConf, replicated
 
-WAIT = 0.25
+WRITE_TIMEOUT_SECONDS = 0.25
 """Seconds that one write may take before it counts as failed."""
 
 
-class Table(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
+class ReplicatedTable(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
     """A dictionary on all members. As it comes: its thread, tick and timeouts; journal and dump without fsync."""
 
-    def __init__(self, own: str, others: Sequence[str], journal: str) -> None:
-        super().__init__(own, list(others), SyncObjConf(journalFile=journal, fullDumpFile=f"{journal}.dump"))
+    def __init__(self, own_address: str, peers: Sequence[str], journal: str) -> None:
+        super().__init__(own_address, list(peers), SyncObjConf(journalFile=journal, fullDumpFile=f"{journal}.dump"))
         self.data: dict[int, bytes] = {}
 
     @replicated  # type: ignore[untyped-decorator]
@@ -33,67 +33,67 @@ def main() -> None:
 
     A process of its own that imports nothing of hasys: there pickle, which PySyncObj needs, is out of reach.
     """
-    journal, own, *others = sys.argv[1:]
-    table = Table(own, others, journal)
+    journal, own_address, *peers = sys.argv[1:]
+    table = ReplicatedTable(own_address, peers, journal)
     for line in sys.stdin:
-        print(json.dumps(_answer(table, *json.loads(line))), flush=True)
+        print(json.dumps(_handle_request(table, *json.loads(line))), flush=True)
 
 
-def _answer(table: Table, order: str, *numbers: Any) -> Any:
-    if order == "leads":
+def _handle_request(table: ReplicatedTable, command: str, *args: Any) -> Any:
+    if command == "leads":
         return bool(table._isLeader())
-    if order == "put":
-        return _put(table, -1, b"x" * numbers[0])
-    if order == "fill":
-        for first in range(0, numbers[0], 500):
-            _burst(table, range(first, min(first + 500, numbers[0])), b"x" * 64)
+    if command == "put":
+        return _put_and_wait(table, -1, b"x" * args[0])
+    if command == "fill":
+        for first in range(0, args[0], 500):
+            _put_many(table, range(first, min(first + 500, args[0])), b"x" * 64)
         return True
-    return _write(table, *numbers)
+    return _run_writers(table, *args)
 
 
-def _put(table: Table, key: int, value: bytes) -> bool:
+def _put_and_wait(table: ReplicatedTable, key: int, value: bytes) -> bool:
     done = threading.Event()
     outcome: list[Any] = []
 
-    def ended(_: object, error: object) -> None:
+    def on_done(_: object, error: object) -> None:
         outcome.append(error)
         done.set()
 
-    table.put(key, value, callback=ended)
-    return done.wait(WAIT) and not outcome[0]
+    table.put(key, value, callback=on_done)
+    return done.wait(WRITE_TIMEOUT_SECONDS) and not outcome[0]
 
 
-def _burst(table: Table, keys: range, value: bytes) -> None:
-    left = threading.Semaphore(0)
+def _put_many(table: ReplicatedTable, keys: range, value: bytes) -> None:
+    completed = threading.Semaphore(0)
     for key in keys:
-        table.put(key, value, callback=lambda *_: left.release())
+        table.put(key, value, callback=lambda *_: completed.release())
     for _ in keys:
-        left.acquire(timeout=10)
+        completed.acquire(timeout=10)
 
 
-def _write(table: Table, writers: int, seconds: float, size: int) -> list[float]:
+def _run_writers(table: ReplicatedTable, writers: int, seconds: float, size: int) -> list[float]:
     """That many writers, each with one write outstanding; the time of every write, in seconds."""
-    until = time.perf_counter() + seconds
+    deadline = time.perf_counter() + seconds
     times: list[float] = []
-    ended = threading.Semaphore(0)
+    finished = threading.Semaphore(0)
 
-    def begin(key: int) -> None:
-        begun = time.perf_counter()
+    def start_write(key: int) -> None:
+        start = time.perf_counter()
 
-        def done(_: object, error: object) -> None:
+        def on_done(_: object, error: object) -> None:
             if not error:
-                times.append(time.perf_counter() - begun)
-            if time.perf_counter() < until:
-                begin(key)
+                times.append(time.perf_counter() - start)
+            if time.perf_counter() < deadline:
+                start_write(key)
             else:
-                ended.release()
+                finished.release()
 
-        table.put(key, b"x" * size, callback=done)
+        table.put(key, b"x" * size, callback=on_done)
 
     for key in range(writers):
-        begin(key)
+        start_write(key)
     for _ in range(writers):
-        ended.acquire(timeout=seconds + 10)
+        finished.acquire(timeout=seconds + 10)
     return times
 
 

@@ -22,128 +22,130 @@ from contextlib import suppress
 from pathlib import Path
 from statistics import median
 
-from bench.directories import MIB, commits, write
-from bench.failover import machine_line, table
+from bench.directories import MIB, sequential_write_rate, synced_write_rate
+from bench.failover import describe_host, format_table
 from hasys.directories import talk
 from hasys.lab.shell import run, until
-from hasys.model.copyset import formed
+from hasys.model.copyset import initial_set
 from tests.certs import make_ca
 from tests.directories import stage as directories
-from tests.directories.stage import GROUP, Node, Store
-from tests.vm.guests import NET, NODES, READY, ROOT, SLOW, Stage, missing
-from tests.vm.test_drbd import Replicated
+from tests.directories.stage import GROUP, FakeStore, Node
+from tests.vm.guests import NET, NODES, READY_TIMEOUT, ROOT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.vm.test_drbd import DrbdEnv
 
-DISK = 512
+DISK_MIB = 512
 """MiB of each disk."""
-DRBD, HASYS = "/srv/drbd", "/srv/hasys/data"
-RUN = Path("/run/copies")
-COPIES, AGENT = 7500, 7501
+DRBD_PATH, HASYS_PATH = "/srv/drbd", "/srv/hasys/data"
+RUN_DIR = Path("/run/copies")
+REPLICATION_PORT, AGENT_PORT = 7500, 7501
 """Ports of a guest: where other copies connect to, and who speaks to its worker as an agent does."""
-DOOR = """
+LISTENER_SCRIPT = """
 import sys, anyio
 from pathlib import Path
 from hasys.directories.door import Doorman
 anyio.run(Doorman(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.argv[3]))
 """
-LOADS: dict[str, tuple[str, Callable[[str], float]]] = {
-    "4 KiB, each with fdatasync": ("/s", lambda d: commits(d, 1, 150)),
-    "128 KiB, fsync after 32 MiB": ("MB/s", lambda d: write(d, 128 << 10, 32 * MIB, synced=True) / 1e6),
-    "1 MiB, fsync after 32 MiB": ("MB/s", lambda d: write(d, MIB, 32 * MIB, synced=True) / 1e6),
+WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
+    "4 KiB, each with fdatasync": ("/s", lambda d: synced_write_rate(d, 1, 150)),
+    "128 KiB, fsync after 32 MiB": ("MB/s", lambda d: sequential_write_rate(d, 128 << 10, 32 * MIB, synced=True) / 1e6),
+    "1 MiB, fsync after 32 MiB": ("MB/s", lambda d: sequential_write_rate(d, MIB, 32 * MIB, synced=True) / 1e6),
 }
 
 
-class Guests(Replicated):
+class VolumeGuests(DrbdEnv):
     """Each with a disk below DRBD, and one for a replicated directory."""
 
-    def _disks(self, name: str) -> list[str]:
-        disks = Stage._disks(self, name)
-        for what in ("drbd", "hasys"):
-            disk = self.folder / f"{name}-{what}.img"
+    def _create_disks(self, name: str) -> list[str]:
+        disks = VmEnv._create_disks(self, name)
+        for product in ("drbd", "hasys"):
+            disk = self.directory / f"{name}-{product}.img"
             with disk.open("wb") as file:
-                file.truncate(DISK << 20)
+                file.truncate(DISK_MIB << 20)
             disks.append(str(disk))
         run("mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=0", disks[-1])
         return disks
 
-    def whole_volume(self) -> None:
+    def set_up_volume(self) -> None:
         """On both nodes, equal without a first copy; mounted on n1."""
         for name in NODES:
-            self.create(name)
+            self.create_resource(name)
         self.wait_disks("n1", "Inconsistent/Inconsistent")
         self.sh("n1", "drbdadm new-current-uuid --clear-bitmap r0/0 2>&1")
         self.wait_disks("n1", "UpToDate/UpToDate")
-        made = "mkfs.ext4 -q -E lazy_itable_init=0 /dev/drbd0"
-        self.sh("n1", f"drbdadm primary r0 && {made} && mkdir -p {DRBD} && mount /dev/drbd0 {DRBD}")
+        mkfs = "mkfs.ext4 -q -E lazy_itable_init=0 /dev/drbd0"
+        self.sh("n1", f"drbdadm primary r0 && {mkfs} && mkdir -p {DRBD_PATH} && mount /dev/drbd0 {DRBD_PATH}")
 
-    def whole_directory(self) -> None:
+    def set_up_directory(self) -> None:
         """On both nodes, in step; n1 writes."""
-        store, authority = Store(), make_ca()
-        nodes = [There(self, name, self.folder / "cluster" / name, store, authority) for name in NODES]
-        store.copies = formed(dict.fromkeys(NODES), NODES[0])
+        store, ca = FakeStore(), make_ca()
+        nodes = [GuestNode(self, name, self.directory / "cluster" / name, store, ca) for name in NODES]
+        store.replica_set = initial_set(dict.fromkeys(NODES), NODES[0])
         for node in nodes:
             node.start()
-        nodes[0].write()
+        nodes[0].promote()
         until(
-            lambda: dict(store.copies.members) == {node.name: node.state.life for node in nodes}, READY, "two copies"
+            lambda: dict(store.replica_set.members) == {node.name: node.state.life for node in nodes}, READY_TIMEOUT, "two copies"
         )  # fmt: skip
 
 
-class There(Node):
+class GuestNode(Node):
     """A copy in a guest: its worker runs there, its agent here."""
 
-    def __init__(self, guests: Guests, name: str, folder: Path, store: Store, authority: object) -> None:
-        super().__init__(name, folder, store, authority, COPIES)  # type: ignore[arg-type]
+    def __init__(self, guests: VolumeGuests, name: str, directory: Path, store: FakeStore, issuer: object) -> None:
+        super().__init__(name, directory, store, issuer, REPLICATION_PORT)  # type: ignore[arg-type]
         self._guests = guests
-        peers = {other: talk.Peer((f"{NET}.{n}",), COPIES) for n, other in enumerate(NODES, 1) if other != name}
+        peers = {
+            other: talk.Peer((f"{NET}.{n}",), REPLICATION_PORT) for n, other in enumerate(NODES, 1) if other != name
+        }
         self._address = f"{NET}.{NODES.index(name) + 1}"
         ca, certificate, key = (
-            f"/cluster/{file.relative_to(folder.parent)}"
-            for file in (self._files.ca, self._files.certificate, self._files.key)
+            f"/cluster/{file.relative_to(directory.parent)}"
+            for file in (self._tls_files.ca, self._tls_files.certificate, self._tls_files.key)
         )
-        own = (talk.Directory("data", HASYS),)
+        replicated = (talk.Directory("data", HASYS_PATH),)
         self.settings = talk.Settings(
-            "cluster/shop", GROUP, name, own, peers, ca, certificate, key, str(RUN / "lib"),
-            loss_timeout=SLOW, slow_timeout=SLOW,
+            "cluster/shop", GROUP, name, replicated, peers, ca, certificate, key, str(RUN_DIR / "lib"),
+            loss_timeout=SLOW_TIMEOUT, slow_timeout=SLOW_TIMEOUT,
         )  # fmt: skip
 
     def launch(self) -> None:
         self._guests.sh(
-            self.name, f"modprobe fuse; mkdir -p /srv/hasys {RUN}; mount /dev/vdc /srv/hasys; mkdir -p {HASYS}"
+            self.name, f"modprobe fuse; mkdir -p /srv/hasys {RUN_DIR}; mount /dev/vdc /srv/hasys; mkdir -p {HASYS_PATH}"
         )
-        talking = talk.talk_socket(RUN, GROUP)
-        for words in (
-            [sys.executable, "-m", "hasys.directories", "--run-dir", str(RUN), "--group", GROUP],
-            [sys.executable, "-c", DOOR, str(RUN), self._address, str(COPIES)],
-            ["socat", f"TCP-LISTEN:{AGENT},reuseaddr", f"UNIX-CONNECT:{talking}"],
+        socket_path = talk.control_socket(RUN_DIR, GROUP)
+        for argv in (
+            [sys.executable, "-m", "hasys.directories", "--run-dir", str(RUN_DIR), "--group", GROUP],
+            [sys.executable, "-c", LISTENER_SCRIPT, str(RUN_DIR), self._address, str(REPLICATION_PORT)],
+            ["socat", f"TCP-LISTEN:{AGENT_PORT},reuseaddr", f"UNIX-CONNECT:{socket_path}"],
         ):
-            if words[0] == "socat":
-                self._guests.sh(self.name, f"until test -S {talking}; do sleep 0.5; done")
-            self._guests.sh(self.name, f"cd {ROOT}; setsid {shlex.join(words)} >>/run/told 2>&1 </dev/null &")
-        self.connect()
+            if argv[0] == "socat":
+                self._guests.sh(self.name, f"until test -S {socket_path}; do sleep 0.5; done")
+            self._guests.sh(self.name, f"cd {ROOT}; setsid {shlex.join(argv)} >>/run/told 2>&1 </dev/null &")
+        self.connect_agent()
 
-    def connect(self) -> None:
-        found: list[socket.socket] = []
+    def connect_agent(self) -> None:
+        sockets: list[socket.socket] = []
 
-        def reached() -> bool:
+        def try_connect() -> bool:
             with suppress(OSError):
-                found.append(socket.create_connection((self._address, AGENT), timeout=SLOW))
-            return bool(found)
+                sockets.append(socket.create_connection((self._address, AGENT_PORT), timeout=SLOW_TIMEOUT))
+            return bool(sockets)
 
-        until(reached, SLOW, f"the worker of {self.name}", every=0.5)
-        found[0].settimeout(None)
-        self._socket = found[0]
-        threading.Thread(target=self._listen, args=(found[0],), daemon=True).start()
+        until(try_connect, SLOW_TIMEOUT, f"the worker of {self.name}", every=0.5)
+        sockets[0].settimeout(None)
+        self._socket = sockets[0]
+        threading.Thread(target=self._listen, args=(sockets[0],), daemon=True).start()
         assert self.settings is not None
-        self.say(self.settings)
+        self.send(self.settings)
 
 
-def inside(rounds: int, only: str) -> dict[str, list[dict[str, float]]]:
+def run_workloads(rounds: int, only: str) -> dict[str, list[dict[str, float]]]:
     """In a guest: what each load comes to, round by round."""
-    places = {"hasys": HASYS, "DRBD": DRBD}
+    targets = {"hasys": HASYS_PATH, "DRBD": DRBD_PATH}
     return {
-        load: [{name: one(place) for name, place in places.items()} for _ in range(rounds)]
-        for load, (_, one) in LOADS.items()
-        if only in load
+        workload: [{name: measure(path) for name, path in targets.items()} for _ in range(rounds)]
+        for workload, (_, measure) in WORKLOADS.items()
+        if only in workload
     }
 
 
@@ -155,33 +157,35 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     args = parser.parse_args(arguments)
     if args.inside:
-        print(json.dumps(inside(args.rounds, args.only)))
+        print(json.dumps(run_workloads(args.rounds, args.only)))
         return 0
-    if lack := missing():
-        sys.exit(lack)
-    directories.PATIENCE = READY
-    with tempfile.TemporaryDirectory() as folder:
-        guests = Guests(Path(folder))
+    if missing_requirement := missing_prerequisite():
+        sys.exit(missing_requirement)
+    directories.TIMEOUT_SECONDS = READY_TIMEOUT
+    with tempfile.TemporaryDirectory() as directory:
+        guests = VolumeGuests(Path(directory))
         try:
             for name in NODES:
                 guests.guests[name].start()
             for name in NODES:
                 guests.wait_boot(name)
-            guests.whole_directory()
-            guests.whole_volume()
-            ask = f"cd {ROOT} && {sys.executable} -m bench.volumes --inside --rounds {args.rounds} --only '{args.only}'"
-            said = str(guests.guests["n1"].sh(ask, timeout=1800))
+            guests.set_up_directory()
+            guests.set_up_volume()
+            command = (
+                f"cd {ROOT} && {sys.executable} -m bench.volumes --inside --rounds {args.rounds} --only '{args.only}'"
+            )
+            output = str(guests.guests["n1"].sh(command, timeout=1800))
         finally:
             guests.close()
-    rows, found = [], json.loads(said.splitlines()[-1])
-    for load, rounds in found.items():
-        best = {name: max(one[name] for one in rounds) for name in rounds[0]}
-        ratio = median(one["hasys"] / one["DRBD"] for one in rounds)
-        rows.append((load, LOADS[load][0], f"{best['hasys']:,.1f}", f"{best['DRBD']:,.1f}", f"{ratio:.2f}"))
-    print(machine_line())
-    print(table(("writes", "unit", "hasys", "DRBD", "hasys/DRBD"), rows))
+    rows, results = [], json.loads(output.splitlines()[-1])
+    for workload, rounds in results.items():
+        best = {name: max(sample[name] for sample in rounds) for name in rounds[0]}
+        ratio = median(sample["hasys"] / sample["DRBD"] for sample in rounds)
+        rows.append((workload, WORKLOADS[workload][0], f"{best['hasys']:,.1f}", f"{best['DRBD']:,.1f}", f"{ratio:.2f}"))
+    print(describe_host())
+    print(format_table(("writes", "unit", "hasys", "DRBD", "hasys/DRBD"), rows))
     if args.json:
-        args.json.write_text(json.dumps(found, indent=2))
+        args.json.write_text(json.dumps(results, indent=2))
     return 0
 
 

@@ -16,71 +16,79 @@ import time
 from contextlib import aclosing
 
 from hasys.api.client.auth import ADMIN, Caller
-from hasys.api.server.calls import Call
+from hasys.api.server.calls import CallContext
 from hasys.api.server.status import StatusService
-from hasys.api.server.streams import Streams
-from hasys.store.assigned import Assigned
-from hasys.store.status import StatusSource
+from hasys.api.server.streams import StreamLimiter
+from hasys.store.assigned import AssignmentCache
+from hasys.store.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2
 from tests.unit.store.build import delay, group, vip
-from tests.unit.store.test_controllers import Bench, bench, config
+from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
 
 
-async def fill(b: Bench, groups: int) -> None:
+async def create_groups(harness: ControllerHarness, groups: int) -> None:
     """Groups that n1 has, in one command."""
     objects = []
     for number in range(groups):
         name = f"g{number}"
         objects += [group(name), vip(f"{name}-ip", name, f"10.79.{number // 200}.{number % 200 + 1}/24")]
         objects.append(delay(f"{name}-wait", name, after=[f"{name}-ip"]))
-    await b.write(*(store_pb2.Mutation(put_spec=obj) for obj in objects))
-    await b.rest()
+    await harness.write(*(store_pb2.Mutation(put_spec=obj) for obj in objects))
+    await harness.settle()
 
 
 async def watch(service: StatusService, request: api.StatusRequest, sizes: list[int]) -> None:
     """One watcher that takes every answer at once."""
-    async with aclosing(service.watch(request, Call(Caller(ADMIN, "bob"), None))) as answers:  # type: ignore[type-var]
-        async for answer in answers:
-            sizes.append(len(answer.SerializeToString()))  # noqa: PERF401  (others read it meanwhile)
+    async with aclosing(service.watch(request, CallContext(Caller(ADMIN, "bob"), None))) as responses:  # type: ignore[type-var]
+        async for response in responses:
+            sizes.append(len(response.SerializeToString()))  # noqa: PERF401  (others read it meanwhile)
 
 
-async def report(b: Bench) -> None:
+async def write_changes(harness: ControllerHarness) -> None:
     """Something changes in one group after the other."""
     number = 0
     while True:
         await asyncio.sleep(0.1)
         number += 1
-        await b.write(store_pb2.Mutation(put_spec=delay("g1-wait", "g1", seconds=number)))
+        await harness.write(store_pb2.Mutation(put_spec=delay("g1-wait", "g1", seconds=number)))
 
 
 async def run(options: argparse.Namespace) -> dict[str, object]:
     """Processor time without and with watchers."""
-    async with bench() as b:
-        await fill(b, options.groups)
+    async with running_controllers() as harness:
+        await create_groups(harness, options.groups)
         clock = asyncio.get_running_loop().time
-        source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, clock)
-        service = StatusService(b.machine, source.fill, Streams())
-        tasks = [asyncio.create_task(report(b))] if options.busy else []
+        source = StatusBuilder(
+            config(),
+            harness.machine,
+            harness.engine,
+            harness.leases,
+            AssignmentCache(harness.machine),
+            harness.controllers,
+            clock,
+        )
+        service = StatusService(harness.machine, source.fill, StreamLimiter())
+        tasks = [asyncio.create_task(write_changes(harness))] if options.busy else []
 
-        async def share() -> float:
-            used, begun = time.process_time(), time.monotonic()
+        async def measure_cpu_percent() -> float:
+            cpu_before, start = time.process_time(), time.monotonic()
             await asyncio.sleep(options.seconds)
-            return round(100 * (time.process_time() - used) / (time.monotonic() - begun), 1)
+            return round(100 * (time.process_time() - cpu_before) / (time.monotonic() - start), 1)
 
-        alone = await share()
+        without_watchers = await measure_cpu_percent()
         sizes: list[int] = []
         request = api.StatusRequest(changes_only=True) if options.changes else api.StatusRequest()
         tasks += [asyncio.create_task(watch(service, request, sizes)) for _ in range(options.watchers)]
         await asyncio.sleep(1)
         sizes.clear()
-        watched = await share()
+        with_watchers = await measure_cpu_percent()
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
     return {
-        "percent of a core without watchers": alone,
-        "with them": watched,
+        "percent of a core without watchers": without_watchers,
+        "with them": with_watchers,
         "answers a second": round(len(sizes) / options.seconds, 1),
         "bytes a second": round(sum(sizes) / options.seconds),
     }

@@ -23,9 +23,9 @@ def main() -> None:
     if IS_GUARD and len(sys.argv) == 5 and sys.argv[3] == "--config":
         from pathlib import Path
 
-        from hasys.cli.serving import serve_guard
+        from hasys.cli.serving import run_guard
 
-        serve_guard(Path(sys.argv[4]))
+        run_guard(Path(sys.argv[4]))
     else:
         from hasys.cli.main import main as run_command
 

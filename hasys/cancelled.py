@@ -13,22 +13,22 @@ from typing import NoReturn
 from hasys.model.errors import HasysError
 
 
-class PartEnded(HasysError):
+class UnexpectedExit(HasysError):
     """A part of the process ended without being asked."""
 
 
-def from_outside() -> bool:
+def is_task_cancelling() -> bool:
     """Is it our own task that is being cancelled, and not the call or connection that it waits for?"""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 
 
-async def lasting(name: str, part: Callable[[], Awaitable[object]]) -> NoReturn:
-    """Run a part of a process until its task is cancelled. Raises what ended it, :class:`PartEnded` without a cause."""
+async def run_until_cancelled(name: str, component: Callable[[], Awaitable[object]]) -> NoReturn:
+    """Run a part of a process until its task is cancelled. Raises what ended it, :class:`UnexpectedExit` without a cause."""
     try:
-        await part()
+        await component()
     except asyncio.CancelledError as e:
-        if from_outside():
+        if is_task_cancelling():
             raise
-        raise PartEnded(f"{name} ended: what it waited for was cancelled") from e
-    raise PartEnded(f"{name} ended without being asked")
+        raise UnexpectedExit(f"{name} ended: what it waited for was cancelled") from e
+    raise UnexpectedExit(f"{name} ended without being asked")

@@ -16,35 +16,35 @@ from hasys import procfs
 from hasys.disks import users
 
 MOUNTS = Path("/proc/mounts")
-USUAL = "/sys/fs/cgroup"
+DEFAULT_MOUNT_POINT = "/sys/fs/cgroup"
 
 
-def mount(mounts: Path = MOUNTS) -> Path | None:
+def mount_point(mounts: Path = MOUNTS) -> Path | None:
     """Where the unified hierarchy is mounted; None when it is not. Below /sys/fs/cgroup if it is there, else the first
     place: copies in chroots show a part of another tree."""
-    found = [fields[1] for line in mounts.read_text().splitlines() if (fields := line.split())[2:3] == ["cgroup2"]]
-    for path in sorted(found, key=lambda path: not path.startswith(USUAL)):
+    points = [fields[1] for line in mounts.read_text().splitlines() if (fields := line.split())[2:3] == ["cgroup2"]]
+    for path in sorted(points, key=lambda path: not path.startswith(DEFAULT_MOUNT_POINT)):
         return Path(path.encode().decode("unicode_escape"))
     return None
 
 
-def base(root: Path, instance: str) -> Path:
+def node_path(root: Path, instance: str) -> Path:
     """The node's part of the hierarchy."""
     return root / f"hasys.{instance}"
 
 
-def named(path: str | Path) -> list[str]:
+def expand(path: str | Path) -> list[str]:
     """The groups that a path with wildcards means now; without any, itself."""
     text = str(path)
     return glob(text) if "*" in text or "?" in text else [text]
 
 
-def populated(path: str | Path) -> bool:
+def is_populated(path: str | Path) -> bool:
     """Whether any process lives in the groups or below. A group that does not exist is empty."""
-    return any(map(_populated, named(path)))
+    return any(map(_is_populated, expand(path)))
 
 
-def _populated(path: str) -> bool:
+def _is_populated(path: str) -> bool:
     try:
         return b"populated 1" in Path(path, "cgroup.events").read_bytes()
     except OSError as e:
@@ -53,18 +53,20 @@ def _populated(path: str) -> bool:
         raise
 
 
-def alive(path: str | Path, but_not: str = "") -> bool:
+def has_live_processes(path: str | Path, always_live: str = "") -> bool:
     """Can anything in the group or below run another instruction? Not what was killed and hangs in the kernel, unless
-    its name is ``but_not``: what it is at may still be done."""
-    if not populated(path):
+    its name is ``always_live``: what it is at may still be done."""
+    if not is_populated(path):
         return False
-    return any(not users.hangs(pid) or procfs.text(f"/proc/{pid}/comm") == but_not for pid in _listed(path))
+    return any(
+        not users.is_hung(pid) or procfs.read_value(f"/proc/{pid}/comm") == always_live for pid in _read_pids(path)
+    )
 
 
 def kill(path: str | Path) -> None:
     """SIGKILL for everything in the groups and below; returns before they are dead. Raises ``OSError``."""
-    for one in named(path):
-        _kill(one)
+    for match in expand(path):
+        _kill(match)
 
 
 def _kill(path: str) -> None:
@@ -83,28 +85,28 @@ def _kill(path: str) -> None:
 
 def processes(path: str | Path) -> list[int]:
     """The processes in the group and below, as this process's namespace numbers them (0: not visible in it)."""
-    return [pid for pid in _listed(path) if pid]
+    return [pid for pid in _read_pids(path) if pid]
 
 
-def _listed(path: str | Path) -> list[int]:
-    found: list[int] = []
-    for folder in (folder for one in named(path) for folder, _, _ in os.walk(one)):
+def _read_pids(path: str | Path) -> list[int]:
+    pids: list[int] = []
+    for directory in (directory for match in expand(path) for directory, _, _ in os.walk(match)):
         try:
-            found += [int(line) for line in Path(folder, "cgroup.procs").read_text().split()]
+            pids += [int(line) for line in Path(directory, "cgroup.procs").read_text().split()]
         except OSError:
             continue  # removed while it was read
-    return found
+    return pids
 
 
-def contains_me(path: str | Path) -> bool:
+def contains_self(path: str | Path) -> bool:
     """Whether the calling process is in the group or below: then it must never be killed by us."""
     return os.getpid() in processes(path)
 
 
 def remove(path: str | Path) -> None:
     """Remove an empty group and those below it; one that is in use stays."""
-    for folder, _, _ in os.walk(path, topdown=False):
+    for directory, _, _ in os.walk(path, topdown=False):
         try:
-            os.rmdir(folder)
+            os.rmdir(directory)
         except OSError:
             continue

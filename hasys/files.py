@@ -14,7 +14,7 @@ from hasys import syscalls
 from hasys.model.encodings import decode
 from hasys.model.errors import ConfigRefused, Refused
 
-PUBLIC = 0o644
+PUBLIC_MODE = 0o644
 """Mode of a file that anybody may read."""
 
 
@@ -27,29 +27,29 @@ def read_text(path: Path) -> str:
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace one file, or make it: see :func:`replace_together`."""
-    replace_together({path: (content, mode)})
+    """Replace one file, or make it: see :func:`replace_files`."""
+    replace_files({path: (content, mode)})
 
 
-def replace_together(contents: Mapping[Path, tuple[bytes, int]]) -> None:
+def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
     """Replace files (path: content and mode), durably when this returns. A crash or a full disk leaves each file old or
     new, never a part of it; nothing is replaced before every new content is on disk. Raises ``OSError``."""
     staged: dict[Path, Path] = {}
     try:
         for path, (content, mode) in contents.items():
-            draft = path.with_name(f".{path.name}.new")
-            draft.unlink(missing_ok=True)  # also a link that somebody put there
-            staged[draft] = path
-            write_new(draft, content, mode)
-        for draft, path in staged.items():
-            draft.replace(path)
+            temporary = path.with_name(f".{path.name}.new")
+            temporary.unlink(missing_ok=True)  # also a link that somebody put there
+            staged[temporary] = path
+            write_new(temporary, content, mode)
+        for temporary, path in staged.items():
+            temporary.replace(path)
     except OSError:
-        for draft in staged:  # a full disk needs the room
+        for temporary in staged:  # a full disk needs the room
             with suppress(OSError):
-                draft.unlink(missing_ok=True)
+                temporary.unlink(missing_ok=True)
         raise
-    for folder in {path.parent for path in contents}:
-        sync_names(folder)
+    for directory in {path.parent for path in contents}:
+        sync_directory(directory)
 
 
 def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
@@ -63,7 +63,7 @@ def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
 
 
 @contextmanager
-def in_memory(content: bytes) -> Iterator[BinaryIO]:
+def memory_file(content: bytes) -> Iterator[BinaryIO]:
     """To be read by a program as its input. No pipe: that breaks when a program ends before it has read all."""
     with open(syscalls.memfd_create("hasys"), "w+b") as file:
         file.write(content)
@@ -71,9 +71,9 @@ def in_memory(content: bytes) -> Iterator[BinaryIO]:
         yield file
 
 
-def sync_names(folder: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Return when every rename in the folder survives a power cut."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     finally:
@@ -81,20 +81,20 @@ def sync_names(folder: Path) -> None:
 
 
 @contextmanager
-def alone(path: Path, otherwise: str) -> Iterator[None]:
+def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
     """Nobody else is in here with this file or folder at the same time. Raises :class:`Refused` with what to say."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Refused(otherwise) from None
+            raise Refused(busy_message) from None
         yield
     finally:
         os.close(descriptor)
 
 
-def refuse_exposed(file: Path) -> None:
+def check_private(file: Path) -> None:
     """Raises :class:`ConfigRefused` for a secret that others may read, like ssh does; OSError when it is missing."""
     mode = file.stat().st_mode
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
@@ -104,13 +104,13 @@ def refuse_exposed(file: Path) -> None:
 def signature(path: Path) -> tuple[int, int, int] | None:
     """Another one once the file was replaced or written; None: there is none."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_ino, found.st_size
+    return status.st_mtime_ns, status.st_ino, status.st_size
 
 
-def private_folder(path: Path) -> None:
+def ensure_private_directory(path: Path) -> None:
     """Make the folder, for its owner alone. Raises :class:`ConfigRefused` for one that somebody else could have
     prepared: a link, of another user, or one that others may write to."""
     for parent in reversed(path.parents):
@@ -120,10 +120,10 @@ def private_folder(path: Path) -> None:
     with suppress(FileExistsError):
         path.mkdir(mode=0o700)
         return
-    found = path.lstat()
-    if stat.S_ISLNK(found.st_mode):
+    status = path.lstat()
+    if stat.S_ISLNK(status.st_mode):
         raise ConfigRefused(f"{path} is a symbolic link: remove it, or name the folder itself")
-    if found.st_uid not in (0, os.geteuid()):
-        raise ConfigRefused(f"{path} belongs to another user (uid {found.st_uid}): remove it")
-    if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise ConfigRefused(f"{path} can be written by others (mode {stat.S_IMODE(found.st_mode):04o}): chmod 700 it")
+    if status.st_uid not in (0, os.geteuid()):
+        raise ConfigRefused(f"{path} belongs to another user (uid {status.st_uid}): remove it")
+    if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        raise ConfigRefused(f"{path} can be written by others (mode {stat.S_IMODE(status.st_mode):04o}): chmod 700 it")

@@ -27,7 +27,7 @@ class GroupState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class StateRecord:
     """A state and the ``time.monotonic`` at which the group entered it."""
 
     state: GroupState
@@ -40,7 +40,7 @@ def write(run_dir: Path, group: str, state: GroupState) -> bool:
     try:
         if state is GroupState.INACTIVE:
             file.unlink(missing_ok=True)
-        elif (entry := _entry(file)) is None or entry.state is not state:
+        elif (entry := _read_record(file)) is None or entry.state is not state:
             file.parent.mkdir(exist_ok=True)
             temporary = file.with_name(f".{group}")
             temporary.write_text(f"{state} {time.monotonic()}")
@@ -57,13 +57,13 @@ def read(run_dir: Path, state: GroupState) -> dict[str, float]:
         names = [name for name in os.listdir(run_dir / _DIRECTORY) if not name.startswith(".")]
     except OSError:
         return {}
-    entries = {name: _entry(run_dir / _DIRECTORY / name) for name in names}
+    entries = {name: _read_record(run_dir / _DIRECTORY / name) for name in names}
     return {name: entry.since for name, entry in entries.items() if entry is not None and entry.state is state}
 
 
-def _entry(file: Path) -> Entry | None:
+def _read_record(file: Path) -> StateRecord | None:
     try:
         state, since = file.read_text().split()
-        return Entry(GroupState(state), float(since))
+        return StateRecord(GroupState(state), float(since))
     except (OSError, ValueError):
         return None

@@ -12,25 +12,25 @@ from functools import cache, cached_property, lru_cache
 from gettext import GNUTranslations
 from pathlib import Path
 
-CATALOGUE = Path(__file__).with_name("cli") / "ko.mo"
+CATALOG_PATH = Path(__file__).with_name("cli") / "ko.mo"
 """Made of ``ko.po`` by ``make korean``."""
-_PLACE = re.compile(r"\{(\w+)\}")
+_PLACEHOLDER = re.compile(r"\{(\w+)\}")
 _WORD = re.compile(r"(?<!\w)[A-Za-z]+(?!\w)")
-_TEXTS = frozenset({"cause", "more"})
+_MESSAGE_PLACEHOLDERS = frozenset({"cause", "more"})
 """Places that hold a text of hasys's own, which is translated too."""
-_WORDS = frozenset({"state"})
+_WORD_PLACEHOLDERS = frozenset({"state"})
 """Places that hold one such word."""
-_TYPED = r"""(?:'[^'\n]*'|"[^"\n]*"|\S+?)"""
+_USER_INPUT = r"""(?:'[^'\n]*'|"[^"\n]*"|\S+?)"""
 """In quotes, or one word."""
 _ACTOR = r"(?:\S+?|\S[^:;]*? via \S+?)"
 """Who did something: one word, or the name of a person for whom a manager asked."""
-_PRINTED = re.compile(r"(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): ")
+_OUTPUT_PREFIX = re.compile(r"(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): ")
 """What follows is what a program printed."""
-_SENTENCE = 20
+_MIN_SENTENCE_CHARS = 20
 """Letters of hasys's own from which on a text is a sentence that no program prints."""
-_REMEMBERED = 10_000
+_CACHE_SIZE = 10_000
 """Translations that are kept: a web manager reads for years."""
-_BETWEEN = ("\n", "; ", ": ", ", ")
+_SEPARATORS = ("\n", "; ", ": ", ", ")
 """Where texts were put together, from the loosest to the closest."""
 
 
@@ -39,85 +39,92 @@ class Template:
 
     def __init__(self, text: str, translation: str) -> None:
         self.text, self._translation = text, translation
-        self._fixed = [part for part in _PLACE.split(text)[::2] if part]
+        self._fixed = [part for part in _PLACEHOLDER.split(text)[::2] if part]
 
         self.weight = sum(map(len, self._fixed))
         """How much of it is fixed: the more, the surer a match."""
-        self.word = max(_WORD.findall(_PLACE.sub("_", text)), key=len, default="")
+        self.keyword = max(_WORD.findall(_PLACEHOLDER.sub("_", text)), key=len, default="")
         """Stands in each text that was made by it; empty: nothing does."""
 
     @cached_property
     def _pattern(self) -> re.Pattern[str]:
-        parts = _PLACE.split(self.text)
+        parts = _PLACEHOLDER.split(self.text)
         parts[::2] = map(re.escape, parts[::2])
         names = parts[1::2]
         parts[1::2] = (
-            f"(?P={name})" if name in names[:number] else f"(?P<{name}>{_shape(name, self.text)})"
+            f"(?P={name})" if name in names[:number] else f"(?P<{name}>{_placeholder_pattern(name, self.text)})"
             for number, name in enumerate(names)
         )
         return re.compile("".join(parts))
 
-    def match(self, text: str, catalogue: Catalogue) -> str | None:
+    def match(self, text: str, catalog: Catalog) -> str | None:
         """The translation of a text that was made by it."""
         if not all(part in text for part in self._fixed):
             return None
-        found = self._pattern.fullmatch(text)
-        if found is None:
+        matched = self._pattern.fullmatch(text)
+        if matched is None:
             return None
-        filled = found.groupdict()
-        for name in filled.keys() & (_TEXTS | _WORDS):
-            filled[name] = catalogue.said(filled[name])
-        return _PLACE.sub(lambda place: filled.get(place[1], place[0]), self._translation)
+        values = matched.groupdict()
+        for name in values.keys() & (_MESSAGE_PLACEHOLDERS | _WORD_PLACEHOLDERS):
+            values[name] = catalog.translate(values[name])
+        return _PLACEHOLDER.sub(lambda placeholder: values.get(placeholder[1], placeholder[0]), self._translation)
 
 
-def _shape(name: str, text: str) -> str:
+def _placeholder_pattern(name: str, text: str) -> str:
     """What may stand in a place of a text. What follows a "; " is another text, unless this one has such itself."""
-    if name in _TEXTS and "; " in text:
+    if name in _MESSAGE_PLACEHOLDERS and "; " in text:
         return ".+"
-    if name in _TEXTS:
+    if name in _MESSAGE_PLACEHOLDERS:
         return "(?:(?!; ).)+"
-    return {"names": r"\S+?(?:, \S+?)*", "text": _TYPED, "actor": _ACTOR}.get(name, r"\S+?")
+    return {"names": r"\S+?(?:, \S+?)*", "text": _USER_INPUT, "actor": _ACTOR}.get(name, r"\S+?")
 
 
-class Catalogue:
+class Catalog:
     """Texts and their translations."""
 
     def __init__(self, messages: Mapping[str, str]) -> None:
-        self._exact = {text: said for text, said in messages.items() if not _PLACE.search(text)}
+        self._exact = {text: translation for text, translation in messages.items() if not _PLACEHOLDER.search(text)}
         self._templates: dict[str, list[Template]] = {}
         for text in messages.keys() - self._exact.keys():
-            made = Template(text, messages[text])
-            self._templates.setdefault(made.word, []).append(made)
-        self.said = lru_cache(_REMEMBERED)(self._said)
+            template = Template(text, messages[text])
+            self._templates.setdefault(template.keyword, []).append(template)
+        self.translate = lru_cache(_CACHE_SIZE)(self._translate)
 
-    def _said(self, text: str, least: int = 0) -> str:
-        """The text as far as it is known; names, and what programs printed, stay as they are. ``least``: letters that
+    def _translate(self, text: str, min_weight: int = 0) -> str:
+        """The text as far as it is known; names, and what programs printed, stay as they are. ``min_weight``: letters that
         must be the catalogue's."""
         if text[:1].isspace() and text not in self._exact:
-            begun = text.lstrip()
-            return text[: len(text) - len(begun)] + (self.said(begun, least) if begun else "")
-        if not least and (ended := _PRINTED.search(text)):
-            before, after = text[: ended.end()], text[ended.end() :]
-            return f"{self.said(before.removesuffix(': '))}: {self.said(after, _SENTENCE)}"
-        return self._whole(text, least) or next(self._in_parts(text, least), text)
+            stripped = text.lstrip()
+            return text[: len(text) - len(stripped)] + (self.translate(stripped, min_weight) if stripped else "")
+        if not min_weight and (output_prefix := _OUTPUT_PREFIX.search(text)):
+            before, after = text[: output_prefix.end()], text[output_prefix.end() :]
+            return f"{self.translate(before.removesuffix(': '))}: {self.translate(after, _MIN_SENTENCE_CHARS)}"
+        return self._translate_whole(text, min_weight) or next(self._translate_parts(text, min_weight), text)
 
-    def _whole(self, text: str, least: int) -> str | None:
+    def _translate_whole(self, text: str, min_weight: int) -> str | None:
         if text in self._exact:
-            return self._exact[text] if len(text) >= least else None
-        known = [one for word in {"", *_WORD.findall(text)} for one in self._templates.get(word, ())]
-        surest = sorted((one for one in known if one.weight >= least), key=lambda one: (-one.weight, one.text))
-        return next((said for one in surest if (said := one.match(text, self)) is not None), None)
+            return self._exact[text] if len(text) >= min_weight else None
+        candidates = [template for word in {"", *_WORD.findall(text)} for template in self._templates.get(word, ())]
+        ranked = sorted(
+            (template for template in candidates if template.weight >= min_weight),
+            key=lambda template: (-template.weight, template.text),
+        )
+        return next(
+            (translation for template in ranked if (translation := template.match(text, self)) is not None), None
+        )
 
-    def _in_parts(self, text: str, least: int) -> Iterator[str]:
-        for between in _BETWEEN[: 2 if least else None]:
-            head, found, tail = text.partition(between)
-            if found and (head, tail) != (said := (self.said(head, least), self.said(tail, least))):
-                yield between.join(said)
+    def _translate_parts(self, text: str, min_weight: int) -> Iterator[str]:
+        for separator in _SEPARATORS[: 2 if min_weight else None]:
+            head, found, tail = text.partition(separator)
+            if found and (head, tail) != (
+                translated := (self.translate(head, min_weight), self.translate(tail, min_weight))
+            ):
+                yield separator.join(translated)
 
 
 @cache
-def korean() -> Catalogue:
+def korean_catalog() -> Catalog:
     """The catalogue of ``ko.mo``."""
-    with CATALOGUE.open("rb") as file:
-        known: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]
-    return Catalogue({text: said for text, said in known.items() if text})
+    with CATALOG_PATH.open("rb") as file:
+        messages: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]
+    return Catalog({text: translation for text, translation in messages.items() if text})

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from hasys.model.errors import HasysError
-from hasys.validity import clock_is_behind
+from hasys.validity import is_clock_behind
 
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
 
 
-class NoNode(HasysError):
+class NotANodeCertificate(HasysError):
     """The certificate is no node's."""
 
 
@@ -29,15 +29,15 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(ca)
     context.load_cert_chain(certificate, key)
-    if clock_is_behind(certificate):
+    if is_clock_behind(certificate):
         context.verify_flags |= _NO_CHECK_TIME
     return context
 
 
 def node_name(certificate: Mapping[str, Any] | None) -> str:
-    """The node's name in its certificate, as ``getpeercert`` gives it. Raises :class:`NoNode`."""
+    """The node's name in its certificate, as ``getpeercert`` gives it. Raises :class:`NotANodeCertificate`."""
     parts: Iterable[Any] = (certificate or {}).get("subject", ())
     subject = {key: value for part in parts for key, value in part}
     if subject.get("organizationalUnitName") != "node" or "commonName" not in subject:
-        raise NoNode(f"the certificate of {subject.get('commonName', 'nobody')} is no node's certificate")
+        raise NotANodeCertificate(f"the certificate of {subject.get('commonName', 'nobody')} is no node's certificate")
     return str(subject["commonName"])

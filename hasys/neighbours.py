@@ -15,7 +15,7 @@ from functools import lru_cache
 from typing import TypeVar
 
 from hasys.model import arp
-from hasys.model.arp import Told
+from hasys.model.arp import ArpClaim
 
 T = TypeVar("T")
 
@@ -23,12 +23,12 @@ _SO_BINDTODEVICE = 25
 _ICMP6_FILTER, _SOL_ICMPV6 = 1, 58
 _SOLICITATION, _ADVERTISEMENT = 135, 136
 _SOURCE_MAC, _TARGET_MAC = 1, 2
-_BATCH = 1024
+_MAX_BATCH_FRAMES = 1024
 """Most frames read at a time: more than the kernel keeps for a socket (208 KiB, some 270 frames), so that a round hears
 everything that was said before it, and bounded when more come meanwhile."""
 
 
-class ArpEar:
+class ArpListener:
     """IPv4. Raises ``OSError`` when made for an interface that is not there."""
 
     def __init__(self, interface: str) -> None:
@@ -39,26 +39,26 @@ class ArpEar:
             self.socket.close()
             raise
 
-    def ask(self, target: str, sender: str, mac: bytes) -> None:
+    def query(self, target: str, sender: str, mac: bytes) -> None:
         """Who has ``target``? ``sender`` is an address of ours, empty: nobody's. Raises ``OSError``."""
-        self.socket.send(_question(target, sender, mac))
+        self.socket.send(_arp_request(target, sender, mac))
 
-    def hear(self) -> Iterator[Told]:
+    def receive(self) -> Iterator[ArpClaim]:
         """What was said since the last call. Raises ``OSError`` when the interface went away."""
-        for data in _batch(lambda: self.socket.recv(2048)):
-            told = arp.read(data)
-            if told is not None:
-                yield told
+        for data in _receive_batch(lambda: self.socket.recv(2048)):
+            claim = arp.parse_claim(data)
+            if claim is not None:
+                yield claim
 
 
-class NeighbourEar:
+class NdpListener:
     """IPv6, from the interface's link-local address. Raises ``OSError`` when it has none."""
 
     def __init__(self, interface: str) -> None:
         self.socket = socket.socket(socket.AF_INET6, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.IPPROTO_ICMPV6)
         try:
             self.socket.setsockopt(socket.SOL_SOCKET, _SO_BINDTODEVICE, interface.encode() + b"\0")
-            self.socket.setsockopt(_SOL_ICMPV6, _ICMP6_FILTER, _only(_ADVERTISEMENT))
+            self.socket.setsockopt(_SOL_ICMPV6, _ICMP6_FILTER, _icmp6_filter(_ADVERTISEMENT))
             for option in (socket.IPV6_MULTICAST_HOPS, socket.IPV6_UNICAST_HOPS):
                 self.socket.setsockopt(socket.IPPROTO_IPV6, option, 255)
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
@@ -68,7 +68,7 @@ class NeighbourEar:
             self.socket.close()
             raise
 
-    def ask(self, target: str, sender: str, mac: bytes) -> None:
+    def query(self, target: str, sender: str, mac: bytes) -> None:
         """Who has ``target``? ``sender`` is a link-local address of ours. Raises ``OSError``."""
         packed = ipaddress.IPv6Address(target).packed
         group = str(ipaddress.IPv6Address(ipaddress.IPv6Address("ff02::1:ff00:0").packed[:13] + packed[13:]))
@@ -78,38 +78,38 @@ class NeighbourEar:
         ancillary = [(socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, source)]
         self.socket.sendmsg([message], ancillary, 0, (group, 0, 0, self._scope))
 
-    def hear(self) -> Iterator[Told]:
+    def receive(self) -> Iterator[ArpClaim]:
         """What was said since the last call. Raises ``OSError``."""
-        for data, ancillary, _, _ in _batch(lambda: self.socket.recvmsg(2048, 64)):
+        for data, ancillary, _, _ in _receive_batch(lambda: self.socket.recvmsg(2048, 64)):
             hops = [int.from_bytes(value[:1], "little") for _, kind, value in ancillary if kind == socket.IPV6_HOPLIMIT]
-            told = advertised(data) if hops == [255] else None  # RFC 4861 7.1.2: from this link
-            if told is not None:
-                yield told
+            claim = parse_advertisement(data) if hops == [255] else None  # RFC 4861 7.1.2: from this link
+            if claim is not None:
+                yield claim
 
 
-Ear = ArpEar | NeighbourEar
+NeighborListener = ArpListener | NdpListener
 
 
-def advertised(data: bytes) -> Told | None:
+def parse_advertisement(data: bytes) -> ArpClaim | None:
     """Who claims which address in an ICMPv6 message; None when it is no neighbour advertisement."""
     if len(data) < 24 or data[0] != _ADVERTISEMENT:
         return None
-    return Told(str(ipaddress.IPv6Address(data[8:24])), _target_mac(data[24:]))
+    return ArpClaim(str(ipaddress.IPv6Address(data[8:24])), _target_mac(data[24:]))
 
 
 @lru_cache(maxsize=1024)
-def _question(target: str, sender: str, mac: bytes) -> bytes:
-    source = ipaddress.IPv4Address(sender).packed if sender else arp.NOBODY
-    return arp.frame(arp.REQUEST, mac, source, ipaddress.IPv4Address(target).packed)
+def _arp_request(target: str, sender: str, mac: bytes) -> bytes:
+    source = ipaddress.IPv4Address(sender).packed if sender else arp.PROBE_SENDER
+    return arp.build_frame(arp.REQUEST, mac, source, ipaddress.IPv4Address(target).packed)
 
 
-def _batch(receive: Callable[[], T]) -> Iterator[T]:
+def _receive_batch(receive: Callable[[], T]) -> Iterator[T]:
     with suppress(BlockingIOError):
-        for _ in range(_BATCH):
+        for _ in range(_MAX_BATCH_FRAMES):
             yield receive()
 
 
-def _only(kind: int) -> bytes:
+def _icmp6_filter(kind: int) -> bytes:
     """An ICMPv6 filter (RFC 3542 3.2) that lets one type pass: a bit set is a type blocked."""
     words = [0xFFFFFFFF] * 8
     words[kind >> 5] &= ~(1 << (kind & 31)) & 0xFFFFFFFF

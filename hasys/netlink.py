@@ -32,7 +32,7 @@ IFA_F_SECONDARY, IFA_F_NODAD, IFA_F_DEPRECATED = 0x01, 0x02, 0x20
 IFF_UP, IFF_LOWER_UP = 0x1, 0x10000
 ETHERNET, INFINIBAND = 1, 32
 """Types of hardware (linux/if_arp.h)."""
-OURS = 0x68
+IFAPROT_HASYS = 0x68
 """Who put an address there, as the kernel keeps it since Linux 5.18: hasys, of whatever cluster."""
 
 _SOL_NETLINK, _GET_STRICT_CHK, _SO_ATTACH_FILTER = 270, 12, 26
@@ -41,13 +41,13 @@ HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
 _IFADDR = struct.Struct("=BBBBI")  # family, prefix length, flags, scope, index
 _IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
 _CACHEINFO = struct.Struct("=IIII")  # preferred, valid (seconds), created, updated (1/100 s since boot)
-FOR_EVER = 0xFFFFFFFF
-RECEIVE = 256 * 1024
-TIMEOUT = 2.0
+INFINITE_LIFETIME = 0xFFFFFFFF
+RECEIVE_BYTES = 256 * 1024
+TIMEOUT_SECONDS = 2.0
 """Seconds. The kernel answers at once; longer means that something is badly wrong."""
-AT_ONCE = 64
+MAX_BATCH_REQUESTS = 64
 """Changes in one message: the kernel's answers to all of them fit into the socket's buffer."""
-READINGS = 20
+MAX_DUMP_ATTEMPTS = 20
 """Attempts to read a list during which nothing changes."""
 
 
@@ -81,7 +81,7 @@ class InterfaceAddress:
     address: str
     prefix: int
     flags: int = 0
-    ours: bool = False
+    added_by_hasys: bool = False
     created: float = 0.0
     """Seconds since boot."""
 
@@ -99,26 +99,26 @@ class InterfaceAddress:
 
 
 class Request(NamedTuple):
-    """One change. Errors that ``already`` names say that it is so already."""
+    """One change. Errors that ``ignored_errors`` names say that it is so already."""
 
     kind: int
     flags: int
     body: bytes
-    already: tuple[int, ...] = ()
+    ignored_errors: tuple[int, ...] = ()
 
 
 class Netlink:
     """Requests to one of the kernel's netlink families, one call at a time. Raises ``OSError``."""
 
-    def __init__(self, family: int = NETLINK_ROUTE, kernel: socket.socket | None = None) -> None:
-        """``kernel``: a connected socket in its place, for tests."""
-        if kernel is None:
-            kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family)
-            kernel.bind((0, 0))
+    def __init__(self, family: int = NETLINK_ROUTE, sock: socket.socket | None = None) -> None:
+        """``sock``: a connected socket in its place, for tests."""
+        if sock is None:
+            sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family)
+            sock.bind((0, 0))
             with suppress(OSError):  # before Linux 4.20 the kernel does not filter lists: they are only longer
-                kernel.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 1)
-        kernel.settimeout(TIMEOUT)
-        self._socket = kernel
+                sock.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 1)
+        sock.settimeout(TIMEOUT_SECONDS)
+        self._socket = sock
         self._sequence = 0
 
     def close(self) -> None:
@@ -126,39 +126,39 @@ class Netlink:
 
     def dump(self, kind: int, body: bytes) -> list[bytes]:
         """The whole list, as it was at one moment: the kernel says when it changed while it was read."""
-        for _ in range(READINGS):
-            found, whole = self._dump(kind, body)
-            if whole:
-                return found
+        for _ in range(MAX_DUMP_ATTEMPTS):
+            bodies, consistent = self._dump(kind, body)
+            if consistent:
+                return bodies
         raise OSError(errno.EAGAIN, "what is read changes all the time")
 
     def change(self, requests: Sequence[Request]) -> list[int]:
         """Make these changes in this order, each whatever became of the others; the error number of each, 0: done."""
-        found: list[int] = []
-        for start in range(0, len(requests), AT_ONCE):
-            found += self._change(requests[start : start + AT_ONCE])
-        return found
+        errors: list[int] = []
+        for start in range(0, len(requests), MAX_BATCH_REQUESTS):
+            errors += self._change(requests[start : start + MAX_BATCH_REQUESTS])
+        return errors
 
     def _dump(self, kind: int, body: bytes) -> tuple[list[bytes], bool]:
         self._send([Request(kind, NLM_F_DUMP, body)])
-        found, whole = [], True
-        for answer, flags, _, content in self._answers(self._sequence):
-            whole &= not flags & NLM_F_DUMP_INTR
-            if answer == NLMSG_DONE:
+        bodies, consistent = [], True
+        for reply_type, flags, _, content in self._replies(self._sequence):
+            consistent &= not flags & NLM_F_DUMP_INTR
+            if reply_type == NLMSG_DONE:
                 break
-            if answer == NLMSG_ERROR:
-                code = _code(content)
+            if reply_type == NLMSG_ERROR:
+                code = _error_number(content)
                 raise OSError(code, os.strerror(code))
-            found.append(content)
-        return found, whole
+            bodies.append(content)
+        return bodies, consistent
 
     def _change(self, requests: Sequence[Request]) -> list[int]:
         first = self._sequence + 1
         self._send([*requests[:-1], requests[-1]._replace(flags=requests[-1].flags | NLM_F_ACK)])
         errors = [0] * len(requests)
-        for _, _, sequence, content in self._answers(first):  # the last one is always answered, the others if they fail
-            code = _code(content)
-            errors[sequence - first] = 0 if code in requests[sequence - first].already else code
+        for _, _, sequence, content in self._replies(first):  # the last one is always answered, the others if they fail
+            code = _error_number(content)
+            errors[sequence - first] = 0 if code in requests[sequence - first].ignored_errors else code
             if sequence == self._sequence:
                 break
         return errors
@@ -171,85 +171,89 @@ class Netlink:
             parts.append(HEADER.pack(size, kind, NLM_F_REQUEST | flags, self._sequence, 0) + body + bytes(-size & 3))
         self._socket.send(b"".join(parts))
 
-    def _answers(self, first: int) -> Iterator[tuple[int, int, int, bytes]]:
+    def _replies(self, first: int) -> Iterator[tuple[int, int, int, bytes]]:
         """Without what is left over from requests that were given up."""
         while True:
-            yield from (m for m in messages(self._socket.recv(RECEIVE)) if m[2] >= first)
+            yield from (m for m in messages(self._socket.recv(RECEIVE_BYTES)) if m[2] >= first)
 
 
-class Route(Netlink):
+class RouteNetlink(Netlink):
     """Links and addresses."""
 
     def links(self) -> list[Link]:
-        found, masters = [], dict[int, int]()
+        links, masters = [], dict[int, int]()
         for body in self.dump(RTM_GETLINK, _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
             _, hardware, index, flags, _ = _IFINFO.unpack_from(body)
-            known = dict(attributes(body[_IFINFO.size :]))
-            name = known.get(IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
-            mac, broadcast = known.get(IFLA_ADDRESS, b""), known.get(IFLA_BROADCAST, b"")
+            attrs = dict(attributes(body[_IFINFO.size :]))
+            name = attrs.get(IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
+            mac, broadcast = attrs.get(IFLA_ADDRESS, b""), attrs.get(IFLA_BROADCAST, b"")
             up, carrier = bool(flags & IFF_UP), bool(flags & IFF_LOWER_UP)
-            kind = dict(attributes(known.get(IFLA_LINKINFO, b""))).get(IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0")
+            kind = dict(attributes(attrs.get(IFLA_LINKINFO, b""))).get(IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0")
             if kind in (b"bridge", b"bond", b"team"):
-                masters[index] = int.from_bytes(known.get(IFLA_MASTER, b""), sys.byteorder)
-            enslaved, bridged = IFLA_MASTER in known, kind == b"bridge"
-            found.append(Link(name, index, mac, up, carrier, enslaved, hardware, broadcast, is_bridge_port=bridged))
-        names = {link.index: link.name for link in found}
-        return [replace(link, port_of=names.get(masters.get(link.index, 0), "")) for link in found]
+                masters[index] = int.from_bytes(attrs.get(IFLA_MASTER, b""), sys.byteorder)
+            enslaved, bridged = IFLA_MASTER in attrs, kind == b"bridge"
+            links.append(Link(name, index, mac, up, carrier, enslaved, hardware, broadcast, is_bridge_port=bridged))
+        names = {link.index: link.name for link in links}
+        return [replace(link, port_of=names.get(masters.get(link.index, 0), "")) for link in links]
 
     def addresses(self) -> list[InterfaceAddress]:
-        found = []
+        addresses = []
         for body in self.dump(RTM_GETADDR, _IFADDR.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
-            family, prefix, short, _, index = _IFADDR.unpack_from(body)
-            known = dict(attributes(body[_IFADDR.size :]))
-            raw = known.get(IFA_LOCAL) or known.get(IFA_ADDRESS)
+            family, prefix, header_flags, _, index = _IFADDR.unpack_from(body)
+            attrs = dict(attributes(body[_IFADDR.size :]))
+            raw = attrs.get(IFA_LOCAL) or attrs.get(IFA_ADDRESS)
             if family not in (socket.AF_INET, socket.AF_INET6) or not raw:
                 continue
-            flags = int.from_bytes(known[IFA_FLAGS], sys.byteorder) if IFA_FLAGS in known else short
-            created = _CACHEINFO.unpack(known[IFA_CACHEINFO])[2] / 100 if IFA_CACHEINFO in known else 0.0
-            ours = known.get(IFA_PROTO) == bytes([OURS])
-            found.append(InterfaceAddress(index, socket.inet_ntop(family, raw), prefix, flags, ours, created))
-        return found
+            flags = int.from_bytes(attrs[IFA_FLAGS], sys.byteorder) if IFA_FLAGS in attrs else header_flags
+            created = _CACHEINFO.unpack(attrs[IFA_CACHEINFO])[2] / 100 if IFA_CACHEINFO in attrs else 0.0
+            added_by_hasys = attrs.get(IFA_PROTO) == bytes([IFAPROT_HASYS])
+            addresses.append(
+                InterfaceAddress(index, socket.inet_ntop(family, raw), prefix, flags, added_by_hasys, created)
+            )
+        return addresses
 
     def delete_addresses(self, addresses: Iterable[InterfaceAddress]) -> None:
         """Take addresses off their interfaces, and no others with them; one that is gone already is no error."""
-        gone = list(addresses)
-        others = promotions(a.index for a in gone if ":" not in a.address)
-        codes = self.change([*others, *(removal(a.index, a.address, a.prefix) for a in gone)])
-        for code in codes[len(codes) - len(gone) :]:
+        to_delete = list(addresses)
+        promote = promote_requests(a.index for a in to_delete if ":" not in a.address)
+        codes = self.change([*promote, *(delete_address_request(a.index, a.address, a.prefix) for a in to_delete)])
+        for code in codes[len(codes) - len(to_delete) :]:
             if code:
                 raise OSError(code, os.strerror(code))
 
 
-def addition(index: int, address: str, prefix: int, *, deprecated: bool = False) -> Request:
+def add_address_request(index: int, address: str, prefix: int, *, deprecated: bool = False) -> Request:
     """Put an address on an interface, or change the one that is there. ``deprecated`` (IPv6): the kernel takes it as
     the sender of this machine's own connections only if there is no other (RFC 6724, rule 3)."""
     family, packed = _packed(address)
-    own = attribute(IFA_LOCAL, packed) + attribute(IFA_ADDRESS, packed) + attribute(IFA_PROTO, bytes([OURS]))
+    attrs = attribute(IFA_LOCAL, packed) + attribute(IFA_ADDRESS, packed) + attribute(IFA_PROTO, bytes([IFAPROT_HASYS]))
     if family == socket.AF_INET6:
-        own += attribute(IFA_CACHEINFO, _CACHEINFO.pack(0 if deprecated else FOR_EVER, FOR_EVER, 0, 0))
+        attrs += attribute(
+            IFA_CACHEINFO, _CACHEINFO.pack(0 if deprecated else INFINITE_LIFETIME, INFINITE_LIFETIME, 0, 0)
+        )
     flags = IFA_F_NODAD if family == socket.AF_INET6 else 0
-    return Request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, _IFADDR.pack(family, prefix, flags, 0, index) + own)
+    return Request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, _IFADDR.pack(family, prefix, flags, 0, index) + attrs)
 
 
-def switch_on(index: int) -> Request:
+def link_up_request(index: int) -> Request:
     """Set an interface up."""
     return Request(RTM_SETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, IFF_UP, IFF_UP))
 
 
-def removal(index: int, address: str, prefix: int) -> Request:
-    """Take an address off an interface; before one of IPv4 goes, :func:`promotions`."""
+def delete_address_request(index: int, address: str, prefix: int) -> Request:
+    """Take an address off an interface; before one of IPv4 goes, :func:`promote_requests`."""
     family, packed = _packed(address)
     body = _IFADDR.pack(family, prefix, 0, 0, index) + attribute(IFA_LOCAL, packed)
     return Request(RTM_DELADDR, 0, body, (errno.EADDRNOTAVAIL, errno.ENODEV))
 
 
-def promotions(interfaces: Iterable[int]) -> list[Request]:
+def promote_requests(interfaces: Iterable[int]) -> list[Request]:
     """With the first IPv4 address of a subnet the kernel removes all others of it, whoever made them, unless the
     interface is told to promote them (ip-sysctl: promote_secondaries). By netlink: /proc/sys may be read-only."""
     setting = attribute(IPV4_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
-    wanted = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting)))
-    places = [_IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) for index in sorted({*interfaces})]
-    return [Request(RTM_SETLINK, 0, place + wanted) for place in places]
+    spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, setting)))
+    headers = [_IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) for index in sorted({*interfaces})]
+    return [Request(RTM_SETLINK, 0, header + spec) for header in headers]
 
 
 def _packed(address: str) -> tuple[int, bytes]:
@@ -257,7 +261,7 @@ def _packed(address: str) -> tuple[int, bytes]:
     return family, socket.inet_pton(family, address)
 
 
-def _code(content: bytes) -> int:
+def _error_number(content: bytes) -> int:
     return -int(struct.unpack_from("=i", content)[0])
 
 
@@ -272,11 +276,11 @@ def messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
         offset += (size + 3) & ~3
 
 
-def heard(events: socket.socket) -> Iterator[bytes]:
+def read_events(events: socket.socket) -> Iterator[bytes]:
     """What the kernel told since the last call; an empty one: some of it was lost. Raises ``OSError``."""
     while True:
         try:
-            data = events.recv(RECEIVE)
+            data = events.recv(RECEIVE_BYTES)
         except BlockingIOError:
             return
         except OSError as e:
@@ -301,7 +305,7 @@ def attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) & 3)
 
 
-def filtered(events: socket.socket, program: Sequence[tuple[int, int, int, int]]) -> None:
+def attach_filter(events: socket.socket, program: Sequence[tuple[int, int, int, int]]) -> None:
     """Let the kernel drop what a classic BPF program refuses (linux/filter.h): code, two jumps, constant."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in program))
     events.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("@HP", len(program), ctypes.addressof(code)))

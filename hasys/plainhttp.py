@@ -12,93 +12,95 @@ from dataclasses import dataclass
 
 log = logging.getLogger(__name__)
 
-REQUEST = 8 * 1024
+MAX_REQUEST_BYTES = 8 * 1024
 """Most bytes of a request with its headers."""
-PATIENCE = 5.0
+TIMEOUT_SECONDS = 5.0
 """Seconds that a request, and the sending of the answer, may take."""
-CONNECTIONS = 64
+MAX_CONNECTIONS = 64
 """At once; with one more, the oldest is closed without a word."""
-RETRY = 5.0
+BIND_RETRY_SECONDS = 5.0
 """Seconds until an address that is not there is tried again."""
-TEXT = "text/plain; charset=utf-8"
+TEXT_PLAIN = "text/plain; charset=utf-8"
 
 
 @dataclass(frozen=True, slots=True)
-class Reply:
+class HttpResponse:
     """What a path gives."""
 
     code: int
     body: bytes
-    content: str = TEXT
+    content_type: str = TEXT_PLAIN
 
 
-Pages = Callable[[str], Awaitable[Reply]]
+PageHandler = Callable[[str], Awaitable[HttpResponse]]
 """By the path without its query."""
 
 
-class Endpoint:
-    """Serves ``pages`` on one address, or on all with an empty one. ``what`` it is called in the log."""
+class HttpServer:
+    """Serves ``handler`` on one address, or on all with an empty one. ``name`` it is called in the log."""
 
-    def __init__(self, pages: Pages, address: str, port: int, what: str) -> None:
-        self._pages = pages
+    def __init__(self, handler: PageHandler, address: str, port: int, name: str) -> None:
+        self._handler = handler
         self.address, self.port = address, port
-        self._what = what
-        self._open: dict[asyncio.StreamWriter, None] = {}
+        self._name = name
+        self._connections: dict[asyncio.StreamWriter, None] = {}
         """Oldest first."""
         self.ready = asyncio.Event()
         """It listens."""
 
     async def run(self) -> None:
         """Serve until cancelled; an address that cannot be had yet is tried again."""
-        said = ""
+        last_error = ""
         while True:
             try:
-                server = await asyncio.start_server(self._serve, self.address or None, self.port, limit=REQUEST)
+                server = await asyncio.start_server(
+                    self._serve, self.address or None, self.port, limit=MAX_REQUEST_BYTES
+                )
             except OSError as e:
-                if str(e) != said:
-                    said = str(e)
+                if str(e) != last_error:
+                    last_error = str(e)
                     where = f"{self.address or 'any address'} port {self.port}"
-                    log.warning("%s: cannot serve on %s yet: %s", self._what, where, e.strerror)
-                await asyncio.sleep(RETRY)
+                    log.warning("%s: cannot serve on %s yet: %s", self._name, where, e.strerror)
+                await asyncio.sleep(BIND_RETRY_SECONDS)
                 continue
             self.port = server.sockets[0].getsockname()[1]
-            log.info("%s: served on port %d", self._what, self.port)
+            log.info("%s: served on port %d", self._name, self.port)
             self.ready.set()
             try:
                 async with server:
                     await server.serve_forever()
             finally:
-                for writer in self._open:
+                for writer in self._connections:
                     writer.transport.abort()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._open) >= CONNECTIONS:
-            oldest = next(iter(self._open))
-            del self._open[oldest]
+        if len(self._connections) >= MAX_CONNECTIONS:
+            oldest = next(iter(self._connections))
+            del self._connections[oldest]
             oldest.transport.abort()
-        self._open[writer] = None
+        self._connections[writer] = None
         try:
-            async with asyncio.timeout(PATIENCE):
-                writer.write(await self._answer(reader))
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                writer.write(await self._handle_request(reader))
                 await writer.drain()
             writer.close()
         except (TimeoutError, ConnectionError):
             pass
         finally:
-            self._open.pop(writer, None)
+            self._connections.pop(writer, None)
             if not writer.is_closing():
                 writer.transport.abort()  # what was not read by then is thrown away
 
-    async def _answer(self, reader: asyncio.StreamReader) -> bytes:
+    async def _handle_request(self, reader: asyncio.StreamReader) -> bytes:
         try:
             head = await reader.readuntil(b"\r\n\r\n")
         except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            return _response(Reply(400, b"this is no HTTP request\n"))
+            return _encode_response(HttpResponse(400, b"this is no HTTP request\n"))
         method, _, rest = head.split(b"\r\n", 1)[0].partition(b" ")
         target = rest.partition(b" ")[0].partition(b"?")[0]
         if method not in (b"GET", b"HEAD"):
-            return _response(Reply(405, b"this is only read\n"))
-        return _response(await self._pages(target.decode("latin-1")), with_body=method == b"GET")
+            return _encode_response(HttpResponse(405, b"this is only read\n"))
+        return _encode_response(await self._handler(target.decode("latin-1")), with_body=method == b"GET")
 
 
 _REASONS = {
@@ -106,9 +108,9 @@ _REASONS = {
 }  # fmt: skip
 
 
-def _response(reply: Reply, *, with_body: bool = True) -> bytes:
+def _encode_response(response: HttpResponse, *, with_body: bool = True) -> bytes:
     head = (
-        f"HTTP/1.1 {reply.code} {_REASONS[reply.code]}\r\nContent-Type: {reply.content}\r\n"
-        f"Content-Length: {len(reply.body)}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n"
+        f"HTTP/1.1 {response.code} {_REASONS[response.code]}\r\nContent-Type: {response.content_type}\r\n"
+        f"Content-Length: {len(response.body)}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n"
     )
-    return head.encode("ascii") + (reply.body if with_body else b"")
+    return head.encode("ascii") + (response.body if with_body else b"")

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 
-class Stat(NamedTuple):
+class ProcessStat(NamedTuple):
     """Pids are reused; pid and start time together are not, within one boot."""
 
     name: str
@@ -17,11 +17,11 @@ class Stat(NamedTuple):
     parent: int
 
     @property
-    def lives(self) -> bool:
+    def is_alive(self) -> bool:
         return self.state not in "ZX"
 
 
-def stat(pid: int) -> Stat | None:
+def stat(pid: int) -> ProcessStat | None:
     """None when there is no such process, not even an ended one."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace")
@@ -29,16 +29,16 @@ def stat(pid: int) -> Stat | None:
         return None
     name, _, rest = text.partition("(")[2].rpartition(") ")  # a name may hold any character
     fields = rest.split()
-    return Stat(name, fields[0], int(fields[19]), int(fields[1]))
+    return ProcessStat(name, fields[0], int(fields[19]), int(fields[1]))
 
 
 def started_at(pid: int) -> int | None:
     """Start time of a living process; None: there is none."""
-    found = stat(pid)
-    return found.start_time if found is not None and found.lives else None
+    status = stat(pid)
+    return status.start_time if status is not None and status.is_alive else None
 
 
-def text(path: Path | str) -> str:
+def read_value(path: Path | str) -> str:
     """A file in which the kernel tells something; empty when it cannot be read."""
     try:
         return Path(path).read_text("utf-8", "replace").strip()
@@ -51,6 +51,6 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
-def capable(number: int) -> bool:
+def has_capability(number: int) -> bool:
     """Has this process the capability that capabilities(7) numbers so?"""
-    return bool(int(text("/proc/self/status").partition("CapEff:")[2].split()[0], 16) >> number & 1)
+    return bool(int(read_value("/proc/self/status").partition("CapEff:")[2].split()[0], 16) >> number & 1)

@@ -20,11 +20,11 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from hasys.files import replace_file, sync_names
+from hasys.files import replace_file, sync_directory
 from hasys.model.errors import NotFound, Refused
-from hasys.model.rates import show_bytes
+from hasys.model.rates import format_bytes
 
-MAX_RESERVE = 1 << 30
+MAX_RESERVE_BYTES = 1 << 30
 """A copy leaves 5 % of the file system free, up to this many bytes, so that it never fills the disk of a service."""
 
 
@@ -47,7 +47,7 @@ class Origin:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class QuarantineEntry:
     """One record of the index."""
 
     id: str
@@ -68,7 +68,7 @@ class Quarantine:
     def __init__(self, index: Path) -> None:
         self._index = index
 
-    def move(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> Entry:
+    def move(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> QuarantineEntry:
         """Move files and directories into a new entry below ``parent``, each to the relative name that is its key.
 
         A source on another file system is copied and synced before it is removed. After a crash, the same call
@@ -88,10 +88,10 @@ class Quarantine:
                 _remove(source)
         entry = self.finish(entry)
         for directory in {source.parent for source in present.values() if source.parent.is_dir()}:
-            sync_names(directory)
+            sync_directory(directory)
         return entry
 
-    def copy(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> Entry:
+    def copy(self, origin: Origin, sources: Mapping[str, Path], parent: Path) -> QuarantineEntry:
         """Copy files and directories into a new entry, for a caller that is about to change them in place.
 
         The copy is durable when this returns. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
@@ -102,56 +102,56 @@ class Quarantine:
             copy_tree(source, _unused_name(entry.location / name))
         return self.finish(entry)
 
-    def begin(self, origin: Origin, parent: Path, needed: int = 0) -> Entry:
+    def begin(self, origin: Origin, parent: Path, needed: int = 0) -> QuarantineEntry:
         """Create an incomplete entry for the caller to fill, or return the one that a crash left for this data.
 
         The record is written first, so that no data ever lies in a directory that the index does not list.
         Raises :class:`NoSpace` if ``needed`` bytes do not fit below ``parent``.
         """
         check_space(parent, needed, origin.path)
-        same = replace(origin, reason="")
-        earlier = (e for e in self.entries() if not e.complete and replace(e.origin, reason="") == same)
+        key = replace(origin, reason="")
+        earlier = (e for e in self.entries() if not e.complete and replace(e.origin, reason="") == key)
         entry = next((e for e in earlier if e.location.parent == parent), None)
         if entry is None:
             name = _new_id()
-            entry = self._write(Entry(name, time.time(), origin, parent / name, complete=False))
+            entry = self._write(QuarantineEntry(name, time.time(), origin, parent / name, complete=False))
         parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         entry.location.mkdir(mode=0o700, exist_ok=True)
-        sync_names(parent)
+        sync_directory(parent)
         return entry
 
-    def finish(self, entry: Entry) -> Entry:
+    def finish(self, entry: QuarantineEntry) -> QuarantineEntry:
         """Make the data of an entry durable and mark the entry complete."""
         _sync_file_system(entry.location)
         return self._write(replace(entry, complete=True))
 
-    def register(self, origin: Origin, location: Path, covered_by: str = "") -> Entry:
+    def register(self, origin: Origin, location: Path, covered_by: str = "") -> QuarantineEntry:
         """Record data that the caller has already put in a safe place. A location is recorded only once."""
-        known = next((entry for entry in self.entries() if entry.location == location), None)
-        return known or self._write(Entry(_new_id(), time.time(), origin, location, True, covered_by))
+        existing = next((entry for entry in self.entries() if entry.location == location), None)
+        return existing or self._write(QuarantineEntry(_new_id(), time.time(), origin, location, True, covered_by))
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[QuarantineEntry]:
         """Return every readable entry, the oldest first."""
-        found = [entry for file in self._index.glob("*.json") if (entry := _read(file))]
-        return sorted(found, key=lambda entry: (entry.created, entry.id))
+        entries = [entry for file in self._index.glob("*.json") if (entry := _read(file))]
+        return sorted(entries, key=lambda entry: (entry.created, entry.id))
 
     def damaged(self) -> list[Path]:
         """Return the records that cannot be read. The data that they describe is still on the disk."""
         return sorted(file for file in self._index.glob("*.json") if _read(file) is None and file.exists())
 
-    def get(self, entry_id: str) -> Entry:
+    def get(self, entry_id: str) -> QuarantineEntry:
         """Return the entry with this ID. Raises :class:`NotFound`."""
         for entry in self.entries():
             if entry.id == entry_id:
                 return entry
         raise NotFound(f"this node has no quarantine entry {entry_id}; 'hasys quarantine list' shows its entries")
 
-    def delete(self, entry: Entry, location: Path | None = None) -> None:
+    def delete(self, entry: QuarantineEntry, location: Path | None = None) -> None:
         """Delete the data and then the record. ``location`` is the path to data that a mount hides."""
         data = location or entry.location
         if os.path.lexists(data):
             _remove(data)
-            sync_names(data.parent)
+            sync_directory(data.parent)
         self._delete_record(entry)
 
     def forget(self, location: Path) -> None:
@@ -160,47 +160,47 @@ class Quarantine:
             if entry.location == location:
                 self._delete_record(entry)
 
-    def _delete_record(self, entry: Entry) -> None:
-        self._record(entry).unlink(missing_ok=True)
-        self._reported(entry).unlink(missing_ok=True)
-        sync_names(self._index)
+    def _delete_record(self, entry: QuarantineEntry) -> None:
+        self._record_path(entry).unlink(missing_ok=True)
+        self._reported_path(entry).unlink(missing_ok=True)
+        sync_directory(self._index)
 
-    def unreported(self, generation: int = 0) -> list[Entry]:
+    def unreported(self, generation: int = 0) -> list[QuarantineEntry]:
         """Return the complete entries for which no event was raised in this generation of the cluster.
 
         A takeover by another site or a restore starts a new generation, whose log may lack the earlier events.
         """
         return [entry for entry in self.entries() if entry.complete and self._reported_in(entry) != str(generation)]
 
-    def mark_reported(self, entry: Entry, generation: int = 0) -> None:
+    def mark_reported(self, entry: QuarantineEntry, generation: int = 0) -> None:
         """Record that this generation of the cluster has accepted the event about the entry."""
-        replace_file(self._reported(entry), str(generation).encode())
+        replace_file(self._reported_path(entry), str(generation).encode())
 
-    def _reported_in(self, entry: Entry) -> str | None:
+    def _reported_in(self, entry: QuarantineEntry) -> str | None:
         try:
-            return self._reported(entry).read_text("ascii", "replace")
+            return self._reported_path(entry).read_text("ascii", "replace")
         except FileNotFoundError:
             return None
 
-    def _record(self, entry: Entry) -> Path:
+    def _record_path(self, entry: QuarantineEntry) -> Path:
         return self._index / f"{entry.id}.json"
 
-    def _reported(self, entry: Entry) -> Path:
+    def _reported_path(self, entry: QuarantineEntry) -> Path:
         return self._index / f"{entry.id}.reported"
 
-    def _write(self, entry: Entry) -> Entry:
+    def _write(self, entry: QuarantineEntry) -> QuarantineEntry:
         if not self._index.is_dir():
             self._index.mkdir(mode=0o700, parents=True, exist_ok=True)
-            sync_names(self._index.parent)
-        replace_file(self._record(entry), json.dumps(asdict(entry), default=str, indent=2).encode())
+            sync_directory(self._index.parent)
+        replace_file(self._record_path(entry), json.dumps(asdict(entry), default=str, indent=2).encode())
         return entry
 
 
-def check_space(parent: Path, needed: int, what: str) -> None:
+def check_space(parent: Path, needed: int, source: str) -> None:
     """Raise :class:`NoSpace` unless ``needed`` bytes and a reserve are free on the file system of ``parent``."""
     if not has_space(parent, needed):
         raise NoSpace(
-            f"cannot quarantine {what} because {parent} has too little free space for {show_bytes(needed)}; "
+            f"cannot quarantine {source} because {parent} has too little free space for {format_bytes(needed)}; "
             "free some space there, or delete old entries with 'hasys quarantine delete'"
         )
 
@@ -208,7 +208,7 @@ def check_space(parent: Path, needed: int, what: str) -> None:
 def has_space(directory: Path, needed: int) -> bool:
     """Return whether ``needed`` bytes fit on the file system of ``directory`` and leave the reserve free."""
     usage = shutil.disk_usage(_nearest_existing(directory))
-    return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE)
+    return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE_BYTES)
 
 
 def disk_usage(path: Path) -> int:
@@ -246,7 +246,7 @@ def copy_tree(source: Path, target: Path) -> None:
             _remove(partial)
         raise
     partial.rename(target)
-    sync_names(target.parent)
+    sync_directory(target.parent)
 
 
 def _remove(path: Path) -> None:
@@ -259,9 +259,11 @@ def _sync_file_system(path: Path) -> None:
 
 
 def _run(*argv: str | Path) -> None:
-    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False)
-    if done.returncode:
-        raise OSError(errno.EIO, next(iter(done.stderr.splitlines()), f"{argv[0]} exited with {done.returncode}"))
+    result = subprocess.run(
+        argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
+    )
+    if result.returncode:
+        raise OSError(errno.EIO, next(iter(result.stderr.splitlines()), f"{argv[0]} exited with {result.returncode}"))
 
 
 def _unused_name(path: Path) -> Path:
@@ -282,14 +284,16 @@ def _new_id() -> str:
     return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{os.urandom(2).hex()}"
 
 
-def _read(file: Path) -> Entry | None:
+def _read(file: Path) -> QuarantineEntry | None:
     """Return the entry in a record, or None if the record is damaged. Fields of later releases are ignored."""
     try:
         record: dict[str, Any] = json.loads(file.read_bytes())
         origin = Origin(*(str(record["origin"][field.name]) for field in fields(Origin)))
         location = Path(record["location"])
         covered_by = str(record.get("covered_by", ""))
-        entry = Entry(file.stem, float(record["created"]), origin, location, bool(record["complete"]), covered_by)
+        entry = QuarantineEntry(
+            file.stem, float(record["created"]), origin, location, bool(record["complete"]), covered_by
+        )
     except (OSError, ValueError, KeyError, TypeError):
         return None
     return entry if location.is_absolute() else None

@@ -9,7 +9,7 @@ from typing import Any
 
 P_PIDFD = 3
 """For waitid(2)."""
-LAST = 19
+LOWEST_PRIORITY = 19
 """The nice value of who runs when nobody else wants to, as a drill does."""
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """The same on every machine."""
@@ -25,12 +25,12 @@ def pidfd_open(pid: int) -> int:
     return _call("syscall", _PIDFD_OPEN, pid, 0)
 
 
-def pidfd_send_signal(pidfd: int, number: int) -> None:
+def pidfd_send_signal(pidfd: int, signum: int) -> None:
     """Reaches that process, or raises ProcessLookupError."""
     if hasattr(signal, "pidfd_send_signal"):
-        signal.pidfd_send_signal(pidfd, number)
+        signal.pidfd_send_signal(pidfd, signum)
     else:
-        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, signum, 0, 0)
 
 
 def memfd_create(name: str) -> int:
@@ -40,12 +40,12 @@ def memfd_create(name: str) -> int:
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
-def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], **more: Any) -> int:
+def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], **options: Any) -> int:
     """``os.posix_spawn`` of a process in a session of its own."""
     try:
-        return os.posix_spawn(program, list(command), environment, setsid=True, **more)
+        return os.posix_spawn(program, list(command), environment, setsid=True, **options)
     except NotImplementedError:
-        return os.posix_spawn(_SETSID, [_SETSID, program, *command[1:]], environment, **more)
+        return os.posix_spawn(_SETSID, [_SETSID, program, *command[1:]], environment, **options)
 
 
 def _call(function: str, *arguments: int | bytes) -> int:

@@ -10,12 +10,12 @@ from typing import Self
 from hasys.lab.shell import until
 
 ZONE = "shop.test"
-KEY = """key "hasys" {
+TSIG_KEY = """key "hasys" {
     algorithm hmac-sha256;
     secret "c2l4dGVlbiBieXRlcyBhcmUgZW5vdWdoIGhlcmU=";
 };
 """
-CONFIG = """
+NAMED_CONF = """
 include "{folder}/key";
 options {{
     directory "{folder}"; pid-file none; session-keyfile none; managed-keys-directory "{folder}";
@@ -27,7 +27,7 @@ zone "{zone}" {{
     type primary; file "{folder}/zone"; update-policy {{ grant hasys subdomain www.{zone} ANY; }};
 }};
 """
-RECORDS = f"""$TTL 30
+ZONE_RECORDS = f"""$TTL 30
 @ IN SOA ns.{ZONE}. admin.{ZONE}. 1 3600 600 86400 30
 @ IN NS ns.{ZONE}.
 ns IN A 192.0.2.53
@@ -38,15 +38,15 @@ alias IN CNAME www.{ZONE}.
 class NameServer:
     """Has :data:`ZONE`, and takes updates of ``www`` in it with the key."""
 
-    def __init__(self, folder: Path, address: str, within: Sequence[str] = ()) -> None:
-        """``within``: the words that run a program in its network."""
-        self.address, self.folder, self._within = address, folder, within
-        folder.mkdir()
-        self.key = folder / "key"
-        self.key.write_text(KEY)
+    def __init__(self, directory: Path, address: str, command_prefix: Sequence[str] = ()) -> None:
+        """``command_prefix``: the words that run a program in its network."""
+        self.address, self.directory, self._command_prefix = address, directory, command_prefix
+        directory.mkdir()
+        self.key = directory / "key"
+        self.key.write_text(TSIG_KEY)
         self.key.chmod(0o600)
-        (folder / "zone").write_text(RECORDS)
-        (folder / "named.conf").write_text(CONFIG.format(folder=folder, address=address, zone=ZONE))
+        (directory / "zone").write_text(ZONE_RECORDS)
+        (directory / "named.conf").write_text(NAMED_CONF.format(folder=directory, address=address, zone=ZONE))
         self._process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -57,10 +57,10 @@ class NameServer:
         self.stop()
 
     def start(self) -> None:
-        with (self.folder / "log").open("ab") as log:
-            words = [*self._within, "named", "-g", "-n", "1", "-c", str(self.folder / "named.conf")]
-            self._process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        until(lambda: self.ask(ZONE, "SOA") != [], 20, "the name server to answer")
+        with (self.directory / "log").open("ab") as log:
+            argv = [*self._command_prefix, "named", "-g", "-n", "1", "-c", str(self.directory / "named.conf")]
+            self._process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        until(lambda: self.query(ZONE, "SOA") != [], 20, "the name server to answer")
 
     def stop(self) -> None:
         """In order, with its journal."""
@@ -69,8 +69,19 @@ class NameServer:
             self._process.wait(20)
             self._process = None
 
-    def ask(self, name: str, kind: str = "A") -> list[str]:
+    def query(self, name: str, kind: str = "A") -> list[str]:
         """What it says of a name."""
-        words = [*self._within, "dig", "-r", f"@{self.address}", "+tcp", "+tries=1", "+time=1", "+short", name, kind]
-        done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=10)
-        return [] if done.returncode else sorted(done.stdout.split("\n")[:-1])
+        argv = [
+            *self._command_prefix,
+            "dig",
+            "-r",
+            f"@{self.address}",
+            "+tcp",
+            "+tries=1",
+            "+time=1",
+            "+short",
+            name,
+            kind,
+        ]
+        result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=10)
+        return [] if result.returncode else sorted(result.stdout.split("\n")[:-1])

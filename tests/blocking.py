@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from blockbuster import BlockBusterFunction
 
-WAITS = (
+BLOCKING_CALLS = (
     "time.sleep",
     "os.fsync",
     "os.fdatasync",
@@ -16,14 +16,18 @@ WAITS = (
     "subprocess.Popen.communicate",
     "socket.getaddrinfo",
 )
-TALKS = ("accept", "connect", "recv", "recvfrom", "sendall")
+SOCKET_CALLS = ("accept", "connect", "recv", "recvfrom", "sendall")
 """What a socket does at once, or after a wait unless it was told not to."""
-LOOPS = [f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "telemetry")]
+WATCHED_PACKAGES = [
+    f"hasys.{part}" for part in ("api", "guard", "monitors", "reconciler", "resources", "store", "telemetry")
+]
 
 
 def forbid() -> None:
     """From now on, in this process."""
-    talks = {f"socket.socket.{name}": lambda sock, *_, **__: not sock.getblocking() for name in TALKS}
-    for name, at_once in {**dict.fromkeys(WAITS, lambda *_, **__: False), **talks}.items():
-        call = BlockBusterFunction(None, name, scanned_modules=LOOPS, can_block_predicate=at_once)
+    socket_predicates = {
+        f"socket.socket.{name}": lambda sock, *_, **__: not sock.getblocking() for name in SOCKET_CALLS
+    }
+    for name, is_allowed in {**dict.fromkeys(BLOCKING_CALLS, lambda *_, **__: False), **socket_predicates}.items():
+        call = BlockBusterFunction(None, name, scanned_modules=WATCHED_PACKAGES, can_block_predicate=is_allowed)
         call.can_block_in("hasys/store/restore.py", "restore").activate()  # a command, with no loop of its own

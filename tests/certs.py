@@ -14,7 +14,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class ClusterCa:
     """A certificate authority: one per cluster."""
 
     cluster_id: str
@@ -23,7 +23,7 @@ class Authority:
 
 
 @dataclass(frozen=True, slots=True)
-class Files:
+class CertificateFiles:
     """Where a certificate, its key and its authority were written."""
 
     ca: Path
@@ -31,7 +31,7 @@ class Files:
     key: Path
 
 
-def make_ca(cluster_id: str = "test-cluster") -> Authority:
+def make_ca(cluster_id: str = "test-cluster") -> ClusterCa:
     """A fresh authority; two of them never trust each other's certificates, whatever their names."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"hasys {cluster_id}")])
@@ -41,13 +41,13 @@ def make_ca(cluster_id: str = "test-cluster") -> Authority:
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return Authority(cluster_id, certificate, key)
+    return ClusterCa(cluster_id, certificate, key)
 
 
 def issue(
-    ca: Authority, folder: Path, name: str, *, ou: str = "node", ips: tuple[str, ...] = (), valid_days: int = 365
-) -> Files:
-    """Write ca.crt, node.crt and node.key (mode 0600) to ``folder``. Negative ``valid_days``: already expired."""
+    ca: ClusterCa, directory: Path, name: str, *, ou: str = "node", ips: tuple[str, ...] = (), valid_days: int = 365
+) -> CertificateFiles:
+    """Write ca.crt, node.crt and node.key (mode 0600) to ``directory``. Negative ``valid_days``: already expired."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name(
         [
@@ -56,18 +56,18 @@ def issue(
             x509.NameAttribute(NameOID.COMMON_NAME, name),
         ]
     )
-    alternatives: list[x509.GeneralName] = [x509.DNSName(name)]
-    alternatives += [x509.IPAddress(ipaddress.ip_address(ip)) for ip in ips]
+    alt_names: list[x509.GeneralName] = [x509.DNSName(name)]
+    alt_names += [x509.IPAddress(ipaddress.ip_address(ip)) for ip in ips]
     certificate = (
         _builder(subject, ca.certificate.subject, key.public_key(), valid_days=valid_days)
-        .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
+        .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False
         )
         .sign(ca.key, hashes.SHA256())
     )
-    folder.mkdir(parents=True, exist_ok=True)
-    files = Files(folder / "ca.crt", folder / "node.crt", folder / "node.key")
+    directory.mkdir(parents=True, exist_ok=True)
+    files = CertificateFiles(directory / "ca.crt", directory / "node.crt", directory / "node.key")
     pem = serialization.Encoding.PEM
     files.ca.write_bytes(ca.certificate.public_bytes(pem))
     files.certificate.write_bytes(certificate.public_bytes(pem))
@@ -80,14 +80,14 @@ def _builder(
     subject: x509.Name, issuer: x509.Name, public_key: ec.EllipticCurvePublicKey, *, valid_days: int
 ) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
-    until = now + datetime.timedelta(days=valid_days)
-    since = min(now, until) - datetime.timedelta(days=1)
+    not_after = now + datetime.timedelta(days=valid_days)
+    not_before = min(now, not_after) - datetime.timedelta(days=1)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(public_key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(since)
-        .not_valid_after(until)
+        .not_valid_before(not_before)
+        .not_valid_after(not_after)
     )

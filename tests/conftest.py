@@ -22,7 +22,7 @@ settings.register_profile(
 settings.load_profile("any-machine")
 # Tests fork beside gRPC, as no process of hasys does. Its threads would start again in the child, and end that.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
-loops.begin()
+loops.install()
 gc.disable()  # until everything is collected: thousands of tests, and no garbage among them
 
 

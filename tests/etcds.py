@@ -14,66 +14,66 @@ from pathlib import Path
 
 import grpc
 
-from hasys.config import Etcd
-from hasys.store.etcd.begin import client
-from hasys.store.etcd.keys import after, delete
+from hasys.config import EtcdConfig
+from hasys.store.etcd.begin import create_client
+from hasys.store.etcd.keys import delete, prefix_end
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from tests import waiting
-from tests.certs import Files, issue, make_ca
+from tests.certs import CertificateFiles, issue, make_ca
 from tests.ports import free_ports
 
 
-class Server:
+class EtcdServer:
     """A cluster of one. What it stored survives :meth:`stop`."""
 
-    def __init__(self, folder: Path, options: Sequence[str] = (), address: str = "127.0.0.1") -> None:
-        self._folder, self._options, self._address = folder / "etcd", options, address
+    def __init__(self, directory: Path, options: Sequence[str] = (), address: str = "127.0.0.1") -> None:
+        self._directory, self._options, self._address = directory / "etcd", options, address
         self._ca = make_ca("etcd")
         self._process: subprocess.Popen[bytes] | None = None
         self.port, self._peer_port = free_ports(2)
-        self.place = f"{address}:{self.port}"
+        self.endpoint = f"{address}:{self.port}"
 
-    def issue(self, name: str) -> Files:
+    def issue(self, name: str) -> CertificateFiles:
         """Certificate and key of a client."""
-        return issue(self._ca, self._folder / "tls" / name, name, ips=(self._address,))
+        return issue(self._ca, self._directory / "tls" / name, name, ips=(self._address,))
 
     async def start(self) -> None:
         """Return when it serves."""
         files = self.issue("server")
-        client, peer = f"https://{self.place}", f"http://127.0.0.1:{self._peer_port}"
+        client, peer = f"https://{self.endpoint}", f"http://127.0.0.1:{self._peer_port}"
         argv = [
-            "etcd", "--name", "one", "--data-dir", str(self._folder / "data"), "--listen-client-urls", client,
+            "etcd", "--name", "one", "--data-dir", str(self._directory / "data"), "--listen-client-urls", client,
             "--advertise-client-urls", client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
             "--initial-cluster", f"one={peer}", "--client-cert-auth", "--trusted-ca-file", str(files.ca),
             "--cert-file", str(files.certificate), "--key-file", str(files.key), "--logger", "zap",
-            "--log-outputs", str(self._folder / "log"), *self._options,
+            "--log-outputs", str(self._directory / "log"), *self._options,
         ]  # fmt: skip
         null = subprocess.DEVNULL
         self._process = await asyncio.to_thread(subprocess.Popen, argv, stdout=null, stderr=null)
         await self._header()
 
-    def seen_by(self, name: str) -> Etcd:
+    def config_for(self, name: str) -> EtcdConfig:
         """What the node.yaml of that member says of it."""
         files = self.issue(name)
-        return Etcd((self.place,), files.ca, files.certificate, files.key, "/hasys/test/")
+        return EtcdConfig((self.endpoint,), files.ca, files.certificate, files.key, "/hasys/test/")
 
-    async def alarm(self, *, on: bool) -> None:
+    async def set_quota_alarm(self, *, on: bool) -> None:
         """Raise the alarm that etcd raises when it reaches its quota, or take it back as an operator does."""
         action = pb.AlarmRequest.ACTIVATE if on else pb.AlarmRequest.DEACTIVATE
         alarm = pb.AlarmRequest(action=action, memberID=(await self._header()).member_id, alarm=pb.NOSPACE)
         await self._call("Maintenance/Alarm", alarm.SerializeToString())
 
-    async def guard(self, space: str, *names: str) -> None:
+    async def enable_auth(self, prefix: str, *names: str) -> None:
         """Turn etcd's accounts on: each of these clients, known by its certificate, may have the keys below
-        ``space`` and nothing else."""
-        end = after(space.encode()).decode()
+        ``prefix`` and nothing else."""
+        end = prefix_end(prefix.encode()).decode()
         steps: list[tuple[str, dict[str, object]]] = [
             ("user/add", {"name": "root", "password": "x"}),
             ("user/grant", {"user": "root", "role": "root"}),
             ("role/add", {"name": "hasys"}),
             (
                 "role/grant",
-                {"name": "hasys", "perm": {"permType": 2, "key": _base64(space), "range_end": _base64(end)}},
+                {"name": "hasys", "perm": {"permType": 2, "key": _base64(prefix), "range_end": _base64(end)}},
             ),
         ]
         for name in names:
@@ -81,47 +81,47 @@ class Server:
                 ("user/add", {"name": name, "password": "x"}),
                 ("user/grant", {"user": name, "role": "hasys"}),
             ]
-        for step, said in [("role/add", {"name": "root"}), *steps, ("enable", {})]:
-            await asyncio.to_thread(self._tell, step, said)
+        for step, body in [("role/add", {"name": "root"}), *steps, ("enable", {})]:
+            await asyncio.to_thread(self._post_auth, step, body)
 
     async def add_role(self, name: str) -> None:
         """A change of the accounts while they are on, by the administrator."""
-        said = name.encode()
-        await self._call("Auth/RoleAdd", b"\x0a" + bytes([len(said)]) + said, "root")
+        encoded = name.encode()
+        await self._call("Auth/RoleAdd", b"\x0a" + bytes([len(encoded)]) + encoded, "root")
 
-    def _tell(self, step: str, said: Mapping[str, object]) -> None:
+    def _post_auth(self, step: str, body: Mapping[str, object]) -> None:
         """By HTTP, which etcd takes until the accounts are on."""
         files = self.issue("operator")
         tls = ssl.create_default_context(cafile=str(files.ca))
         tls.load_cert_chain(files.certificate, files.key)
-        wanted = urllib.request.Request(f"https://{self.place}/v3/auth/{step}", json.dumps(said).encode())
-        with urllib.request.urlopen(wanted, context=tls, timeout=waiting.LIMIT) as answer:
-            answer.read()
+        request = urllib.request.Request(f"https://{self.endpoint}/v3/auth/{step}", json.dumps(body).encode())
+        with urllib.request.urlopen(request, context=tls, timeout=waiting.LIMIT_SECONDS) as response:
+            response.read()
 
     async def compact(self) -> None:
         """Forget the history up to now."""
-        wanted = pb.ResponseHeader(
+        request = pb.ResponseHeader(
             cluster_id=(await self._header()).revision
         )  # CompactionRequest has it as field 1 too
-        await self._call("KV/Compact", wanted.SerializeToString())
+        await self._call("KV/Compact", request.SerializeToString())
 
     async def _header(self) -> pb.ResponseHeader:
-        answer = await self._call("KV/Range", pb.RangeRequest(key=b"x").SerializeToString())
-        return pb.RangeResponse.FromString(answer).header
+        response = await self._call("KV/Range", pb.RangeRequest(key=b"x").SerializeToString())
+        return pb.RangeResponse.FromString(response).header
 
     async def _call(self, method: str, message: bytes, name: str = "operator") -> bytes:
         files = self.issue(name)
         credentials = grpc.ssl_channel_credentials(
             files.ca.read_bytes(), files.key.read_bytes(), files.certificate.read_bytes()
         )
-        async with grpc.aio.secure_channel(self.place, credentials) as channel:
+        async with grpc.aio.secure_channel(self.endpoint, credentials) as channel:
             return await channel.unary_unary(f"/etcdserverpb.{method}")(
-                message, timeout=waiting.LIMIT, wait_for_ready=True
+                message, timeout=waiting.LIMIT_SECONDS, wait_for_ready=True
             )
 
-    def forget(self) -> None:
+    def wipe(self) -> None:
         """Everything that was stored, as if an empty backup had been restored."""
-        shutil.rmtree(self._folder / "data")
+        shutil.rmtree(self._directory / "data")
 
     async def stop(self) -> None:
         """At once, as if it lost power."""
@@ -135,8 +135,8 @@ def _base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-async def emptied(where: Etcd) -> None:
+async def delete_cluster_keys(config: EtcdConfig) -> None:
     """Remove the keys of one cluster, as ``etcdctl del --prefix`` does."""
-    etcd, space = client(where), where.space.encode()
-    await etcd.txn(pb.TxnRequest(success=[delete(space, after(space))]), timeout=waiting.LIMIT)
+    etcd, prefix = create_client(config), config.space.encode()
+    await etcd.txn(pb.TxnRequest(success=[delete(prefix, prefix_end(prefix))]), timeout=waiting.LIMIT_SECONDS)
     await etcd.close()

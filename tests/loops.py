@@ -10,7 +10,7 @@ from typing import TypeVarTuple
 Arguments = TypeVarTuple("Arguments")
 
 
-class Loop(asyncio.SelectorEventLoop):
+class GrpcTolerantLoop(asyncio.SelectorEventLoop):
     """gRPC has one queue for all loops of a process. What completes late, for a loop that ended with its test, it hands
     to that loop from within whichever runs then, where the refusal would count as a fault of another test.
 
@@ -20,12 +20,12 @@ class Loop(asyncio.SelectorEventLoop):
         self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
     ) -> asyncio.Handle:
         if self.is_closed() and getattr(callback, "__name__", "") == "_handle_callback_wrapper":
-            late = asyncio.Handle(callback, args, self, context)
-            late.cancel()
-            return late
+            handle = asyncio.Handle(callback, args, self, context)
+            handle.cancel()
+            return handle
         return super().call_soon_threadsafe(callback, *args, context=context)
 
 
-def begin() -> None:
+def install() -> None:
     """From now on every loop is one of these, those of commands that a test runs in its own process too."""
-    asyncio.new_event_loop = asyncio.events.new_event_loop = Loop
+    asyncio.new_event_loop = asyncio.events.new_event_loop = GrpcTolerantLoop

@@ -19,9 +19,9 @@ def _run(*command: str) -> str:
     """Run a command without the settings that it would inherit from the make or pytest that runs this test."""
     inherited = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "SIDES", "SUITES", "MARKS")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(inherited)}
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
 @cache
@@ -48,19 +48,19 @@ class PytestRun:
 
     def collect(self, files: Collection[str]) -> list[str]:
         """Return the node ids that this call selects from these files."""
-        chosen = sorted(filter(self.covers, files))
+        covered = sorted(filter(self.covers, files))
         options = ("--collect-only", "-q", "-p", "no:cacheprovider", "-m", self.expression)
-        output = _run(sys.executable, "-m", "pytest", *options, *chosen) if chosen else ""
+        output = _run(sys.executable, "-m", "pytest", *options, *covered) if covered else ""
         return [line for line in output.splitlines() if "::" in line]
 
 
 def pytest_runs(target: str) -> list[PytestRun]:
     """Return the calls of pytest that a target makes."""
-    found = []
+    runs = []
     for line in dry_run(target).splitlines():
         if "bin/pytest " in line:
-            words = shlex.split(line)
-            assert not any(word.startswith(("-k", "--ignore", "--deselect")) for word in words), f"unsupported: {line}"
-            expression = words[words.index("-m") + 1] if "-m" in words else ""
-            found.append(PytestRun(tuple(word for word in words if word.startswith("tests/")), expression))
-    return found
+            argv = shlex.split(line)
+            assert not any(arg.startswith(("-k", "--ignore", "--deselect")) for arg in argv), f"unsupported: {line}"
+            expression = argv[argv.index("-m") + 1] if "-m" in argv else ""
+            runs.append(PytestRun(tuple(arg for arg in argv if arg.startswith("tests/")), expression))
+    return runs

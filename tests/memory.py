@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from hasys.config import Member
 from hasys.model.errors import Unavailable
-from hasys.store.port import Applied, Authority, EngineStatus, StateMachine
+from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof, StateMachine
 from hasys.store.raft.membership import Membership
 
 
@@ -29,40 +29,40 @@ class _Log:
 
 
 class MemoryEngine:
-    """Implements ``hasys.store.port.Engine``. ``elect`` plays elections."""
+    """Implements ``hasys.store.port.ConsensusEngine``. ``elect`` plays elections."""
 
     def __init__(self, machine: StateMachine, *, name: str = "n1") -> None:
         self._name = name
         self._leader: str | None = name
         self._term = 1
         self._log = _Log(machine)
-        self._member = True
-        self._changed: list[Callable[[], None]] = []
-        self._applied: list[Callable[[int], None]] = []
+        self._is_member = True
+        self._change_callbacks: list[Callable[[], None]] = []
+        self._applied_callbacks: list[Callable[[int], None]] = []
 
     async def run(self) -> None:
         """Nothing to do: sleeps until cancelled."""
         await asyncio.Event().wait()
 
-    async def propose(self, command: bytes, *, timeout: float) -> Applied:
+    async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         """Apply at once. Raises ``Unavailable`` without a leader."""
         await asyncio.sleep(0)
         if self._leader is None:
             raise Unavailable("no leader")
         return self.apply_now(command)
 
-    def apply_now(self, command: bytes) -> Applied:
+    def apply_now(self, command: bytes) -> ApplyResult:
         """The same without waiting."""
-        answer = self._log.append(command)
-        for callback in self._applied:
+        response = self._log.append(command)
+        for callback in self._applied_callbacks:
             callback(self._log.index)
-        return Applied(self._log.index, answer)
+        return ApplyResult(self._log.index, response)
 
-    def join(self, other: MemoryEngine) -> None:
+    def share_log(self, other: MemoryEngine) -> None:
         """Share the log of another member, as if replication were instant."""
         self._log = other._log
 
-    async def confirm(self, *, timeout: float) -> None:
+    async def confirm_leadership(self, *, timeout: float) -> None:
         """At once. Raises ``Unavailable`` unless this member leads."""
         if self._leader != self._name:
             raise Unavailable("this member does not lead")
@@ -70,12 +70,12 @@ class MemoryEngine:
     leading_for = 0.0
     """Seconds since an earlier leader may have had proof."""
 
-    def authority(self) -> Authority | None:
+    def leadership_proof(self) -> LeadershipProof | None:
         """Evidence as of now, while this member leads."""
         if self._leader != self._name:
             return None
         now = asyncio.get_running_loop().time()
-        return Authority(term=self._term, applied=self._log.index, t_q=now, silent_since=now - self.leading_for)
+        return LeadershipProof(term=self._term, applied=self._log.index, t_q=now, silent_since=now - self.leading_for)
 
     def status(self) -> EngineStatus:
         """One voter, always in agreement with itself."""
@@ -83,39 +83,39 @@ class MemoryEngine:
             role="Leader" if self._leader == self._name else "Follower",
             leader=self._leader,
             term=self._term,
-            committed=self._log.index,
-            applied=self._log.index,
+            commit_index=self._log.index,
+            applied_index=self._log.index,
             voters=(self._name,),
             connected=(self._name,),
             quorum=self._leader is not None,
-            member=self._member,
+            is_member=self._is_member,
         )
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Called by ``elect``."""
-        self._changed.append(callback)
+        self._change_callbacks.append(callback)
 
     def on_applied(self, callback: Callable[[int], None]) -> None:
         """Called after each command."""
-        self._applied.append(callback)
+        self._applied_callbacks.append(callback)
 
     def members(self) -> None:
         """node.yaml names them."""
 
-    def on_members(self, callback: Callable[[], None]) -> None:
+    def on_members_change(self, callback: Callable[[], None]) -> None:
         """They never change."""
 
-    async def hand_over(self, to: str = "") -> None:
+    async def transfer_leadership(self, successor: str = "") -> None:
         """Nobody to hand over to."""
 
-    def dismiss(self) -> None:
+    def simulate_removal(self) -> None:
         """The others have removed this member, and it knows."""
-        self._member = False
+        self._is_member = False
         self.elect(None)
 
     def elect(self, leader: str | None) -> None:
         """Another term with this leader (a name; None: nobody)."""
         self._leader = leader
         self._term += 1
-        for callback in self._changed:
+        for callback in self._change_callbacks:
             callback()

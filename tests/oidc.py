@@ -16,12 +16,12 @@ def provider(user: str, groups: list[str]) -> Iterator[str]:
 
     claims = oidc_provider_mock.User(sub="1", claims={"preferred_username": user, "groups": groups})
     with pytest.MonkeyPatch.context() as patch:
-        _port_mock(patch)
+        _patch_mock(patch)
         with oidc_provider_mock.run_server_in_thread(user_claims=[claims]) as server:
             yield f"http://localhost:{server.server_port}"
 
 
-def _port_mock(patch: pytest.MonkeyPatch) -> None:
+def _patch_mock(patch: pytest.MonkeyPatch) -> None:
     """Supply what the mock needs of the server API that Authlib 1.10 removed. hasys uses only Authlib's client."""
     from authlib.oauth2.rfc6749 import OAuth2Request
     from oidc_provider_mock._app import OpenIDCode

@@ -6,14 +6,14 @@ import itertools
 import socket
 from functools import cache
 
-FIRST, BLOCKS, SIZE = 22000, 50, 200
+FIRST_PORT, BLOCK_COUNT, BLOCK_SIZE = 22000, 50, 200
 """Below those that the kernel gives to connections (``ip_local_port_range``): none of them can take one meanwhile."""
 
 
 def free_port() -> int:
     """One that nobody uses now, at any address, for TCP or UDP; no other process of tests is told the same."""
-    for _ in range(SIZE):
-        port = next(_ports())
+    for _ in range(BLOCK_SIZE):
+        port = next(_port_block())
         if all(_is_free(port, kind) for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM)):
             return port
     raise OSError("every port for tests is in use")
@@ -25,18 +25,18 @@ def free_ports(count: int) -> list[int]:
 
 
 @cache
-def _ports() -> itertools.cycle[int]:
+def _port_block() -> itertools.cycle[int]:
     """A block of this process alone. The name that it holds in the network's namespace is gone with the process."""
-    for block in range(BLOCKS):
-        held = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    for block in range(BLOCK_COUNT):
+        reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
-            held.bind(f"\0hasys-tests-ports-{block}")
+            reservation.bind(f"\0hasys-tests-ports-{block}")
         except OSError:
-            held.close()
+            reservation.close()
             continue
-        held.detach()
-        return itertools.cycle(range(FIRST + block * SIZE, FIRST + (block + 1) * SIZE))
-    raise OSError(f"{BLOCKS} processes of tests hold all ports")
+        reservation.detach()
+        return itertools.cycle(range(FIRST_PORT + block * BLOCK_SIZE, FIRST_PORT + (block + 1) * BLOCK_SIZE))
+    raise OSError(f"{BLOCK_COUNT} processes of tests hold all ports")
 
 
 def _is_free(port: int, kind: socket.SocketKind) -> bool:

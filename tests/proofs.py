@@ -20,9 +20,9 @@ from typing import NamedTuple
 
 import pytest
 
-TESTS = Path(__file__).parent
-PAGE = TESTS.parent / "docs" / "reference" / "proofs.md"
-SCENARIOS = TESTS / "scenarios" / "data"
+TESTS_DIR = Path(__file__).parent
+PROOFS_PAGE = TESTS_DIR.parent / "docs" / "reference" / "proofs.md"
+SCENARIOS_DIR = TESTS_DIR / "scenarios" / "data"
 _PROVES = re.compile(r"^# Proves: (.+)$", re.M)
 _ID = re.compile(r"(\D+?)(\d+)?(\w?)")
 _HEADING = """\
@@ -45,13 +45,13 @@ class Proof(NamedTuple):
     """From the root of the repository."""
     test: str = ""
 
-    def selected(self) -> str:
+    def node_id(self) -> str:
         """What pytest is asked for."""
         if self.file.endswith(".txt"):
-            return f"tests/scenarios/test_scenarios.py::test_scenario_goes_as_told[{Path(self.file).stem}]"
+            return f"tests/scenarios/test_scenarios.py::test_scenario_matches_recorded_output[{Path(self.file).stem}]"
         return f"{self.file}::{self.test}" if self.test else self.file
 
-    def said(self) -> str:
+    def description(self) -> str:
         """The claim in words, as its name has it."""
         name = Path(self.file).stem if self.file.endswith(".txt") else self.test.removeprefix("test_")
         return name.replace("_", " ").replace("-", " ") or "every test of the file"
@@ -60,29 +60,29 @@ class Proof(NamedTuple):
 @cache
 def proofs() -> dict[str, list[Proof]]:
     """Everything that is proven, by its id, in the order of ids."""
-    found: dict[str, list[Proof]] = {}
-    for id, proof in sorted((id, proof) for proof, ids in _marked() for id in ids):
-        found.setdefault(id, []).append(proof)
-    return dict(sorted(found.items(), key=lambda item: _order(item[0])))
+    by_id: dict[str, list[Proof]] = {}
+    for id, proof in sorted((id, proof) for proof, ids in _marked_tests() for id in ids):
+        by_id.setdefault(id, []).append(proof)
+    return dict(sorted(by_id.items(), key=lambda item: _sort_key(item[0])))
 
 
-def _order(id: str) -> tuple[str, int, str]:
+def _sort_key(id: str) -> tuple[str, int, str]:
     name, number, letter = _ID.fullmatch(id).groups()  # type: ignore[union-attr]
     return name, int(number or 0), letter
 
 
-def _marked() -> Iterator[tuple[Proof, Iterable[str]]]:
-    for path in sorted(SCENARIOS.glob("*.txt")):
+def _marked_tests() -> Iterator[tuple[Proof, Iterable[str]]]:
+    for path in sorted(SCENARIOS_DIR.glob("*.txt")):
         for ids in _PROVES.findall(path.read_text("utf-8")):
-            yield Proof(_name(path)), ids.split(", ")
-    for path in sorted(TESTS.rglob("test_*.py")):
+            yield Proof(_relative_path(path)), ids.split(", ")
+    for path in sorted(TESTS_DIR.rglob("test_*.py")):
         text = path.read_text("utf-8")
         for node in ast.parse(text).body if "proves(" in text else ():
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 for mark in node.decorator_list:
-                    yield Proof(_name(path), node.name), _ids(mark)
+                    yield Proof(_relative_path(path), node.name), _ids(mark)
             elif isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "pytestmark":
-                yield Proof(_name(path)), _ids(node.value)
+                yield Proof(_relative_path(path)), _ids(node.value)
 
 
 def _ids(marks: ast.expr) -> list[str]:
@@ -94,17 +94,17 @@ def _ids(marks: ast.expr) -> list[str]:
     ]
 
 
-def _name(path: Path) -> str:
-    return path.relative_to(TESTS.parent).as_posix()
+def _relative_path(path: Path) -> str:
+    return path.relative_to(TESTS_DIR.parent).as_posix()
 
 
-def page() -> str:
+def render_page() -> str:
     """docs/reference/proofs.md."""
     parts = [_HEADING]
-    for id, found in proofs().items():
+    for id, claim_proofs in proofs().items():
         parts.append(f"## {id}\n\n")
-        for file, tests in groupby(found, key=lambda proof: proof.file):
-            claims = "; ".join(proof.said() for proof in tests)
+        for file, tests in groupby(claim_proofs, key=lambda proof: proof.file):
+            claims = "; ".join(proof.description() for proof in tests)
             parts.append(f"- [{Path(file).name}](../../{file}): {claims}\n")
         parts.append("\n")
     return "".join(parts).rstrip("\n") + "\n"
@@ -113,18 +113,18 @@ def page() -> str:
 def main(arguments: list[str]) -> int:
     """Write the page, or run the tests of some ids."""
     if not arguments:
-        PAGE.write_text(page(), "utf-8")
+        PROOFS_PAGE.write_text(render_page(), "utf-8")
         return 0
     ids, options = arguments, []
     if "--" in arguments:
-        cut = arguments.index("--")
-        ids, options = arguments[:cut], arguments[cut + 1 :]
-    known = proofs()
-    if unknown := [id for id in ids if id not in known]:
-        sys.stderr.write(f"nothing is marked with {', '.join(unknown)}; see {PAGE.name} for what there is\n")
+        separator = arguments.index("--")
+        ids, options = arguments[:separator], arguments[separator + 1 :]
+    by_id = proofs()
+    if unknown := [id for id in ids if id not in by_id]:
+        sys.stderr.write(f"nothing is marked with {', '.join(unknown)}; see {PROOFS_PAGE.name} for what there is\n")
         return 2
-    chosen = dict.fromkeys(proof.selected() for id in ids for proof in known[id])
-    return pytest.main(["-q", *options, *chosen])
+    node_ids = dict.fromkeys(proof.node_id() for id in ids for proof in by_id[id])
+    return pytest.main(["-q", *options, *node_ids])
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-ALLOWED = {
+ALLOWED_SKIPS = {
     "tests/browser/test_manual.py::*": "It writes the manual's screenshots, and only 'make pictures' asks for that.",
     "tests/lab/test_etcd_apart.py::*two members-silently?": "Two members cannot tell which of them is cut off.",
 }
@@ -21,7 +21,7 @@ ALLOWED = {
 def _fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None:
     if not report.skipped or hasattr(report, "wasxfail") or os.environ.get("HASYS_STRICT_SKIPS") != "1":
         return
-    if not any(fnmatchcase(report.nodeid, pattern) for pattern in ALLOWED):
+    if not any(fnmatchcase(report.nodeid, pattern) for pattern in ALLOWED_SKIPS):
         reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
         report.outcome = "failed"
         report.longrepr = f"unexpected skip ({reason}). Provide what the test needs, or list it in tests/skips.py."

@@ -32,28 +32,28 @@ from typing import Any, NoReturn, Protocol, TextIO
 
 from hasys import syscalls
 
-_LONGEST = 1 << 17
+_MAX_REQUEST_BYTES = 1 << 17
 _PR_SET_PDEATHSIG = 1
 """Linux: the signal that a process gets when its parent dies. Nothing stays behind when a run is ended."""
-_ROOM = " " * 400
+_ARGV_PADDING = " " * 400
 """In the command line of the process that forks, for those of its children."""
-_NAMESPACES = 0x20000 | 0x2000000 | 0x4000000 | 0x20000000 | 0x40000000
+_MACHINE_NAMESPACES = 0x20000 | 0x2000000 | 0x4000000 | 0x20000000 | 0x40000000
 """Mounts, cgroup, host name, processes, network."""
-_NETWORK = 0x40000000
-_AGAIN = 0.2
+_CLONE_NEWNET = 0x40000000
+_RESTART_DELAY_SECONDS = 0.2
 """Seconds after which what booted with a machine is started again, as by its init."""
-_OURS = ["-P", "-m", "hasys"]
+_HASYS_ARGS = ["-P", "-m", "hasys"]
 """How hasys starts its own processes, after the name of the interpreter."""
 
 
 @dataclass(frozen=True, slots=True)
-class Inside:
+class MachineTarget:
     """A machine of a lab, as a place to run something."""
 
-    init: int
+    init_pid: int
     """Pid of its PID 1."""
     cgroup: str
-    boots: bool = False
+    is_boot_process: bool = False
     """It belongs to the machine: when it ends it is started again, unless /run/halt exists."""
 
 
@@ -66,7 +66,7 @@ class Process(Protocol):
     def wait(self) -> int: ...
 
 
-class Forked:
+class ForkedProcess:
     """A process that is not our child. Its exit status is not known: 0 stands for any."""
 
     def __init__(self, pid: int) -> None:
@@ -75,16 +75,16 @@ class Forked:
     def __del__(self) -> None:
         os.close(self._fd)
 
-    def _ended(self, timeout: float | None) -> bool:
+    def _has_exited(self, timeout: float | None) -> bool:
         return bool(select.select([self._fd], [], [], timeout)[0])
 
     def poll(self) -> int | None:
         """None while it runs."""
-        return 0 if self._ended(0) else None
+        return 0 if self._has_exited(0) else None
 
     def send_signal(self, sig: int) -> None:
         """Never hits another process that got the same pid."""
-        if not self._ended(0):
+        if not self._has_exited(0):
             syscalls.pidfd_send_signal(self._fd, signal.Signals(sig))
 
     def kill(self) -> None:
@@ -93,42 +93,46 @@ class Forked:
 
     def wait(self) -> int:
         """Until it has ended."""
-        self._ended(None)
+        self._has_exited(None)
         return 0
 
 
-class Warm:
+class ForkServer:
     """The process that forks."""
 
     def __init__(self) -> None:
-        self._socket, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with its:
-            argv = [sys.executable, "-m", "tests.warm", str(its.fileno()), _ROOM]
-            self._process = subprocess.Popen(argv, pass_fds=[its.fileno()], cwd=Path(__file__).parents[1])
-        self._turn = threading.Lock()
+        self._socket, server_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with server_end:
+            argv = [sys.executable, "-m", "tests.warm", str(server_end.fileno()), _ARGV_PADDING]
+            self._process = subprocess.Popen(argv, pass_fds=[server_end.fileno()], cwd=Path(__file__).parents[1])
+        self._lock = threading.Lock()
 
     def fork(
-        self, words: Sequence[str], files: Sequence[int], inside: Inside | None = None, status: int | None = None
+        self,
+        args: Sequence[str],
+        fds: Sequence[int],
+        machine: MachineTarget | None = None,
+        status_fd: int | None = None,
     ) -> int:
-        """``hasys`` with these words and files (input, output, errors); the exit status is written to ``status``.
+        """``hasys`` with these words and files (input, output, errors); the exit status is written to ``status_fd``.
         Returns the pid: of who waits for it, when it is inside a machine."""
         request = {
-            "words": list(words),
+            "words": list(args),
             "environment": dict(os.environ),
-            "inside": inside and asdict(inside),
+            "inside": machine and asdict(machine),
             "network": f"/proc/{os.getpid()}/task/{threading.get_native_id()}/ns/net",
         }
-        with self._turn:
+        with self._lock:
             socket.send_fds(
-                self._socket, [json.dumps(request).encode()], [*files, *([] if status is None else [status])]
+                self._socket, [json.dumps(request).encode()], [*fds, *([] if status_fd is None else [status_fd])]
             )
             return int(self._socket.recv(64))
 
-    def store(self, config: Path, log: Path) -> Forked:
+    def start_store(self, config: Path, log: Path) -> ForkedProcess:
         """A store with this node.yaml; what it writes is appended to ``log``. It ends with us."""
-        with open(os.devnull) as nothing, log.open("ab") as said:
-            files = [nothing.fileno(), said.fileno(), said.fileno()]
-            return Forked(self.fork(["store", "run", "--config", str(config)], files))
+        with open(os.devnull) as null, log.open("ab") as log_file:
+            fds = [null.fileno(), log_file.fileno(), log_file.fileno()]
+            return ForkedProcess(self.fork(["store", "run", "--config", str(config)], fds))
 
     def close(self) -> None:
         """What it started outside of machines ends with it."""
@@ -137,17 +141,17 @@ class Warm:
 
 
 @cache
-def warm() -> Warm:
+def shared_fork_server() -> ForkServer:
     """That of this process."""
-    made = Warm()
-    atexit.register(made.close)
-    return made
+    server = ForkServer()
+    atexit.register(server.close)
+    return server
 
 
 # ---------------------------------------------------------------- the process that forks
 
 
-def load() -> None:
+def preload() -> None:
     """What nearly every process of hasys would import."""
     import pyroute2  # noqa: F401  (an agent's first look at the addresses)
 
@@ -169,63 +173,63 @@ def load() -> None:
     gc.freeze()  # children share these pages
 
 
-def boot(words: Sequence[str]) -> NoReturn:
+def boot(args: Sequence[str]) -> NoReturn:
     """This process becomes hasys, as when a machine boots: the first process of each role is forked."""
-    syscalls.spawn = _Spawn()
-    _become(words, dict(os.environ), None)
+    syscalls.spawn = _ForkingSpawn()
+    _run_hasys(args, dict(os.environ), None)
 
 
 def main() -> None:
     """Fork for each request, until the other side is gone."""
-    load()
+    preload()
     requests = socket.socket(fileno=int(sys.argv[1]))
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps
     while True:
-        data, files, _, _ = socket.recv_fds(requests, _LONGEST, 4, socket.MSG_CMSG_CLOEXEC)
+        data, fds, _, _ = socket.recv_fds(requests, _MAX_REQUEST_BYTES, 4, socket.MSG_CMSG_CLOEXEC)
         if not data:
             return
         pid = os.fork()
         if pid == 0:
             requests.close()
-            _serve(json.loads(data), files)
+            _run_child(json.loads(data), fds)
         requests.send(str(pid).encode())
-        for fd in files:
+        for fd in fds:
             os.close(fd)
 
 
-def _serve(request: Mapping[str, Any], files: Sequence[int]) -> NoReturn:
+def _run_child(request: Mapping[str, Any], fds: Sequence[int]) -> NoReturn:
     """In the child: become hasys, or enter a machine and wait for what becomes it there."""
     os.setsid()
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    for number, fd in enumerate(files[:3]):
+    for number, fd in enumerate(fds[:3]):
         os.dup2(fd, number)
-    words, environment = request["words"], request["environment"]
-    status = files[3] if len(files) > 3 else None
+    args, environment = request["words"], request["environment"]
+    status_fd = fds[3] if len(fds) > 3 else None
     if request["inside"] is None:
-        _share(request["network"])
+        _join_network(request["network"])
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        _become(words, environment, status)
-    inside = Inside(**request["inside"])
-    _enter(inside)
+        _run_hasys(args, environment, status_fd)
+    machine = MachineTarget(**request["inside"])
+    _enter_machine(machine)
     pid = os.fork()
     if pid == 0:
-        if inside.boots:
-            syscalls.spawn = _Spawn()
-        _become(words, environment, status)
-    if status is not None:
-        os.close(status)
+        if machine.is_boot_process:
+            syscalls.spawn = _ForkingSpawn()
+        _run_hasys(args, environment, status_fd)
+    if status_fd is not None:
+        os.close(status_fd)
     os.waitpid(pid, 0)
-    while inside.boots and not os.path.exists("/run/halt"):
-        time.sleep(_AGAIN)
-        subprocess.run([sys.executable, *_OURS, *words], env=environment, check=False, start_new_session=True)
+    while machine.is_boot_process and not os.path.exists("/run/halt"):
+        time.sleep(_RESTART_DELAY_SECONDS)
+        subprocess.run([sys.executable, *_HASYS_ARGS, *args], env=environment, check=False, start_new_session=True)
     os._exit(0)
 
 
-def _share(network: str) -> None:
+def _join_network(network: str) -> None:
     """Into the network of who asked, which may be a test's own."""
-    with open(network, "rb") as its:
-        if not os.path.samestat(os.fstat(its.fileno()), os.stat("/proc/self/ns/net")):
-            _set_namespaces(its.fileno(), _NETWORK)
+    with open(network, "rb") as namespace:
+        if not os.path.samestat(os.fstat(namespace.fileno()), os.stat("/proc/self/ns/net")):
+            _set_namespaces(namespace.fileno(), _CLONE_NEWNET)
 
 
 def _set_namespaces(fd: int, kinds: int) -> None:
@@ -234,51 +238,51 @@ def _set_namespaces(fd: int, kinds: int) -> None:
         raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
 
 
-def _enter(inside: Inside) -> None:
+def _enter_machine(machine: MachineTarget) -> None:
     """Into the namespaces and the cgroup of a machine; the process namespace is that of children."""
-    folder = os.getcwd()
-    machine = syscalls.pidfd_open(inside.init)
-    Path(inside.cgroup, "cgroup.procs").write_text(str(os.getpid()))
-    _set_namespaces(machine, _NAMESPACES)
-    os.close(machine)
-    os.chdir(folder)
+    cwd = os.getcwd()
+    pidfd = syscalls.pidfd_open(machine.init_pid)
+    Path(machine.cgroup, "cgroup.procs").write_text(str(os.getpid()))
+    _set_namespaces(pidfd, _MACHINE_NAMESPACES)
+    os.close(pidfd)
+    os.chdir(cwd)
 
 
-class _Spawn:
+class _ForkingSpawn:
     """Stands for ``hasys.syscalls.spawn`` in a supervisor: the first process of each role is forked."""
 
     def __init__(self) -> None:
-        self._real = syscalls.spawn
-        self._known: set[str] = set()
+        self._real_spawn = syscalls.spawn
+        self._forked_roles: set[str] = set()
 
-    def __call__(self, program: str, command: Sequence[str], environment: Mapping[str, str], **more: Any) -> int:
-        if list(command[1:4]) != _OURS or command[4] in self._known or "scheduler" in more:
-            return self._real(program, command, environment, **more)
-        self._known.add(command[4])
+    def __call__(self, program: str, command: Sequence[str], environment: Mapping[str, str], **options: Any) -> int:
+        if list(command[1:4]) != _HASYS_ARGS or command[4] in self._forked_roles or "scheduler" in options:
+            return self._real_spawn(program, command, environment, **options)
+        self._forked_roles.add(command[4])
         pid = os.fork()
         if pid == 0:
-            syscalls.spawn = self._real
+            syscalls.spawn = self._real_spawn
             os.setsid()
-            for action, *parts in more["file_actions"]:
+            for action, *operands in options["file_actions"]:
                 if action == os.POSIX_SPAWN_OPEN:
-                    fd, path, flags, mode = parts
-                    parts = [os.open(path, flags, mode), fd]
-                os.dup2(*parts)
-            _become(command[4:], environment, None)
+                    fd, path, flags, mode = operands
+                    operands = [os.open(path, flags, mode), fd]
+                os.dup2(*operands)
+            _run_hasys(command[4:], environment, None)
         return pid
 
 
-def _become(words: Sequence[str], environment: Mapping[str, str], status: int | None) -> NoReturn:
+def _run_hasys(args: Sequence[str], environment: Mapping[str, str], status_fd: int | None) -> NoReturn:
     """What ``python -m hasys`` does with these words, from its first instruction to its end."""
     code = 1
     try:
         gc.freeze()  # what the parent had stays: its descriptors may have other owners now
-        _forget(status)
+        _reset_process_state(status_fd)
         os.environ.clear()
         os.environ.update(environment)
-        sys.argv = ["hasys", *words]
-        _call_it([sys.executable, *_OURS, *words])
-        sys.stdin, sys.stdout, sys.stderr = map(_standard, range(3))
+        sys.argv = ["hasys", *args]
+        _set_command_line([sys.executable, *_HASYS_ARGS, *args])
+        sys.stdin, sys.stdout, sys.stderr = map(_open_standard_stream, range(3))
         runpy.run_module("hasys", run_name="__main__")
         code = 0
     except SystemExit as e:
@@ -292,19 +296,19 @@ def _become(words: Sequence[str], environment: Mapping[str, str], status: int | 
         for stream in (sys.stdout, sys.stderr):
             with contextlib.suppress(OSError, ValueError):
                 stream.flush()
-        if status is not None:
-            os.write(status, str(code).encode())
+        if status_fd is not None:
+            os.write(status_fd, str(code).encode())
         os._exit(code)
 
 
-def _standard(fd: int) -> TextIO:
+def _open_standard_stream(fd: int) -> TextIO:
     """A child of this process has others in its place: dropping ours must close nothing there."""
     if fd == 0:
         return open(fd, closefd=False)
     return open(fd, "w", buffering=1 if fd == 2 else -1, errors="backslashreplace" if fd == 2 else None, closefd=False)
 
 
-def _forget(status: int | None) -> None:
+def _reset_process_state(status_fd: int | None) -> None:
     """Signals and descriptors as after exec."""
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
@@ -312,15 +316,15 @@ def _forget(status: int | None) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for fd in map(int, os.listdir("/proc/self/fd")):
         with contextlib.suppress(OSError):  # the folder's own
-            if fd != status and fcntl.fcntl(fd, fcntl.F_GETFD) & fcntl.FD_CLOEXEC:
+            if fd != status_fd and fcntl.fcntl(fd, fcntl.F_GETFD) & fcntl.FD_CLOEXEC:
                 os.close(fd)
 
 
-def _call_it(argv: Sequence[str]) -> None:
+def _set_command_line(argv: Sequence[str]) -> None:
     """Others see this command line from now on: where Linux has put ours, which was made long enough."""
-    places = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
-    start, end = int(places[45]), int(places[46])
-    text = b"".join(word.encode() + b"\0" for word in argv)
+    stat_fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    start, end = int(stat_fields[45]), int(stat_fields[46])
+    text = b"".join(arg.encode() + b"\0" for arg in argv)
     ctypes.memmove(start, text[: end - start - 1].ljust(end - start, b"\0"), end - start)
 
 

@@ -10,81 +10,112 @@ from hasys.reconciler import commonstart, own, runs, watching
 from hasys.resources import announce, fence_agent, output, shared_disk, supervised, virtual_ip
 
 
-def s(*seconds: float) -> str:
+def format_seconds(*seconds: float) -> str:
     """As people write them."""
     if seconds[0] >= 120:
         return f"{seconds[0] / 60:g} min"
-    return ", ".join(f"{one:g}" for one in seconds) + " s"
+    return ", ".join(f"{value:g}" for value in seconds) + " s"
 
 
-def size(count: int) -> str:
+def format_bytes(count: int) -> str:
     """Of so many bytes."""
     return f"{count / (1 << 20):g} MiB" if count >= 1 << 20 else f"{count / 1024:g} KiB"
 
 
-TABLE: dict[str, list[tuple[str, str]]] = {
+SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Groups": [
-        ("a node where the group failed is tried again after", s(outcomes.STABLE)),
-        ("a group that failed on every node is tried again after", s(backoff.RETRY_FIRST)),
-        ("doubled each time, up to", s(backoff.RETRY_MOST)),
-        ("a node that is cut off from clients gets this long for an orderly stop", s(moves.CUT_OFF_STOP)),
-        ("`RedundancyLost` and `RedundancyBack` come when it has lasted", s(redundancy.STEADY)),
+        ("a node where the group failed is tried again after", format_seconds(outcomes.FORGET_FAILURES_SECONDS)),
+        ("a group that failed on every node is tried again after", format_seconds(backoff.MIN_RETRY_SECONDS)),
+        ("doubled each time, up to", format_seconds(backoff.MAX_RETRY_SECONDS)),
+        (
+            "a node that is cut off from clients gets this long for an orderly stop",
+            format_seconds(moves.CUT_OFF_STOP_SECONDS),
+        ),
+        ("`RedundancyLost` and `RedundancyBack` come when it has lasted", format_seconds(redundancy.STABLE_SECONDS)),
         (
             "each shared disk is asked what would keep it here each",
-            s(shared_disk.LOOKS_FOR_TROUBLES * shared_disk.WATCH_PERIOD),
+            format_seconds(shared_disk.POLLS_PER_RISK_CHECK * shared_disk.POLL_SECONDS),
         ),
     ],
     "Networks": [
-        ("a neighbour (a gateway, another member) is asked each", s(networks.PERIOD)),
-        ("while its answer is missing: each", s(networks.HURRY)),
-        ("missing answers in a row that are forgiven", str(health.MISSES)),
-        ("an interface that came back counts again after", s(health.STEADY_FIRST)),
-        ("doubled each time it is lost again, up to", s(health.STEADY_MOST)),
-        ("earlier losses are forgotten after", s(health.CALM)),
+        ("a neighbour (a gateway, another member) is asked each", format_seconds(networks.PROBE_INTERVAL_SECONDS)),
+        ("while its answer is missing: each", format_seconds(networks.FAST_PROBE_INTERVAL_SECONDS)),
+        ("missing answers in a row that are forgiven", str(health.MAX_MISSED_PROBES)),
+        ("an interface that came back counts again after", format_seconds(health.MIN_HOLD_DOWN_SECONDS)),
+        ("doubled each time it is lost again, up to", format_seconds(health.MAX_HOLD_DOWN_SECONDS)),
+        ("earlier losses are forgotten after", format_seconds(health.FLAP_RESET_SECONDS)),
     ],
     "Virtual IPs": [
-        ("the new node announces the address after", s(*announce.BURST)),
+        ("the new node announces the address after", format_seconds(*announce.BURST_OFFSETS_SECONDS)),
         ("then each", "`announceInterval`"),
-        ("an interface that is missing counts as lost after", s(virtual_ip.LINK_GRACE)),
-        ("against another machine with the address it is announced at most each", s(virtual_ip.DEFEND)),
-        ("the event `AddressTaken` comes at most each", s(virtual_ip.CLAIM_EVENTS)),
+        ("an interface that is missing counts as lost after", format_seconds(virtual_ip.LINK_GRACE_SECONDS)),
+        (
+            "against another machine with the address it is announced at most each",
+            format_seconds(virtual_ip.DEFEND_INTERVAL_SECONDS),
+        ),
+        ("the event `AddressTaken` comes at most each", format_seconds(virtual_ip.CLAIM_EVENT_INTERVAL_SECONDS)),
     ],
     "Programs": [
-        ("earlier restarts are forgotten after a run of (or of 10 x `startTime`, if longer)", s(supervised.STABLE_RUN)),
-        ("the file of a program's output is cut at", size(output.CUT_ABOVE)),
-        ("to its last", size(output.KEEP)),
-        ("`hasys describe` shows the last", size(output.TAIL)),
-        ("a program that prints more than this while the agent is away waits for the agent", size(output.PIPE)),
-        ("a common start that failed is tried again each", s(commonstart.AGAIN)),
-        ("a fence agent is tried so many times", str(fence_agent.ATTEMPTS)),
+        (
+            "earlier restarts are forgotten after a run of (or of 10 x `startTime`, if longer)",
+            format_seconds(supervised.STABLE_RUN_SECONDS),
+        ),
+        ("the file of a program's output is cut at", format_bytes(output.TRUNCATE_AT_BYTES)),
+        ("to its last", format_bytes(output.RETAINED_BYTES)),
+        ("`hasys describe` shows the last", format_bytes(output.TAIL_BYTES)),
+        (
+            "a program that prints more than this while the agent is away waits for the agent",
+            format_bytes(output.PIPE_BYTES),
+        ),
+        ("a common start that failed is tried again each", format_seconds(commonstart.RETRY_SECONDS)),
+        ("a fence agent is tried so many times", str(fence_agent.MAX_ATTEMPTS)),
     ],
     "Monitors": [
         (
             "earlier restarts are forgotten after being well for (or for 10 x `startTime`, if longer)",
-            s(evaluation.STABLE),
+            format_seconds(evaluation.MIN_STABLE_SECONDS),
         ),
-        ("restarts that were used up are tried again after", s(evaluation.AGAIN)),
-        ("checks that block, at once on a node", str(threads.THREADS)),
-        ("live figures of a node are told each", s(watching.TELL)),
+        ("restarts that were used up are tried again after", format_seconds(evaluation.RETRY_RESTARTS_SECONDS)),
+        ("checks that block, at once on a node", str(threads.MAX_THREADS)),
+        ("live figures of a node are told each", format_seconds(watching.METRICS_INTERVAL_SECONDS)),
     ],
     "Commands": [
-        ("`hasys run`: the command is killed after, unless `--timeout` says otherwise", s(runs.TIMEOUT)),
-        ("commands at once on a node", str(runs.AT_ONCE)),
-        ("`hasys history` keeps of its output the last", size(reports.OUTPUT)),
-        ("`hasys command-files` looks each", s(commandfiles.PERIOD)),
-        ("`hasys node restart-process`: a process that does not end is killed after", s(own.GRACE)),
-        ("a new one must run within", s(own.PATIENCE)),
-        ("`hasys node run`: pauses before the first, second ... restart in a row", s(*supervisor.BACKOFF)),
-        ("a process that lived longer than this is restarted at once", s(supervisor.HEALTHY)),
+        (
+            "`hasys run`: the command is killed after, unless `--timeout` says otherwise",
+            format_seconds(runs.DEFAULT_TIMEOUT_SECONDS),
+        ),
+        ("commands at once on a node", str(runs.MAX_CONCURRENT)),
+        ("`hasys history` keeps of its output the last", format_bytes(reports.MAX_OUTPUT_CHARS)),
+        ("`hasys command-files` looks each", format_seconds(commandfiles.POLL_SECONDS)),
+        (
+            "`hasys node restart-process`: a process that does not end is killed after",
+            format_seconds(own.KILL_GRACE_SECONDS),
+        ),
+        ("a new one must run within", format_seconds(own.RESTART_TIMEOUT_SECONDS)),
+        (
+            "`hasys node run`: pauses before the first, second ... restart in a row",
+            format_seconds(*supervisor.BACKOFF_SECONDS),
+        ),
+        (
+            "a process that lived longer than this is restarted at once",
+            format_seconds(supervisor.HEALTHY_UPTIME_SECONDS),
+        ),
     ],
 }
 
 
-def page(made: str) -> str:
+def render_page(notice: str) -> str:
     """The whole page."""
-    lines = ["# Times and limits that are no settings", "", made]
+    lines = ["# Times and limits that are no settings", "", notice]
     lines += ["What can be set is in [manifests](manifests.md) and [settings](settings.md); the limits of the store are in",
               "[architecture](../architecture/README.md#limits-of-the-store)."]  # fmt: skip
-    for title, rows in TABLE.items():
-        lines += ["", f"## {title}", "", "| | |", "|---|--:|", *(f"| {what} | {value} |" for what, value in rows)]
+    for title, rows in SECTIONS.items():
+        lines += [
+            "",
+            f"## {title}",
+            "",
+            "| | |",
+            "|---|--:|",
+            *(f"| {description} | {value} |" for description, value in rows),
+        ]
     return "\n".join(lines) + "\n"

@@ -6,24 +6,26 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-PROTO = Path(__file__).resolve().parent.parent / "proto" / "hasys" / "v1"
-_MESSAGE = re.compile(r"((?:^//[^\n]*\n)*)^message (\w+) \{(.*?)^\}", re.M | re.S)
-_FIELD = re.compile(r"^  (?:[\w.]+ )?(?:map<[^>]+>|[\w.]+) (\w+) = \d+(?: \[.*?\])?;[ ]*(?://[ ]*(.*))?$", re.M)
+PROTO_DIR = Path(__file__).resolve().parent.parent / "proto" / "hasys" / "v1"
+_MESSAGE_PATTERN = re.compile(r"((?:^//[^\n]*\n)*)^message (\w+) \{(.*?)^\}", re.M | re.S)
+_FIELD_PATTERN = re.compile(r"^  (?:[\w.]+ )?(?:map<[^>]+>|[\w.]+) (\w+) = \d+(?: \[.*?\])?;[ ]*(?://[ ]*(.*))?$", re.M)
 
 
-class Meaning(NamedTuple):
+class MessageComments(NamedTuple):
     """Of one message."""
 
     text: str
     fields: dict[str, str]
 
 
-def meanings() -> dict[str, Meaning]:
+def read_comments() -> dict[str, MessageComments]:
     """By the name of the message; fields without a comment are left out."""
-    found = {}
-    for path in sorted(PROTO.glob("*.proto")):
-        for above, name, body in _MESSAGE.findall(path.read_text("utf-8")):
-            lines = [line.removeprefix("//").strip() for line in above.splitlines()]
+    comments = {}
+    for path in sorted(PROTO_DIR.glob("*.proto")):
+        for header, name, body in _MESSAGE_PATTERN.findall(path.read_text("utf-8")):
+            lines = [line.removeprefix("//").strip() for line in header.splitlines()]
             text = " ".join(line for line in lines if not line.startswith("---"))
-            found[name] = Meaning(text, {field: said for field, said in _FIELD.findall(body) if said})
-    return found
+            comments[name] = MessageComments(
+                text, {field: comment for field, comment in _FIELD_PATTERN.findall(body) if comment}
+            )
+    return comments

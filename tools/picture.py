@@ -9,9 +9,9 @@ from pathlib import Path
 from rich.console import Console
 from rich.text import Text
 
-WIDTH = 136
+COLUMNS = 136
 """Columns of the picture; longer lines are folded."""
-ACCENTS = (
+HIGHLIGHTS = (
     (re.compile(r"pulling the plug.*"), "bold red"),
     (re.compile(r"took over;.*|switchover:.*|never did two.*"), "bold green"),
     (re.compile(r"^ *\d+\.\d s"), "dim"),
@@ -21,11 +21,11 @@ ACCENTS = (
 def main() -> None:
     """Read, colour what matters, write."""
     target = Path(sys.argv[1])
-    console = Console(record=True, width=WIDTH, file=sys.stderr, force_terminal=False)
+    console = Console(record=True, width=COLUMNS, file=sys.stderr, force_terminal=False)
     console.print(Text("$ sudo make demo", style="bold"))
     for line in sys.stdin.read().splitlines():
         text = Text(line)
-        for pattern, style in ACCENTS:
+        for pattern, style in HIGHLIGHTS:
             for match in pattern.finditer(line):
                 text.stylize(style, *match.span())
         console.print(text)

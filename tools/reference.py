@@ -9,31 +9,31 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from hasys.api.schema.access import Role
 from hasys.api.schema.kinds import KINDS
-from hasys.api.schema.rules import Field, fields_of, shorthand_of, unions_of
-from hasys.api.server.editing import EDITABLE
-from hasys.api.server.rights import TABLE as CALLS
-from hasys.lease.rights import EXTENDED
-from hasys.lease.rights import TABLE as RIGHTS
-from hasys.model.events import CATALOGUE
-from hasys.placement.policy import TABLE, Policy, Situation
-from hasys.telemetry.metrics import TABLE as METRICS
+from hasys.api.schema.rules import FieldInfo, fields_of, shorthand_of, unions_of
+from hasys.api.server.editing import EDITABLE_FIELDS
+from hasys.api.server.rights import PERMISSION_TABLE as API_PERMISSIONS
+from hasys.lease.rights import EXTENSION_DESCRIPTIONS
+from hasys.lease.rights import RULES_BY_POLICY as RIGHTS
+from hasys.model.events import CATALOG
+from hasys.placement.policy import ROLE_TABLE, Policy, Situation
+from hasys.telemetry.metrics import ALL_METRICS as METRICS
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))  # run as a script, it finds its neighbours too
 from tools import decisions, limits  # noqa: E402
-from tools.meanings import meanings  # noqa: E402
+from tools.meanings import read_comments  # noqa: E402
 
-PAGES = ROOT / "docs" / "reference"
-MEANINGS = meanings()
-MADE = "<!-- made by tools/reference.py: change the table in the code, then run it -->\n"
+PAGES_DIR = ROOT / "docs" / "reference"
+PROTO_COMMENTS = read_comments()
+GENERATED_NOTICE = "<!-- made by tools/reference.py: change the table in the code, then run it -->\n"
 
 
-def placement() -> str:
+def render_placement() -> str:
     """The role table."""
     lines = [
         "# What moves a group by itself",
         "",
-        MADE,
+        GENERATED_NOTICE,
         "What happens to a group, given how its node stands and what the operator allows",
         "(`hasys/placement/policy.py`). The first situation that applies counts, from the top.",
         "Operators' commands act beside this table: neither Manual nor a pause holds them up.",
@@ -42,16 +42,16 @@ def placement() -> str:
         "|---|" + "---|" * len(Policy),
     ]
     for situation in Situation:
-        outcomes = " | ".join(str(TABLE[situation, policy]) for policy in Policy)
+        outcomes = " | ".join(str(ROLE_TABLE[situation, policy]) for policy in Policy)
         lines.append(f"| {situation} | {outcomes} |")
     return "\n".join(lines) + "\n"
 
 
-def events() -> str:
+def render_events() -> str:
     """The catalogue of event reasons. What a reason means, what to do and what its duration measures stands in the page
     alone, and stays."""
-    page = (PAGES / "events.md").read_text()
-    said = {row.split(" | ")[0]: row.split("` | ", 1)[1] for row in page.splitlines() if "` | " in row}
+    page = (PAGES_DIR / "events.md").read_text()
+    manual_columns = {row.split(" | ")[0]: row.split("` | ", 1)[1] for row in page.splitlines() if "` | " in row}
     lines = [
         "# Events",
         "",
@@ -65,17 +65,18 @@ def events() -> str:
         "|---|---|---|---|---|---|",
     ]
     lines += [
-        f"| {r.name} | {r.grade} | `{r.template}` | " + said.get(f"| {r.name}", "| | |") for r in CATALOGUE.values()
+        f"| {r.name} | {r.severity} | `{r.template}` | " + manual_columns.get(f"| {r.name}", "| | |")
+        for r in CATALOG.values()
     ]
     return "\n".join(lines) + "\n"
 
 
-def rights() -> str:
+def render_rights() -> str:
     """The table of rights."""
     lines = [
         "# By what right a node acts for a group",
         "",
-        MADE,
+        GENERATED_NOTICE,
         "What the guard of a node and the leader's store go by (`hasys/lease/rights.py`). Policies are for two nodes without a witness",
         "([two nodes](../two-nodes.md)); three voters or more need none. A *probe* is the answer of a leader that has not heard from everybody yet.",
         "",
@@ -84,22 +85,22 @@ def rights() -> str:
     ]
     for policy, rules in RIGHTS.items():
         for right, rule in rules.items():
-            extended = "; ".join(EXTENDED[by] for by in rule.extended)
-            cells = (rule.given, extended, rule.ended.value, rule.probe.value, rule.freed.value)
+            extended = "; ".join(EXTENSION_DESCRIPTIONS[extension] for extension in rule.extended_by)
+            cells = (rule.given_by, extended, rule.on_expiry.value, rule.on_probe.value, rule.freed_by.value)
             lines.append(f"| {policy or 'none (a majority)'} | {right.value} | " + " | ".join(cells) + " |")
     return "\n".join(lines) + "\n"
 
 
-def access() -> str:
+def render_access() -> str:
     """Who may make which call. What stands above the table is written in the page alone, and stays."""
     roles = [role for role in Role if role > Role.NOBODY]
     lines = [
-        (PAGES / "access.md").read_text().partition(MADE)[0] + MADE,
+        (PAGES_DIR / "access.md").read_text().partition(GENERATED_NOTICE)[0] + GENERATED_NOTICE,
         "| call | of | " + " | ".join(map(str, roles)) + " | certificate of a node |",
         "|---|---|" + "---|" * (len(roles) + 1),
     ]
-    for (call, subject), rule in CALLS.items():
-        cells = [rule.where.value if role >= rule.role else "-" for role in roles]
+    for (call, subject), rule in API_PERMISSIONS.items():
+        cells = [rule.scope.value if role >= rule.role else "-" for role in roles]
         lines.append(f"| `{call}` | {subject or 'every other'} | {' | '.join(cells)} | {rule.node.value} |")
     lines += [
         "",
@@ -111,17 +112,18 @@ def access() -> str:
         "|---|---|",
     ]
     lines += [
-        f"| {kind} | {', '.join(f'`{field}`' for field in sorted(fields))} |" for kind, fields in EDITABLE.items()
+        f"| {kind} | {', '.join(f'`{field}`' for field in sorted(fields))} |"
+        for kind, fields in EDITABLE_FIELDS.items()
     ]
     return "\n".join(lines) + "\n"
 
 
-def metrics() -> str:
+def render_metrics() -> str:
     """The table of metrics."""
     lines = [
         "# Metrics",
         "",
-        MADE,
+        GENERATED_NOTICE,
         "What `hasys telemetry` exports ([telemetry](../telemetry.md)), to Prometheus and by OTLP, under the same names.",
         "Every exporter tells the whole cluster: with several of them take the maximum over `instance`.",
         "Histograms have `_bucket`, `_sum` and `_count` in Prometheus.",
@@ -129,16 +131,16 @@ def metrics() -> str:
         "| metric | kind | labels | meaning |",
         "|---|---|---|---|",
     ]
-    lines += [f"| {m.name} | {m.kind} | {', '.join(m.labels)} | {m.meaning} |" for m in METRICS]
+    lines += [f"| {m.name} | {m.kind} | {', '.join(m.labels)} | {m.description} |" for m in METRICS]
     return "\n".join(lines) + "\n"
 
 
-def manifests() -> str:
+def render_manifests() -> str:
     """Fields of everything that users write, from the schema."""
     lines = [
         "# Manifests: every field",
         "",
-        MADE,
+        GENERATED_NOTICE,
         "From the schema (`proto/hasys/v1/objects.proto`) and its rules. Every object also has `apiVersion: hasys/v1`,",
         "`kind`, `metadata.name`, for resources `metadata.group`, and optional `metadata.labels`. Durations are written",
         "`500ms`, `1.5s`, `2m`, `1h`. With `metadata.resourceVersion` an object is written only if it still has that",
@@ -149,31 +151,37 @@ def manifests() -> str:
         "",
     ]
     for kind in KINDS.values():
-        if kind.applied:
+        if kind.user_writable:
             spec = kind.message.DESCRIPTOR.fields_by_name["spec"].message_type
             assert isinstance(spec, Descriptor), f"{kind.name} has no spec"
-            said = MEANINGS[kind.message.DESCRIPTOR.name].text
-            lines += [f"## {kind.name}", "", *([said, ""] if said else [])]
+            description = PROTO_COMMENTS[kind.message.DESCRIPTOR.name].text
+            lines += [f"## {kind.name}", "", *([description, ""] if description else [])]
             lines += ["| field | value | default | rule | meaning |", "|---|---|---|---|---|"]
-            lines += [*_rows(spec, "spec"), ""]
-            lines += [f"{text}\n" for text in _unions(spec, "spec")]
+            lines += [*_field_rows(spec, "spec"), ""]
+            lines += [f"{text}\n" for text in _describe_unions(spec, "spec")]
     return "\n".join(lines).rstrip("\n") + "\n"
 
 
-def _rows(message: Descriptor, path: str) -> list[str]:
+def _field_rows(message: Descriptor, path: str) -> list[str]:
     rows = []
     for field in fields_of(message):
-        here = f"{path}.{field.spelling}" + ("[]" if field.repeated and not field.map else "")
+        field_path = f"{path}.{field.json_name}" + ("[]" if field.repeated and not field.map else "")
         default = field.rule.default_value if field.rule.default_value != "{}" else ""
-        meaning = MEANINGS[message.name].fields.get(field.name, "").replace("|", "\\|")
-        cells = (f"`{here}`", _type(field), f"`{default}`" if default else "", _rule(field), meaning)
+        meaning = PROTO_COMMENTS[message.name].fields.get(field.name, "").replace("|", "\\|")
+        cells = (
+            f"`{field_path}`",
+            _describe_type(field),
+            f"`{default}`" if default else "",
+            _describe_rule(field),
+            meaning,
+        )
         rows.append(f"| {' | '.join(cells)} |")
         if field.message is not None and not shorthand_of(field.message)[0]:
-            rows += _rows(field.message, here)
+            rows += _field_rows(field.message, field_path)
     return rows
 
 
-def _type(field: Field) -> str:
+def _describe_type(field: FieldInfo) -> str:
     if field.message is not None and shorthand_of(field.message)[0]:
         return "text, or a mapping node: text"
     if field.duration:
@@ -181,12 +189,12 @@ def _type(field: Field) -> str:
     if field.message is not None:
         return "mapping"
     if field.descriptor.enum_type is not None:
-        return " or ".join(one.name for one in field.descriptor.enum_type.values)
-    kind = {FieldDescriptor.TYPE_STRING: "text", FieldDescriptor.TYPE_BOOL: "true or false"}
-    return "mapping of text" if field.map else kind.get(field.descriptor.type, "whole number")
+        return " or ".join(value.name for value in field.descriptor.enum_type.values)
+    type_names = {FieldDescriptor.TYPE_STRING: "text", FieldDescriptor.TYPE_BOOL: "true or false"}
+    return "mapping of text" if field.map else type_names.get(field.descriptor.type, "whole number")
 
 
-def _rule(field: Field) -> str:
+def _describe_rule(field: FieldInfo) -> str:
     rule, parts = field.rule, []
     if rule.required or rule.min_items:
         parts.append("required")
@@ -194,10 +202,10 @@ def _rule(field: Field) -> str:
         parts.append("never changes")
     if rule.restarts:
         parts.append("a change restarts it")
-    if field.form is not None:
-        parts.append((field.form.__doc__ or "").rstrip("."))
-    if field.key_form is not None:
-        parts.append("keys: " + (field.key_form.__doc__ or "").rstrip("."))
+    if field.check_format is not None:
+        parts.append((field.check_format.__doc__ or "").rstrip("."))
+    if field.check_key_format is not None:
+        parts.append("keys: " + (field.check_key_format.__doc__ or "").rstrip("."))
     if rule.has_minimum or rule.has_maximum:
         parts.append(f"{rule.minimum} to {rule.maximum}")
     if rule.min_duration or rule.max_duration:
@@ -207,11 +215,11 @@ def _rule(field: Field) -> str:
     return "; ".join(parts)
 
 
-def _unions(message: Descriptor, path: str) -> list[str]:
-    spellings = {field.name: field.spelling for field in fields_of(message)}
+def _describe_unions(message: Descriptor, path: str) -> list[str]:
+    json_names = {field.name: field.json_name for field in fields_of(message)}
     return [
         f"{'Exactly' if required else 'At most'} one of "
-        + ", ".join(f"`{path}.{spellings[name]}`" for name in names)
+        + ", ".join(f"`{path}.{json_names[name]}`" for name in names)
         + "."
         for names, required in unions_of(message)
     ]
@@ -221,22 +229,22 @@ def main() -> int:
     """Write or check every page."""
     stale = []
     pages = {
-        "placement.md": placement(),
-        "decisions.md": decisions.page(MADE),
-        "events.md": events(),
-        "metrics.md": metrics(),
-        "manifests.md": manifests(),
-        "rights.md": rights(),
-        "access.md": access(),
-        "limits.md": limits.page(MADE),
+        "placement.md": render_placement(),
+        "decisions.md": decisions.render_page(GENERATED_NOTICE),
+        "events.md": render_events(),
+        "metrics.md": render_metrics(),
+        "manifests.md": render_manifests(),
+        "rights.md": render_rights(),
+        "access.md": render_access(),
+        "limits.md": limits.render_page(GENERATED_NOTICE),
     }
     for name, text in pages.items():
-        page = PAGES / name
+        page = PAGES_DIR / name
         if "--check" in sys.argv:
             if not page.exists() or page.read_text() != text:
                 stale.append(name)
         else:
-            PAGES.mkdir(parents=True, exist_ok=True)
+            PAGES_DIR.mkdir(parents=True, exist_ok=True)
             page.write_text(text)
     for name in stale:
         print(f"docs/reference/{name} is stale: run python tools/reference.py", file=sys.stderr)

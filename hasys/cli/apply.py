@@ -9,23 +9,23 @@ from dataclasses import dataclass
 import click
 
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.kinds import KINDS, Ref, copy, metadata, ref_of
+from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.api.schema.rules import fill_defaults
-from hasys.cli.caveats import caveats
+from hasys.cli.caveats import find_warnings
 from hasys.cli.context import context_option
-from hasys.cli.lazy import Accommodating
+from hasys.cli.lazy import KubectlFlagsCommand
 from hasys.cli.names import group_option
 from hasys.cli.output import output_option, print_json
-from hasys.cli.selection import Selection, complete, must_be_there, parse
-from hasys.cli.session import Cluster, talk, timeout_option
-from hasys.cli.sources import file_option, read_all
-from hasys.cli.waiting import until_gone, until_running
+from hasys.cli.selection import Selection, complete_selection, parse_targets, raise_if_not_found
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option
+from hasys.cli.sources import file_option, read_manifest_files
+from hasys.cli.waiting import wait_until_gone, wait_until_running
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.v1 import objects_pb2 as pb
 
 
-@click.command(cls=Accommodating)
+@click.command(cls=KubectlFlagsCommand)
 @click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
 @file_option(required=False)
 @click.option("--dry-run", is_flag=True, help="Check and show what would change; change nothing.")
@@ -44,13 +44,15 @@ def apply(
     """
     if not (files or names):
         raise click.UsageError("say what to apply: -f FILE, or -f - for standard input")
-    manifests = load(read_all([*names, *files]))
-    asked = Asked(manifests, dry_run=dry_run, prune=prune, wait=wait, limit=timeout)
-    talk(lambda cluster: (asked.as_json if output == "json" else asked.as_text)(cluster))
+    manifests = load(read_manifest_files([*names, *files]))
+    request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout)
+    run_with_client(
+        lambda cluster: (request.run_with_json_output if output == "json" else request.run_with_text_output)(cluster)
+    )
 
 
-@click.command(cls=Accommodating)
-@click.argument("what", metavar="[KIND NAME...]", nargs=-1, shell_complete=complete)
+@click.command(cls=KubectlFlagsCommand)
+@click.argument("what", metavar="[KIND NAME...]", nargs=-1, shell_complete=complete_selection)
 @group_option("The group it belongs to, when several have the name.")
 @file_option(required=False)
 @click.option("--wait/--no-wait", default=True, show_default=True, help="Until no node can have it any more.")
@@ -69,104 +71,106 @@ def delete(
     """
     if bool(what) == bool(names):
         raise click.UsageError("give KIND NAME..., or -f FILE")
-    removal = Removal(gone_is_fine, dry_run, limit=timeout if wait else 0.0, output=output)
+    request = DeleteRequest(gone_is_fine, dry_run, timeout=timeout if wait else 0.0, output=output)
     if names:
-        found = [ref_of(obj) for obj in load(read_all(names), names_alone=True).objects]
-        talk(lambda cluster: removal.of(cluster, found))
+        refs = [ref_of(obj) for obj in load(read_manifest_files(names), names_only=True).objects]
+        run_with_client(lambda cluster: request.delete_refs(cluster, refs))
         return
-    wanted = Selection(parse(what), group)
-    if not wanted.named:
+    selection = Selection(parse_targets(what), group)
+    if not selection.has_names:
         raise click.UsageError("delete needs a NAME")
-    talk(lambda cluster: removal.of_named(cluster, wanted))
+    run_with_client(lambda cluster: request.delete_selection(cluster, selection))
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class ApplyRequest:
     """An input to apply, and how."""
 
     manifests: Manifests
     dry_run: bool
     prune: bool
     wait: bool
-    limit: float
+    timeout: float
 
-    async def as_text(self, cluster: Cluster) -> None:
+    async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Says what becomes of each object as it happens; with ``wait`` until all of it runs."""
-        wanted = self._wanted()
-        before = await _present(cluster, wanted) if self.dry_run else {}
-        async for ref, action in self._carry_out(cluster, dry_run=self.dry_run):
+        desired = self._desired_objects()
+        before = await _fetch_current(cluster, desired) if self.dry_run else {}
+        async for ref, action in self._apply(cluster, dry_run=self.dry_run):
             click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
             if self.dry_run:
-                _print_difference(action, before.get(ref), wanted.get(ref))
-        for line in caveats(self.manifests.objects):
+                _print_diff(action, before.get(ref), desired.get(ref))
+        for line in find_warnings(self.manifests.objects):
             click.echo(line, err=True)
         if self.wait and not self.dry_run:
-            for line in await until_running(cluster, wanted, self.limit):
+            for line in await wait_until_running(cluster, desired, self.timeout):
                 click.echo(line, err=True)
 
-    async def as_json(self, cluster: Cluster) -> None:
+    async def run_with_json_output(self, cluster: ClusterClient) -> None:
         """One object at the end, with every manifest as it was and as it is now."""
-        planned = {ref: action async for ref, action in self._carry_out(cluster, dry_run=True)}
-        before, wanted = await _present(cluster, planned), self._wanted()
+        actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
+        before, desired = await _fetch_current(cluster, actions), self._desired_objects()
         if not self.dry_run:
-            planned = {ref: action async for ref, action in self._carry_out(cluster, dry_run=False)}
-        changes = [_change(ref, action, before.get(ref), wanted.get(ref)) for ref, action in planned.items()]
-        warnings = [*caveats(self.manifests.objects)]
+            actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
+        changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
+        warnings = [*find_warnings(self.manifests.objects)]
         if self.wait and not self.dry_run:  # scripts run again and again, also while an operator has stopped a group
-            listed = (await cluster.list("Group")).objects
-            stopped = {one.group.metadata.name for one in listed if one.group.status.assignment.stopped}
-            warnings += [f"{name} stays stopped: 'hasys start {name}'" for name in sorted(stopped & _groups(wanted))]
-            waited = [ref for ref in wanted if not _groups([ref]) <= stopped]
-            warnings += await until_running(cluster, waited, self.limit)
+            groups = (await cluster.list("Group")).objects
+            stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}
+            warnings += [
+                f"{name} stays stopped: 'hasys start {name}'" for name in sorted(stopped & _group_names(desired))
+            ]
+            awaited = [ref for ref in desired if not _group_names([ref]) <= stopped]
+            warnings += await wait_until_running(cluster, awaited, self.timeout)
         print_json({"objects": changes, "warnings": warnings})
 
-    def _wanted(self) -> dict[Ref, pb.Object]:
+    def _desired_objects(self) -> dict[Ref, pb.Object]:
         return {ref_of(obj): obj for obj in self.manifests.objects}
 
-    async def _carry_out(self, cluster: Cluster, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
+    async def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
         """What becomes of each object: ``created``, ``configured``, ``unchanged``, ``pruned``."""
-        told: set[Ref] = set()
+        reported: set[Ref] = set()
         while True:
             try:
-                answer = await cluster.apply(self.manifests.objects, dry_run=dry_run, prune=self.prune, in_steps=True)
-            except Invalid as refused:
-                raise Refused(_with_positions(refused, self.manifests)) from None
-            for result in answer.results:
+                response = await cluster.apply(self.manifests.objects, dry_run=dry_run, prune=self.prune, in_steps=True)
+            except Invalid as error:
+                raise Refused(_format_faults(error, self.manifests)) from None
+            for result in response.results:
                 ref = Ref.of_key(result.key)
-                if result.action != "waiting" and ref not in told:
-                    told.add(ref)
+                if result.action != "waiting" and ref not in reported:
+                    reported.add(ref)
                     yield ref, result.action
-            held = {Ref.of_key(one.waits_for) for one in answer.results if one.HasField("waits_for")}
-            if not held:
+            blockers = {Ref.of_key(entry.waits_for) for entry in response.results if entry.HasField("waits_for")}
+            if not blockers:
                 return
-            await _let_go(cluster, held, self.limit)
+            await _wait_for_release(cluster, blockers, self.timeout)
 
 
-def _groups(refs: Iterable[Ref]) -> set[str]:
+def _group_names(refs: Iterable[Ref]) -> set[str]:
     """Those that the objects are, or belong to."""
     return {ref.name if ref.kind == "Group" else ref.group for ref in refs}
 
 
-async def _let_go(cluster: Cluster, held: Collection[Ref], limit: float) -> None:
+async def _wait_for_release(cluster: ClusterClient, blockers: Collection[Ref], timeout: float) -> None:
     """Wait for what another group gives up. Raises ``TimedOut``: a part of the input is stored."""
     try:
-        await until_gone(cluster, held, limit)
-    except TimedOut as late:
-        raise TimedOut(f"applied in part: {late}; the same command again does the rest") from None
+        await wait_until_gone(cluster, blockers, timeout)
+    except TimedOut as error:
+        raise TimedOut(f"applied in part: {error}; the same command again does the rest") from None
 
 
-async def _present(cluster: Cluster, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
+async def _fetch_current(cluster: ClusterClient, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
     """The objects as they are now, for every kind and group of ``refs``."""
-    answers = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
-    return {ref_of(obj): obj for answer in answers for obj in answer.objects}
+    responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
+    return {ref_of(obj): obj for response in responses for obj in response.objects}
 
 
-def _with_positions(refused: Invalid, manifests: Manifests) -> str:
+def _format_faults(error: Invalid, manifests: Manifests) -> str:
     """Each fault that the server found, with the file and line where it stands."""
-    return "\n".join(manifests.where(fault) for fault in refused.faults) or str(refused)
+    return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
 
 
-def _change(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:
+def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:
     """For scripts: an object as it was, and as it is or would be; null where there is none."""
     return {
         "kind": ref.kind,
@@ -178,7 +182,7 @@ def _change(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | 
     }
 
 
-def _print_difference(action: str, before: pb.Object | None, after: pb.Object | None) -> None:
+def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) -> None:
     """What would change in the spec, as a unified diff in manifest spelling."""
     if action not in ("created", "configured") or after is None:
         return
@@ -190,7 +194,7 @@ def _print_difference(action: str, before: pb.Object | None, after: pb.Object | 
 
 def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
     """The wanted object with what the store adds (defaults, identity), so that only intended changes show."""
-    stored = copy(after)
+    stored = copy_object(after)
     fill_defaults(stored)
     if before is not None:
         metadata(stored).CopyFrom(metadata(before))
@@ -200,80 +204,86 @@ def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
 
 
 @dataclass(frozen=True, slots=True)
-class Removal:
+class DeleteRequest:
     """How objects are deleted."""
 
-    gone_is_fine: bool
+    ignore_not_found: bool
     dry_run: bool
-    limit: float
+    timeout: float
     """Seconds until no node may have them any more; 0: nobody waits."""
     output: str
 
-    async def of_named(self, cluster: Cluster, wanted: Selection) -> None:
+    async def delete_selection(self, cluster: ClusterClient, selection: Selection) -> None:
         """What the words of the command line name."""
-        found, absent = await wanted.fetch_named(cluster)
-        if found or self.output == "json":
-            await self.of(cluster, [ref_of(obj) for obj in found])
-        if not self.gone_is_fine:
-            must_be_there(absent)
+        objects, not_found = await selection.fetch_named(cluster)
+        if objects or self.output == "json":
+            await self.delete_refs(cluster, [ref_of(obj) for obj in objects])
+        if not self.ignore_not_found:
+            raise_if_not_found(not_found)
 
-    async def of(self, cluster: Cluster, refs: Sequence[Ref]) -> None:
+    async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
         """Delete them all; what is gone already is said and does not stop the rest."""
-        before = await _present(cluster, refs) if self.output == "json" or self.dry_run or self.gone_is_fine else {}
-        wanted = [ref for ref in refs if ref in before] if self.gone_is_fine else refs
+        before = (
+            await _fetch_current(cluster, refs)
+            if self.output == "json" or self.dry_run or self.ignore_not_found
+            else {}
+        )
+        targets = [ref for ref in refs if ref in before] if self.ignore_not_found else refs
         changes = []
-        async for ref in _would_delete(wanted, before) if self.dry_run else _delete(cluster, wanted, self.limit):
+        async for ref in (
+            _delete_dry_run(targets, before) if self.dry_run else _delete_objects(cluster, targets, self.timeout)
+        ):
             if self.output == "json":
-                changes.append(_change(ref, "deleted", before.get(ref), None))
+                changes.append(_change_json(ref, "deleted", before.get(ref), None))
             else:
                 click.echo(f"{ref} deleted{' (dry run)' if self.dry_run else ''}")
         if self.output == "json":
             print_json({"objects": changes, "warnings": []})
 
 
-async def _would_delete(refs: Sequence[Ref], known: Collection[Ref]) -> AsyncIterator[Ref]:
+async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> AsyncIterator[Ref]:
     for ref in refs:
-        if ref in known:
+        if ref in existing:
             yield ref
-    if absent := [f"{ref}: no such object" for ref in refs if ref not in known]:
-        raise NotFound("\n".join(absent))
+    if not_found := [f"{ref}: no such object" for ref in refs if ref not in existing]:
+        raise NotFound("\n".join(not_found))
 
 
-async def _delete(cluster: Cluster, refs: Sequence[Ref], limit: float) -> AsyncIterator[Ref]:
+async def _delete_objects(cluster: ClusterClient, refs: Sequence[Ref], timeout: float) -> AsyncIterator[Ref]:
     """Each as it is deleted. At the end raises ``NotFound`` for those that were gone already.
 
     A group takes its resources along. Among other resources, what comes after another goes first.
     """
     groups = {ref.name for ref in refs if ref.kind == "Group"}
-    along = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
-    known = await _present(cluster, along)
-    there = [ref for ref in along if ref in known]
-    absent = [f"{ref}: no such object in group {ref.group}" for ref in along if ref not in there]
-    left = [ref for ref in refs if ref not in along]
-    begun = False
-    while left:
+    cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
+    existing = await _fetch_current(cluster, cascaded)
+    cascaded_existing = [ref for ref in cascaded if ref in existing]
+    not_found = [f"{ref}: no such object in group {ref.group}" for ref in cascaded if ref not in cascaded_existing]
+    pending = [ref for ref in refs if ref not in cascaded]
+    deleted_any = False
+    while pending:
         blocked: list[tuple[Ref, Invalid]] = []
-        for ref in left:
+        for ref in pending:
             try:
                 await cluster.delete(ref)
             except NotFound as error:
-                absent.append(str(error))
-            except Invalid as needed:
-                blocked.append((ref, needed))
-            except Unavailable as silence:
-                if not begun:
+                not_found.append(str(error))
+            except Invalid as rejection:
+                blocked.append((ref, rejection))
+            except Unavailable as outage:
+                if not deleted_any:
                     raise
-                again = "the same command again deletes the rest"
-                raise TimedOut(f"deleted in part: {ref} is not: {silence}; {again}") from None
+                hint = "the same command again deletes the rest"
+                raise TimedOut(f"deleted in part: {ref} is not: {outage}; {hint}") from None
             else:
-                begun = True
+                deleted_any = True
                 yield ref
-        if len(blocked) == len(left):
+        if len(blocked) == len(pending):
             raise blocked[0][1]
-        left = [ref for ref, _ in blocked]
-    for ref in there:
+        pending = [ref for ref, _ in blocked]
+    for ref in cascaded_existing:
         yield ref
-    if absent:
-        raise NotFound("\n".join(absent))
-    if limit:
-        await until_gone(cluster, refs, limit)
+    if not_found:
+        raise NotFound("\n".join(not_found))
+    if timeout:
+        await wait_until_gone(cluster, refs, timeout)

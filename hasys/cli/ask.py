@@ -13,22 +13,22 @@ from typing import TypeVar
 import click
 
 from hasys.cli import context
-from hasys.cli.output import say
-from hasys.cli.seed import Seed, check_arbiter, check_label, check_members, parse_member, plan
+from hasys.cli.output import print_message
+from hasys.cli.seed import ClusterPlan, check_arbiter, check_label, check_members, parse_member, plan_cluster
 from hasys.config import ARBITER, POLICIES, Member
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 
 _Answer = TypeVar("_Answer")
 
-_POLICIES = {
+_POLICY_SUMMARIES = {
     "safe": "a lost node stops nothing and starts nothing; an operator moves its groups",
     "arbiter": "a lock on a shared disk decides which node goes on without the other",
     "alone-allowed": "the other node takes over, and both serve while only the link between them is cut",
 }
 """In one line each; docs/two-nodes.md has the whole."""
 
-_GROUP = """\
+_GROUP_TEMPLATE = """\
 # The first group of cluster {cluster}: hasys apply -f {file} --wait
 apiVersion: hasys/v1
 kind: Group
@@ -44,7 +44,7 @@ spec: {{address: {address}{interface}}}
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class InitOptions:
     """What the options said, and then the answers; None and empty: not yet."""
 
     cluster: str | None = None
@@ -64,181 +64,195 @@ class FirstGroup:
     interface: str = ""
     """Empty: each server uses the one of that network."""
 
-    def manifest(self, seed: Seed) -> str:
+    def render_manifest(self, plan: ClusterPlan) -> str:
         """The group on every server, the first named one preferred."""
-        servers = [m.name for m in seed.members if m.runs_groups]
+        servers = [m.name for m in plan.members if m.runs_groups]
         nodes = [f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(servers[:10])]
-        return _GROUP.format(
-            cluster=seed.cluster, file=self.file, group=self.name, nodes=", ".join(nodes), address=self.address,
+        return _GROUP_TEMPLATE.format(
+            cluster=plan.cluster, file=self.filename, group=self.name, nodes=", ".join(nodes), address=self.address,
             interface=f", interface: {self.interface}" if self.interface else "",
         )  # fmt: skip
 
     @property
-    def file(self) -> str:
+    def filename(self) -> str:
         """Its name in the folder of the cluster."""
         return f"{self.name}.yaml"
 
 
-def ask_for_cluster(wanted: Wanted, refuse: Callable[[Seed, Path], None]) -> tuple[Seed, Path, FirstGroup | None]:
+def prompt_for_cluster(
+    options: InitOptions, check_directory: Callable[[ClusterPlan, Path], None]
+) -> tuple[ClusterPlan, Path, FirstGroup | None]:
     """The cluster that options and answers describe, the folder for it, and its first group, after a yes.
-    ``refuse`` raises when that folder cannot be used."""
-    if any(m.runs_groups for m in wanted.members):
-        plan(wanted.cluster or "demo", wanted.members, wanted.profile or "default", wanted.policy, wanted.arbiter)
-    say("A new cluster. Enter takes what stands in brackets; Ctrl-C leaves, nothing is written before the end.")
-    cluster = wanted.cluster or _until_right("Name of the cluster", lambda t: check_label("cluster", t), "demo")
-    members = wanted.members if any(m.runs_groups for m in wanted.members) else _ask_members(wanted.members)
-    policy = wanted.policy or _ask_policy(members)
-    arbiter = wanted.arbiter or _ask_arbiter(policy)
-    profile = wanted.profile or _ask_profile()
-    seed = plan(cluster, members, profile, policy, arbiter)
-    first = _ask_first_group(members)
+    ``check_directory`` raises when that folder cannot be used."""
+    if any(m.runs_groups for m in options.members):
+        plan_cluster(
+            options.cluster or "demo", options.members, options.profile or "default", options.policy, options.arbiter
+        )
+    print_message(
+        "A new cluster. Enter takes what stands in brackets; Ctrl-C leaves, nothing is written before the end."
+    )
+    cluster = options.cluster or _prompt_until_valid("Name of the cluster", lambda t: check_label("cluster", t), "demo")
+    members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
+    policy = options.policy or _prompt_policy(members)
+    arbiter = options.arbiter or _prompt_arbiter(policy)
+    profile = options.profile or _prompt_profile()
+    plan = plan_cluster(cluster, members, profile, policy, arbiter)
+    first_group = _prompt_first_group(members)
 
-    def usable(folder: Path) -> Path:
-        refuse(seed, folder)
-        if first and (folder / first.file).exists():
-            raise ConfigRefused(f"{folder / first.file} exists: nothing is overwritten; choose another folder")
-        return folder
+    def validate_directory(directory: Path) -> Path:
+        check_directory(plan, directory)
+        if first_group and (directory / first_group.filename).exists():
+            raise ConfigRefused(
+                f"{directory / first_group.filename} exists: nothing is overwritten; choose another folder"
+            )
+        return directory
 
-    usual = str(context.BASE / cluster) if os.geteuid() == 0 else f"./{cluster}"
-    out = wanted.out or _until_right("Folder to write to", lambda text: usable(Path(text)), usual)
-    usable(out)
-    _sum_up(seed, out, first)
+    default_out = str(context.CLUSTERS_DIR / cluster) if os.geteuid() == 0 else f"./{cluster}"
+    out = options.out or _prompt_until_valid(
+        "Folder to write to", lambda text: validate_directory(Path(text)), default_out
+    )
+    validate_directory(out)
+    _print_summary(plan, out, first_group)
     click.confirm("Write it", default=True, abort=True)
-    return seed, out, first
+    return plan, out, first_group
 
 
-def _ask_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
+def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
     """``members``: a witness that was given as an option."""
     count = click.prompt("How many servers run the service", type=click.IntRange(2 if members else 1, 99), default=2)
     for i in range(count):
-        members = (*members, _ask_member(f"n{i + 1}", "Voter", members))
-    if sum(m.votes for m in members) % 2 == 0:
-        say("A witness is a small third machine that only votes: without it, two servers cannot tell a dead")
-        say("peer from a cut cable. Two without one keep what they hold, and an operator moves it.")
+        members = (*members, _prompt_member(f"n{i + 1}", "Voter", members))
+    if sum(m.is_voter for m in members) % 2 == 0:
+        print_message("A witness is a small third machine that only votes: without it, two servers cannot tell a dead")
+        print_message("peer from a cut cable. Two without one keep what they hold, and an operator moves it.")
         if count != 2 or click.confirm("Is there a witness", default=True):
-            members = (*members, _ask_member("w", "Witness", members))
+            members = (*members, _prompt_member("w", "Witness", members))
     return members
 
 
-def _ask_member(proposal: str, role: str, others: Sequence[Member]) -> Member:
-    what = "witness" if role == "Witness" else "server"
+def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Member:
+    label = "witness" if role == "Witness" else "server"
 
-    def named(text: str) -> str:
-        check_members([*others, Member(check_label(what, text), role, ())])
+    def validate_name(text: str) -> str:
+        check_members([*others, Member(check_label(label, text), role, ())])
         return text
 
-    def placed(text: str) -> Member:
+    def parse_address(text: str) -> Member:
         member = parse_member(f"{name}={text}", role)
         check_members([*others, member])
         return member
 
-    name = _until_right(f"Name of the {what}", named, proposal)
-    member = _until_right(f"Address of {name} (IP, or IP:PORT)", placed)
+    name = _prompt_until_valid(f"Name of the {label}", validate_name, default_name)
+    member = _prompt_until_valid(f"Address of {name} (IP, or IP:PORT)", parse_address)
     if len(member.addresses) > 1:
         return member
 
-    def second(text: str) -> Member:
+    def parse_second_address(text: str) -> Member:
         if text == "none":
             return member
-        member_there = placed(text)  # a port stands at the first one
-        return placed_with(replace(member, addresses=(*member.addresses, *member_there.addresses)))
+        second_member = parse_address(text)  # a port stands at the first one
+        return validate_addresses(replace(member, addresses=(*member.addresses, *second_member.addresses)))
 
-    def placed_with(both: Member) -> Member:
-        if len(set(both.addresses)) != len(both.addresses):
+    def validate_addresses(candidate: Member) -> Member:
+        if len(set(candidate.addresses)) != len(candidate.addresses):
             raise ConfigRefused(f"{name}: the same address twice: give one per network")
-        check_members([*others, both])
-        return both
+        check_members([*others, candidate])
+        return candidate
 
-    return _until_right(f"Address of {name} on the second network, for heartbeats", second, "none")
+    return _prompt_until_valid(f"Address of {name} on the second network, for heartbeats", parse_second_address, "none")
 
 
-def _ask_policy(members: Sequence[Member]) -> str:
+def _prompt_policy(members: Sequence[Member]) -> str:
     """Of two that vote alone."""
-    if len(members) != 2 or not all(m.votes and m.runs_groups for m in members):
+    if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
         return ""
     for name in POLICIES:
-        say(f"  {name}: {_POLICIES.get(name, 'see: hasys docs two-nodes')}")
+        print_message(f"  {name}: {_POLICY_SUMMARIES.get(name, 'see: hasys docs two-nodes')}")
     policy = click.prompt("Policy of the two servers", type=click.Choice(list(POLICIES)), default=POLICIES[0])
     return str(policy)
 
 
-def _ask_arbiter(policy: str) -> str:
+def _prompt_arbiter(policy: str) -> str:
     if policy != ARBITER:
         return ""
-    say("The shared disk: 128 KiB, zeros at first, the same one for both ('hasys docs two-nodes').")
-    return _until_right("Path of the disk, as in /dev/disk/by-id/...", lambda path: check_arbiter(policy, path))
+    print_message("The shared disk: 128 KiB, zeros at first, the same one for both ('hasys docs two-nodes').")
+    return _prompt_until_valid("Path of the disk, as in /dev/disk/by-id/...", lambda path: check_arbiter(policy, path))
 
 
-def _ask_profile() -> str:
-    say("Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).")
+def _prompt_profile() -> str:
+    print_message("Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).")
     return str(click.prompt("Timing profile", type=click.Choice(list(PROFILES)), default="default"))
 
 
-def _ask_first_group(members: Sequence[Member]) -> FirstGroup | None:
-    taken = {address: m.name for m in members for address in m.addresses}
+def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
+    address_owners = {address: m.name for m in members for address in m.addresses}
 
-    def address(text: str) -> str:
+    def validate_address(text: str) -> str:
         if text == "none":
             return text
         host = text.partition("/")[0]
-        if host in taken:
-            raise ConfigRefused(f"{host} is {taken[host]}'s own: the virtual one moves, give a free one")
-        _check(FirstGroup("service", text))
+        if host in address_owners:
+            raise ConfigRefused(f"{host} is {address_owners[host]}'s own: the virtual one moves, give a free one")
+        _validate_group(FirstGroup("service", text))
         return text
 
-    virtual = _until_right("First virtual IP, as in 10.0.0.100/24 (where clients find the service)", address, "none")
-    if virtual == "none":
+    virtual_ip = _prompt_until_valid(
+        "First virtual IP, as in 10.0.0.100/24 (where clients find the service)", validate_address, "none"
+    )
+    if virtual_ip == "none":
         return None
     interface = ""
-    if _in_another_network(virtual, members):
-        interface = _until_right(
-            "Interface that gets it", lambda t: _check(FirstGroup("service", virtual, t)).interface, "eth0"
+    if _warn_if_outside_network(virtual_ip, members):
+        interface = _prompt_until_valid(
+            "Interface that gets it", lambda t: _validate_group(FirstGroup("service", virtual_ip, t)).interface, "eth0"
         )
-    name = _until_right(
-        "Name of the group that has it", lambda t: _check(FirstGroup(t, virtual, interface)).name, "service"
+    name = _prompt_until_valid(
+        "Name of the group that has it", lambda t: _validate_group(FirstGroup(t, virtual_ip, interface)).name, "service"
     )
-    return FirstGroup(name, virtual, interface)
+    return FirstGroup(name, virtual_ip, interface)
 
 
-def _check(first: FirstGroup) -> FirstGroup:
+def _validate_group(first_group: FirstGroup) -> FirstGroup:
     """By the rules of manifests. Raises :class:`ConfigRefused` with the first fault."""
     from hasys.api.schema.kinds import wrap  # large, and not needed to answer the other questions
-    from hasys.api.schema.validation import check_alone
+    from hasys.api.schema.validation import check_object
     from hasys.v1 import objects_pb2 as pb
 
-    group = pb.Group(metadata=pb.Metadata(name=first.name), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
-    address = pb.VirtualIP(metadata=pb.Metadata(name=f"{first.name}-ip", group=first.name))
-    address.spec.address = first.address
-    if first.interface:
-        address.spec.interface.name = first.interface
-    for fault in [*check_alone(wrap(group)), *check_alone(wrap(address))]:
+    group = pb.Group(metadata=pb.Metadata(name=first_group.name), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
+    address = pb.VirtualIP(metadata=pb.Metadata(name=f"{first_group.name}-ip", group=first_group.name))
+    address.spec.address = first_group.address
+    if first_group.interface:
+        address.spec.interface.name = first_group.interface
+    for fault in [*check_object(wrap(group)), *check_object(wrap(address))]:
         raise ConfigRefused(f"{fault.field}: {fault.message}")
-    return first
+    return first_group
 
 
-def _in_another_network(virtual: str, members: Sequence[Member]) -> bool:
+def _warn_if_outside_network(virtual_ip: str, members: Sequence[Member]) -> bool:
     """Has a server no address there? Then it cannot find the interface by itself, and clients may not find the way."""
-    network = ipaddress.ip_interface(virtual).network
+    network = ipaddress.ip_interface(virtual_ip).network
     outside = [m.name for m in members if m.runs_groups and ipaddress.ip_address(m.addresses[0]) not in network]
     if outside:
-        say(f"  look: {', '.join(outside)}: no address in {network}; clients must reach it all the same")
+        print_message(f"  look: {', '.join(outside)}: no address in {network}; clients must reach it all the same")
     return bool(outside)
 
 
-def _sum_up(seed: Seed, out: Path, first: FirstGroup | None) -> None:
-    say(f"\nCluster {seed.cluster}, to be written to {out}:")
-    for member in seed.members:
+def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None) -> None:
+    print_message(f"\nCluster {plan.cluster}, to be written to {out}:")
+    for member in plan.members:
         port = f" port {member.api_port}"
-        say(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}{port}")
-    say(f"  profile  {seed.profile}" + (f", policy {seed.policy}" if seed.policy else ""))
-    if first:
-        on = f" on {first.interface}" if first.interface else ""
-        say(f"  group    {first.name:12} {first.address}{on} ({out / first.file})")
+        print_message(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}{port}")
+    print_message(f"  profile  {plan.profile}" + (f", policy {plan.policy}" if plan.policy else ""))
+    if first_group:
+        interface_note = f" on {first_group.interface}" if first_group.interface else ""
+        print_message(
+            f"  group    {first_group.name:12} {first_group.address}{interface_note} ({out / first_group.filename})"
+        )
 
 
-def _until_right(prompt: str, check: Callable[[str], _Answer], default: str | None = None) -> _Answer:
+def _prompt_until_valid(prompt: str, validate: Callable[[str], _Answer], default: str | None = None) -> _Answer:
     while True:
         try:
-            return check(click.prompt(prompt, default=default).strip())
-        except ConfigRefused as fault:
-            say(f"  {fault}")
+            return validate(click.prompt(prompt, default=default).strip())
+        except ConfigRefused as error:
+            print_message(f"  {error}")

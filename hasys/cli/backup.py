@@ -22,27 +22,27 @@ from hasys.v1.api_pb2 import BackupHeader
 @context_option
 def backup(file: Path) -> None:
     """Write the whole store, as it is now, to FILE. It holds every object, also secrets in manifests: keep it safe."""
-    header, data = asyncio.run(_read())
-    from hasys.store.restore import Backup, write_backup
+    header, data = asyncio.run(_download_backup())
+    from hasys.store.restore import Backup, encode_backup
 
-    _write(file, write_backup(Backup(header, data)))
+    _write_file(file, encode_backup(Backup(header, data)))
     click.echo(f"{file}: cluster {header.cluster} at version {header.resource_version}, {len(data)} bytes")
 
 
-async def _read() -> tuple[BackupHeader, bytes]:
+async def _download_backup() -> tuple[BackupHeader, bytes]:
     header, data, digest = BackupHeader(), bytearray(), b""
     async with session.connect() as client:
-        async for part in client.backup():
-            if part.HasField("header"):
-                header = part.header
-            data += part.data
-            digest = part.sha256 or digest
+        async for chunk in client.backup():
+            if chunk.HasField("header"):
+                header = chunk.header
+            data += chunk.data
+            digest = chunk.sha256 or digest
     if len(data) != header.size or hashlib.sha256(data).digest() != digest:
         raise Refused("the backup did not arrive whole: try again")
     return header, bytes(data)
 
 
-def _write(file: Path, content: bytes) -> None:
+def _write_file(file: Path, content: bytes) -> None:
     """Whole or not at all, and on disk when this returns."""
     try:
         replace_file(file, content)
@@ -63,28 +63,28 @@ def restore(files: Sequence[Path], path: Path) -> None:
 
     Of 'hasys store hold' it takes the files of all members, and goes on with the newest: nothing is lost.
     """
-    from hasys.store.held import newest
-    from hasys.store.restore import managers_in, read_backup
+    from hasys.store.held import select_newest
+    from hasys.store.restore import decode_backup, list_managers
     from hasys.store.restore import restore as fill
 
     config = load(path)
     try:
-        found = newest([read_backup(file.read_bytes()) for file in files])
-        others = () if config.etcd is not None else fill(config, found)
+        snapshot = select_newest([decode_backup(file.read_bytes()) for file in files])
+        others = () if config.etcd is not None else fill(config, snapshot)
         if config.etcd is not None:
             from hasys.store.etcd.begin import restore as fill_etcd
 
-            fill_etcd(config, found)
+            fill_etcd(config, snapshot)
     except OSError as e:
         raise Refused(f"{e.filename or path}: {e.strerror}") from None
-    header = found.header
-    where = f"etcd, {config.etcd.space}" if config.etcd is not None else config.data_dir
-    click.echo(f"{where}: cluster {header.cluster} as of version {header.resource_version}")
+    header = snapshot.header
+    destination = f"etcd, {config.etcd.space}" if config.etcd is not None else config.data_dir
+    click.echo(f"{destination}: cluster {header.cluster} as of version {header.resource_version}")
     if config.etcd is None:
         click.echo(f"start {config.name} first: alone it leads")
     else:
         click.echo("start hasys on every member")
     if others:
         click.echo(f"then, on {', '.join(others)}: remove the data folder, and start; each votes once it has caught up")
-    if not header.held and (managers := managers_in(found)):
+    if not header.held and (managers := list_managers(snapshot)):
         click.echo(f"at last let in again the web managers that may be: hasys manager invite {'|'.join(managers)}")

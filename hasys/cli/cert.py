@@ -13,18 +13,25 @@ import yaml
 from cryptography import x509
 
 from hasys.api.schema import formats
-from hasys.cli.certkeeping import look_after
+from hasys.cli.certkeeping import renew_and_report
 from hasys.cli.context import context_option, context_path
-from hasys.cli.folders import write_client_folder
-from hasys.cli.output import console, output_option, print_json, print_table
-from hasys.cli.pki import Authority, Issued, common_name, organization, read_certificate, unit
-from hasys.config import LABEL
+from hasys.cli.folders import write_client_dir
+from hasys.cli.output import output_option, print_json, print_table, stdout_console
+from hasys.cli.pki import (
+    CertificateAuthority,
+    IssuedCertificate,
+    common_name,
+    organization,
+    organizational_unit,
+    read_certificate,
+)
+from hasys.config import DNS_LABEL
 from hasys.config.reading import load, read_yaml
-from hasys.files import read_text, replace_together
+from hasys.files import read_text, replace_files
 from hasys.model.errors import ConfigRefused, Refused
 
-_SOON = datetime.timedelta(days=60)
-_CA = click.option(
+_EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
+_CA_OPTION = click.option(
     "--ca", "ca", required=True, type=click.Path(path_type=Path), metavar="DIR", help="The folder 'ca' that init wrote."
 )
 
@@ -43,16 +50,16 @@ def show(paths: Sequence[Path], output: str) -> None:
 
     Fails when one is expired, so it can stand in a nightly check.
     """
-    files = [file for path in paths or [context_path().parent] for file in _certificates(path)]
-    rows = [_facts(file) for file in files]
+    files = [file for path in paths or [context_path().parent] for file in _find_certificates(path)]
+    rows = [_certificate_json(file) for file in files]
     if output == "json":
         print_json(rows)
     else:
         columns = ("FILE", "ROLE", "NAME", "CLUSTER", "NOT AFTER", "DAYS LEFT", "STATE")
         keys = ("file", "role", "name", "clusterId", "notAfter", "daysLeft", "state")
-        if console().is_terminal:  # the day is enough
+        if stdout_console().is_terminal:  # the day is enough
             rows = [{**row, "notAfter": row["notAfter"][:10]} for row in rows]
-        print_table(columns, [[str(row[key]) for key in keys] for row in rows], spare=("CLUSTER", "ROLE"))
+        print_table(columns, [[str(row[key]) for key in keys] for row in rows], optional=("CLUSTER", "ROLE"))
     expired = [row["file"] for row in rows if row["state"] == "expired"]
     if expired:
         raise Refused(f"expired: {', '.join(expired)}: hasys cert renew FOLDER --ca DIR")
@@ -60,37 +67,37 @@ def show(paths: Sequence[Path], output: str) -> None:
 
 @cert.command(short_help="A new key and two more years.")
 @click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FOLDER...")
-@_CA
+@_CA_OPTION
 def renew(folders: Sequence[Path], ca: Path) -> None:
     """Issue the certificate in each FOLDER (of a node or a client) anew, with a new key, for two more years.
 
     Running processes show it on their next connections: nothing needs to be restarted.
     """
-    for folder in folders:
-        kind = "node" if (folder / "node.crt").exists() else "client"
-        _renew(folder / f"{kind}.crt", folder / f"{kind}.key", folder / "ca.crt", ca)
+    for directory in folders:
+        kind = "node" if (directory / "node.crt").exists() else "client"
+        _renew_certificate(directory / f"{kind}.crt", directory / f"{kind}.key", directory / "ca.crt", ca)
 
 
-def _renew(certificate: Path, key: Path, ca_file: Path, ca: Path) -> None:
-    authority = Authority.load(ca)
+def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path) -> None:
+    authority = CertificateAuthority.load(ca_dir)
     old = read_certificate(certificate)
     if organization(old) != authority.organization:
-        raise Refused(f"{certificate} is of another cluster than {ca}")
-    new = _again(authority, old, certificate)
-    replace_together({
+        raise Refused(f"{certificate} is of another cluster than {ca_dir}")
+    new = _reissue(authority, old, certificate)
+    replace_files({
         key: (new.key_pem, 0o600),
         certificate: (new.certificate_pem, 0o644),
         ca_file: (authority.issued.certificate_pem, 0o644),
     })  # fmt: skip
-    click.echo(f"{certificate} renewed until {_day(new.certificate.not_valid_after_utc)}")
+    click.echo(f"{certificate} renewed until {_format_date(new.certificate.not_valid_after_utc)}")
 
 
-def _again(authority: Authority, old: x509.Certificate, file: Path) -> Issued:
+def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path) -> IssuedCertificate:
     """A new one with the rights of the old one."""
     name = common_name(old)
-    match unit(old):
+    match organizational_unit(old):
         case "node":
-            return authority.issue_node(name, _addresses(old))
+            return authority.issue_node(name, _ip_addresses(old))
         case "admin":
             return authority.issue_admin(name)
         case "person":
@@ -105,87 +112,93 @@ def keep(path: Path) -> None:
     by the member itself when something is due."""
     import asyncio
 
-    from hasys.api.client.certificates import tell
+    from hasys.api.client.certificates import report_certificate
 
     config = load(path)
-    look_after(config, _renew, lambda ends, days, renewed: asyncio.run(tell(config, ends, days, renewed=renewed)))
+    renew_and_report(
+        config,
+        _renew_certificate,
+        lambda expires_at, days, renewed: asyncio.run(report_certificate(config, expires_at, days, renewed=renewed)),
+    )
 
 
 @cert.command(short_help="A certificate for another administrator, or a person with rights.")
 @click.argument("name")
 @click.option("--person", is_flag=True, help="For who may do what kind Access says of NAME, and nothing else.")
-@_CA
+@_CA_OPTION
 @click.option("--out", required=True, type=click.Path(path_type=Path), metavar="FOLDER", help="A new folder.")
 @context_option
 def issue(name: str, person: bool, ca: Path, out: Path) -> None:
     """Issue an administrator's certificate for NAME, with client settings like those of the current context."""
     if person:
-        _check_person(name)
-    elif not LABEL.match(name):
+        _check_user_name(name)
+    elif not DNS_LABEL.match(name):
         raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
-    settings_file = _settings_beside(ca)
+    settings_file = _find_client_settings(ca)
     try:
         settings = read_yaml(read_text(settings_file))
         cluster, servers = str(settings["cluster"]), [str(server) for server in settings["servers"]]
     except (yaml.YAMLError, KeyError, TypeError):
         raise ConfigRefused(f"{settings_file}: not client settings: cluster and servers are needed") from None
-    authority = Authority.load(ca)
+    authority = CertificateAuthority.load(ca)
     if out.exists():
         raise ConfigRefused(f"{out} exists: nothing is overwritten, choose another folder")
     issued = authority.issue_person(name) if person else authority.issue_admin(name)
-    write_client_folder(out, authority, issued, cluster, servers)
+    write_client_dir(out, authority, issued, cluster, servers)
     click.echo(f"{out}/client.yaml written for {name}: export HASYS_CONTEXT={(out / 'client.yaml').resolve()}")
 
 
-def _check_person(name: str) -> None:
-    if fault := formats.person(name):
+def _check_user_name(name: str) -> None:
+    if fault := formats.check_user_name(name):
         raise ConfigRefused(fault)
     if len(name) > 64 or {*name} & {*"=#/"}:
         raise ConfigRefused(f"{name!r}: a certificate holds a name of at most 64 characters, without '=', '#' and '/'")
 
 
-def remaining(certificate: x509.Certificate) -> datetime.timedelta:
+def time_until_expiry(certificate: x509.Certificate) -> datetime.timedelta:
     """How long a certificate is still valid; negative once it is not."""
     return certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
 
 
-def _settings_beside(ca: Path) -> Path:
+def _find_client_settings(ca_dir: Path) -> Path:
     """Client settings to copy: the ones that init wrote beside the authority, else the current context's."""
-    beside = ca.resolve().parent / "client" / "client.yaml"
-    return beside if beside.exists() else context_path()
+    candidate = ca_dir.resolve().parent / "client" / "client.yaml"
+    return candidate if candidate.exists() else context_path()
 
 
-def _certificates(path: Path) -> list[Path]:
+def _find_certificates(path: Path) -> list[Path]:
     if not path.is_dir():
         return [path]
-    found = sorted(path.glob("*.crt"))
-    if not found:
+    files = sorted(path.glob("*.crt"))
+    if not files:
         raise ConfigRefused(f"{path}: no certificate (*.crt) in this folder")
-    return found
+    return files
 
 
-def _facts(file: Path) -> dict[str, Any]:
+def _certificate_json(file: Path) -> dict[str, Any]:
     certificate = read_certificate(file)
-    left = remaining(certificate)
-    state = "expired" if left.total_seconds() < 0 else "ends soon" if left < _SOON else "valid"
+    time_left = time_until_expiry(certificate)
+    state = (
+        "expired" if time_left.total_seconds() < 0 else "ends soon" if time_left < _EXPIRY_WARNING_PERIOD else "valid"
+    )
     return {
         "file": str(file),
-        "role": unit(certificate) or "authority",
+        "role": organizational_unit(certificate) or "authority",
         "name": common_name(certificate),
         "clusterId": organization(certificate).removeprefix("hasys:"),
         "notAfter": certificate.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
-        "daysLeft": round(left / datetime.timedelta(days=1)),
-        "addresses": _addresses(certificate),
-        "keyReadableByOthers": _exposed(file.with_suffix(".key")),
+        "daysLeft": round(time_left / datetime.timedelta(days=1)),
+        "addresses": _ip_addresses(certificate),
+        "keyReadableByOthers": _is_key_exposed(file.with_suffix(".key")),
         "state": state,
     }
 
 
-def _exposed(key: Path) -> bool:
+def _is_key_exposed(key: Path) -> bool:
     return key.exists() and bool(key.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO))
 
 
-def _addresses(certificate: x509.Certificate) -> list[str]:
+def _ip_addresses(certificate: x509.Certificate) -> list[str]:
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -193,5 +206,5 @@ def _addresses(certificate: x509.Certificate) -> list[str]:
     return [str(address) for address in names.get_values_for_type(x509.IPAddress)]
 
 
-def _day(moment: datetime.datetime) -> str:
+def _format_date(moment: datetime.datetime) -> str:
     return moment.strftime("%Y-%m-%d")

@@ -22,108 +22,112 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.files import replace_file
 from hasys.model.errors import ConfigRefused
-from hasys.validity import Validity, validity
+from hasys.validity import Validity, read_validity
 
-DAY = 86_400.0
-STAGES = (60, 30, 14, 7, 3, 2, 1, 0)
+SECONDS_PER_DAY = 86_400.0
+WARNING_DAYS = (60, 30, 14, 7, 3, 2, 1, 0)
 """Days before the end at which it is said again."""
-LOOK = 5.0
+CHECK_INTERVAL_SECONDS = 5.0
 """Seconds between two looks at the clock: it may be set."""
-AGAIN = 60.0
+RETRY_SECONDS = 60.0
 """Seconds after an attempt that failed: no leader, no room on the disk."""
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ExpiryReport:
     """What the cluster was told last."""
 
     ends: float
     stage: int
-    """How many of :data:`STAGES` had begun."""
+    """How many of :data:`WARNING_DAYS` had begun."""
 
 
-def rests_on(config: NodeConfig) -> Validity:
+def effective_validity(config: NodeConfig) -> Validity:
     """The validity of what the member shows, which ends with its authority. Raises ``ConfigRefused``."""
-    own, authority = validity(config.certificate), validity(config.ca)
-    return Validity(own.begins, min(own.ends, authority.ends))
+    node_period, ca_period = read_validity(config.certificate), read_validity(config.ca)
+    return Validity(node_period.not_before, min(node_period.not_after, ca_period.not_after))
 
 
-def stage(ends: float, now: float) -> int:
-    """How many of :data:`STAGES` have begun."""
-    return sum(ends - now <= days * DAY for days in STAGES)
+def warning_stage(expires_at: float, now: float) -> int:
+    """How many of :data:`WARNING_DAYS` have begun."""
+    return sum(expires_at - now <= days * SECONDS_PER_DAY for days in WARNING_DAYS)
 
 
-def due(valid: Validity, told: Told | None, now: float) -> bool:
+def is_action_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
     """Is there anything to do or to say? Nothing by a clock that is wrong."""
-    if now < valid.begins:
+    if now < period.not_before:
         return False
-    if told is None or told.ends != valid.ends:
-        return told is not None or stage(valid.ends, now) > 0
-    return stage(valid.ends, now) > told.stage
+    if report is None or report.ends != period.not_after:
+        return report is not None or warning_stage(period.not_after, now) > 0
+    return warning_stage(period.not_after, now) > report.stage
 
 
-def authority_beside(config: NodeConfig) -> Path | None:
+def find_local_ca(config: NodeConfig) -> Path | None:
     """The folder with the authority's key, if this machine has it."""
-    folder = config.path.parent.parent / "ca"
-    return folder if (folder / "ca.key").is_file() else None
+    directory = config.path.parent.parent / "ca"
+    return directory if (directory / "ca.key").is_file() else None
 
 
-def read_told(config: NodeConfig) -> Told | None:
+def read_report(config: NodeConfig) -> ExpiryReport | None:
     try:
-        found = json.loads(_file(config).read_text("utf-8"))
-        return Told(float(found["ends"]), int(found["stage"]))
+        data = json.loads(_report_path(config).read_text("utf-8"))
+        return ExpiryReport(float(data["ends"]), int(data["stage"]))
     except (OSError, ValueError, KeyError, TypeError):
         return None
 
 
-def write_told(config: NodeConfig, told: Told) -> None:
+def write_report(config: NodeConfig, report: ExpiryReport) -> None:
     """Raises ``OSError``."""
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)  # who does not vote may have none yet
-    replace_file(_file(config), json.dumps(asdict(told)).encode())
+    replace_file(_report_path(config), json.dumps(asdict(report)).encode())
 
 
-def look_after(
+def renew_and_report(
     config: NodeConfig,
     renew: Callable[[Path, Path, Path, Path], None],
-    tell: Callable[[datetime.datetime, int, bool], None],
+    send_report: Callable[[datetime.datetime, int, bool], None],
 ) -> None:
     """Renew the certificate if the authority's key is here, by ``renew`` (certificate, key, file of the authority, its
-    folder), and ``tell`` the cluster until when it lasts (end, days, whether it was renewed). What they raise leaves it
+    folder), and ``send_report`` the cluster until when it lasts (end, days, whether it was renewed). What they raise leaves it
     due."""
-    now, told, valid = time.time(), read_told(config), rests_on(config)
-    helps = validity(config.ca).ends > max(now, valid.ends)  # no certificate outlives its authority
-    if stage(valid.ends, now) and helps and (ca := authority_beside(config)) is not None:
-        told = Told(valid.ends, stage(valid.ends, now))
-        write_told(config, told)  # should nobody be there now to hear of the new one
-        renew(config.certificate, config.key, config.ca, ca)
-        client = ca.parent / "client"
-        if (client / "client.crt").is_file():  # as old as the member's own
-            renew(client / "client.crt", client / "client.key", client / "ca.crt", ca)
-        valid = rests_on(config)
-    ends = datetime.datetime.fromtimestamp(valid.ends, datetime.UTC)
-    renewed = told is not None and valid.ends > told.ends
-    days = math.floor((valid.ends - now) / DAY)
+    now, report, period = time.time(), read_report(config), effective_validity(config)
+    can_extend = read_validity(config.ca).not_after > max(
+        now, period.not_after
+    )  # no certificate outlives its authority
+    if warning_stage(period.not_after, now) and can_extend and (ca_dir := find_local_ca(config)) is not None:
+        report = ExpiryReport(period.not_after, warning_stage(period.not_after, now))
+        write_report(config, report)  # should nobody be there now to hear of the new one
+        renew(config.certificate, config.key, config.ca, ca_dir)
+        client_dir = ca_dir.parent / "client"
+        if (client_dir / "client.crt").is_file():  # as old as the member's own
+            renew(client_dir / "client.crt", client_dir / "client.key", client_dir / "ca.crt", ca_dir)
+        period = effective_validity(config)
+    expires_at = datetime.datetime.fromtimestamp(period.not_after, datetime.UTC)
+    renewed = report is not None and period.not_after > report.ends
+    days = math.floor((period.not_after - now) / SECONDS_PER_DAY)
     if not renewed:
-        what = f"ends in {days} days" if days >= 0 else "has ended, and the other members refuse it"
-        mend = f"hasys cert renew {config.path.parent} --ca DIR, where the authority's key is"
-        print(f"the certificate of {config.name} {what} ({ends:%Y-%m-%d}): {mend}", file=sys.stderr, flush=True)
-    tell(ends, days, renewed)
-    write_told(config, Told(valid.ends, stage(valid.ends, now)))
+        problem = f"ends in {days} days" if days >= 0 else "has ended, and the other members refuse it"
+        advice = f"hasys cert renew {config.path.parent} --ca DIR, where the authority's key is"
+        print(
+            f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True
+        )
+    send_report(expires_at, days, renewed)
+    write_report(config, ExpiryReport(period.not_after, warning_stage(period.not_after, now)))
 
 
-def _file(config: NodeConfig) -> Path:
+def _report_path(config: NodeConfig) -> Path:
     return config.data_dir / "certificate.told"
 
 
-def watch(config: NodeConfig, command: Sequence[str]) -> None:
+def start_watcher(config: NodeConfig, command: Sequence[str]) -> None:
     """Run the command whenever something is due, for as long as this process lives."""
-    threading.Thread(target=_watch, args=(config, command), name="certificate", daemon=True).start()
+    threading.Thread(target=_watch_loop, args=(config, command), name="certificate", daemon=True).start()
 
 
-def _watch(config: NodeConfig, command: Sequence[str]) -> None:
+def _watch_loop(config: NodeConfig, command: Sequence[str]) -> None:
     while True:
-        time.sleep(LOOK)
+        time.sleep(CHECK_INTERVAL_SECONDS)
         with suppress(ConfigRefused, OSError):
-            if due(rests_on(config), read_told(config), time.time()):
-                done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False)
-                time.sleep(0 if done.returncode == 0 else AGAIN)
+            if is_action_due(effective_validity(config), read_report(config), time.time()):
+                result = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False)
+                time.sleep(0 if result.returncode == 0 else RETRY_SECONDS)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import click
 
 from hasys.api.schema.convert import parse_duration
-from hasys.cli.codepage import typed
+from hasys.cli.codepage import decode_argument
 from hasys.cli.context import context_option
 from hasys.cli.names import NODE
 from hasys.cli.operate import run_operation
-from hasys.cli.session import talk
+from hasys.cli.session import run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
-SLACK = 35.0
+TIMEOUT_MARGIN_SECONDS = 35.0
 """Seconds beyond the command's own time until the answer must be here."""
 
 
@@ -22,7 +22,7 @@ SLACK = 35.0
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option("--timeout", default="60s", metavar="DURATION", help="Then it is killed (default 60s, at most 1h).")
 @click.option("--user", default="", metavar="USER", help="As whom (default root).")
-@click.option("--reason", default="", metavar="TEXT", callback=typed, help="Kept in the history.")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
 @context_option
 def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, reason: str) -> None:
     """Run COMMAND on NODE and print the end of what it prints. Administrators only.
@@ -35,12 +35,14 @@ def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, re
         limit = parse_duration(timeout)
     except ValueError as e:
         raise click.UsageError(f"--timeout: {e}") from None
-    words = command[1:] if command[0] == "--" else command
-    if not words:
+    argv = command[1:] if command[0] == "--" else command
+    if not argv:
         raise click.UsageError("name a command: hasys run NODE -- COMMAND")
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=words, user=user, reason=reason)
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, user=user, reason=reason)
     spec.timeout.CopyFrom(limit)
-    ended = talk(lambda cluster: run_operation(cluster, spec, limit.ToNanoseconds() / 1e9 + SLACK))
-    click.echo(ended.status.run.output, nl=False)
-    if ended.status.state == "Failed":
-        raise Refused(f"run of {node} failed: {ended.status.message}")
+    operation = run_with_client(
+        lambda cluster: run_operation(cluster, spec, limit.ToNanoseconds() / 1e9 + TIMEOUT_MARGIN_SECONDS)
+    )
+    click.echo(operation.status.run.output, nl=False)
+    if operation.status.state == "Failed":
+        raise Refused(f"run of {node} failed: {operation.status.message}")

@@ -11,8 +11,8 @@ import click
 
 from hasys.model.errors import ConfigRefused
 
-_KEY = "hasys.cli.context"
-BASE = Path("/etc/hasys")
+_META_KEY = "hasys.cli.context"
+CLUSTERS_DIR = Path("/etc/hasys")
 """Below it each cluster has its home on this machine: ``/etc/hasys/CLUSTER``."""
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
@@ -20,7 +20,7 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 def remember_context(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Callback of ``--context``: the one given last (nearest to the command's own arguments) counts."""
     if value:
-        ctx.find_root().meta[_KEY] = value
+        ctx.find_root().meta[_META_KEY] = value
 
 
 def context_option(command: _Command) -> _Command:
@@ -37,52 +37,50 @@ def context_option(command: _Command) -> _Command:
 
 def context_path() -> Path:
     """The client settings to use. The file need not exist; reading it says so with the mend."""
-    named, own = _named(), _at_home()
-    return named or (own if own.exists() else _of_this_machine() or own)
+    explicit, user_path = _explicit_context_path(), _user_context_path()
+    return explicit or (user_path if user_path.exists() else _machine_context_path() or user_path)
 
 
-def chosen_context() -> Path:
+def require_context_path() -> Path:
     """The same, to speak to the cluster. Raises ``ConfigRefused`` when none were named and there are none at home."""
-    found = context_path()
-    if _named() is None and not found.exists():
-        likely = _likely()
-        closed = BASE.is_dir() and not os.access(BASE, os.R_OK)
-        if os.geteuid() != 0 and (closed or (likely and likely.is_relative_to(BASE))):
-            raise ConfigRefused(f"{found}: No such file: the settings in {BASE} are for root: type it with sudo")
-        if not likely:
+    path = context_path()
+    if _explicit_context_path() is None and not path.exists():
+        suggestion = _guess_context_path()
+        unreadable = CLUSTERS_DIR.is_dir() and not os.access(CLUSTERS_DIR, os.R_OK)
+        if os.geteuid() != 0 and (unreadable or (suggestion and suggestion.is_relative_to(CLUSTERS_DIR))):
+            raise ConfigRefused(f"{path}: No such file: the settings in {CLUSTERS_DIR} are for root: type it with sudo")
+        if not suggestion:
             raise ConfigRefused(
-                f"{found}: No such file: this machine belongs to no cluster: 'hasys init' creates one, 'hasys join"
+                f"{path}: No such file: this machine belongs to no cluster: 'hasys init' creates one, 'hasys join"
                 " TOKEN' makes it a member; for another machine's cluster: --context FILE (its client.yaml)"
             )
-        raise ConfigRefused(f"{found}: No such file: say which cluster: export HASYS_CONTEXT={likely}")
-    return found
+        raise ConfigRefused(f"{path}: No such file: say which cluster: export HASYS_CONTEXT={suggestion}")
+    return path
 
 
-def home_in_use() -> Path:
+def current_cluster_dir() -> Path:
     """The home of the cluster that is spoken to: the folder with ``client/``, the members' folders and ``ca/``."""
-    settings = chosen_context().expanduser().resolve()
+    settings = require_context_path().expanduser().resolve()
     return settings.parent if settings.is_dir() else settings.parent.parent
 
 
-def _named() -> Path | None:
-    given = click.get_current_context().find_root().meta.get(_KEY) or os.environ.get("HASYS_CONTEXT")
-    return Path(given) if given else None
+def _explicit_context_path() -> Path | None:
+    value = click.get_current_context().find_root().meta.get(_META_KEY) or os.environ.get("HASYS_CONTEXT")
+    return Path(value) if value else None
 
 
-def _at_home() -> Path:
+def _user_context_path() -> Path:
     return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "hasys" / "client.yaml"
 
 
-def _of_this_machine() -> Path | None:
+def _machine_context_path() -> Path | None:
     """For root alone: the settings of the one cluster that this machine belongs to."""
-    found = list(BASE.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
-    return found[0] if len(found) == 1 else None
+    paths = list(CLUSTERS_DIR.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
+    return paths[0] if len(paths) == 1 else None
 
 
-def _likely() -> Path | None:
+def _guess_context_path() -> Path | None:
     """The client.yaml that 'hasys init' wrote, if it is where people put it."""
-    places = (Path.cwd(), BASE)
-    found = [
-        file for place in places for depth in ("", "*/") for file in sorted(place.glob(f"{depth}client/client.yaml"))
-    ]
-    return found[0] if found else None
+    roots = (Path.cwd(), CLUSTERS_DIR)
+    paths = [file for root in roots for depth in ("", "*/") for file in sorted(root.glob(f"{depth}client/client.yaml"))]
+    return paths[0] if paths else None

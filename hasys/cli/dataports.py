@@ -7,32 +7,36 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.cli.volume.machine import CONFIG
+from hasys.cli.volume.machine import DRBD_CONFIG_DIR
 from hasys.config import NodeConfig
 from hasys.model.errors import HasysError
 from hasys.postgresql import cluster
-from hasys.procfs import text
+from hasys.procfs import read_value
 from hasys.reconciler import lastknown
 from hasys.v1 import objects_pb2 as pb
 
 _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
 
 
-def data_ports(config: NodeConfig) -> list[str]:
+def replication_ports(config: NodeConfig) -> list[str]:
     """Return the ports, as ``5432/tcp``, for the configuration that the agent saw last."""
-    known = lastknown.read(lastknown.path_of(config))
-    objects = [obj for obj, _ in known.changes] if known is not None else []
-    return [f"{port}/tcp" for port in sorted(set(ports_of(objects, config.name, CONFIG)))]
+    cached = lastknown.read(lastknown.cache_path(config))
+    objects = [obj for obj, _ in cached.changes] if cached is not None else []
+    return [f"{port}/tcp" for port in sorted(set(resource_ports(objects, config.name, DRBD_CONFIG_DIR)))]
 
 
-def ports_of(objects: Iterable[pb.Object], node: str, drbd_directory: Path) -> Iterator[int]:
+def resource_ports(objects: Iterable[pb.Object], node: str, drbd_directory: Path) -> Iterator[int]:
     """Yield the ports of the resources in the groups that can run on ``node``."""
-    listed = list(objects)
-    groups = {obj.group.metadata.name for obj in listed if any(one.name == node for one in obj.group.spec.nodes)}
-    for obj in listed:
+    all_objects = list(objects)
+    groups = {
+        obj.group.metadata.name
+        for obj in all_objects
+        if any(candidate.name == node for candidate in obj.group.spec.nodes)
+    }
+    for obj in all_objects:
         if obj.HasField("postgresql") and obj.postgresql.metadata.group in groups:
             with suppress(HasysError):  # not installed here, which the group's status reports
-                yield cluster.find(obj.postgresql.spec.cluster).port
+                yield cluster.find_cluster(obj.postgresql.spec.cluster).port
         elif obj.HasField("replicated_volume") and obj.replicated_volume.metadata.group in groups:
-            settings = text(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")
+            settings = read_value(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")
             yield from map(int, _DRBD_ADDRESS.findall(settings))

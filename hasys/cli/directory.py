@@ -6,23 +6,23 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from hasys.api.schema.convert import show_duration
+from hasys.api.schema.convert import format_duration
 from hasys.cli.context import context_option
-from hasys.cli.names import known
-from hasys.cli.output import When, output_option, print_json, print_table, say, times
-from hasys.cli.session import Cluster, Seconds, talk
-from hasys.cli.statusview import copy_json
+from hasys.cli.names import fetch_object_names
+from hasys.cli.output import TimeFormatter, make_time_formatter, output_option, print_json, print_message, print_table
+from hasys.cli.session import ClusterClient, DurationParam, run_with_client
+from hasys.cli.statusview import replica_json
 from hasys.model.errors import NotFound, Refused
-from hasys.model.rates import show_bytes
+from hasys.model.rates import format_bytes
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 COLUMNS = ("DIRECTORY", "NODE", "COPY", "SINCE", "LEFT", "RATE", "TIME LEFT", "WHY")
-SLACK = 10.0
+TIMEOUT_MARGIN_SECONDS = 10.0
 """Seconds beyond a comparison's own limit."""
 
 
-class DirectoryName(click.ParamType[str]):
+class DirectoryNameParam(click.ParamType[str]):
     """``GROUP/NAME``, or the name alone where one group has it; completed from the cluster."""
 
     name = "directory"
@@ -32,7 +32,7 @@ class DirectoryName(click.ParamType[str]):
     ) -> list[click.shell_completion.CompletionItem]:
         from click.shell_completion import CompletionItem
 
-        return [CompletionItem(n) for n in known(ctx, ["ReplicatedDirectory"]) if n.startswith(incomplete)]
+        return [CompletionItem(n) for n in fetch_object_names(ctx, ["ReplicatedDirectory"]) if n.startswith(incomplete)]
 
 
 @click.group("directory")
@@ -46,32 +46,39 @@ def directory() -> None:
 
 
 @directory.command()
-@click.argument("name", type=DirectoryName(), default="", metavar="[GROUP/]NAME")
+@click.argument("name", type=DirectoryNameParam(), default="", metavar="[GROUP/]NAME")
 @output_option("table", "json")
 @context_option
 def status(name: str, output: str) -> None:
     """Who has everything, since when; what is left to be sent. Without NAME: all directories."""
 
-    async def told(cluster: Cluster) -> Sequence[tuple[str, api.ResourceView]]:
-        return [(group.name, one) for group, one in _named(await cluster.status(), name)]
+    async def fetch_directories(cluster: ClusterClient) -> Sequence[tuple[str, api.ResourceView]]:
+        return [(group.name, resource_view) for group, resource_view in _find_directories(await cluster.status(), name)]
 
-    found = talk(told)
+    directories = run_with_client(fetch_directories)
     if output == "json":
         print_json([
-            {"group": group, "name": one.name, "copies": [copy_json(copy) for copy in one.copies]}
-            for group, one in found
+            {"group": group, "name": resource_view.name, "copies": [replica_json(replica) for replica in resource_view.copies]}
+            for group, resource_view in directories
         ])  # fmt: skip
-    elif found:
-        when = times()
-        print_table(COLUMNS, [row for group, one in found for row in _rows(group, one, when)])
+    elif directories:
+        time_formatter = make_time_formatter()
+        print_table(
+            COLUMNS,
+            [
+                row
+                for group, resource_view in directories
+                for row in _replica_rows(group, resource_view, time_formatter)
+            ],
+        )
     else:
-        say("no replicated directories: hasys new directory writes the manifest for one")
+        print_message("no replicated directories: hasys new directory writes the manifest for one")
 
 
 @directory.command()
-@click.argument("name", type=DirectoryName(), metavar="[GROUP/]NAME")
+@click.argument("name", type=DirectoryNameParam(), metavar="[GROUP/]NAME")
 @click.option(
-    "--timeout", type=Seconds(), default="1h", show_default=True, metavar="DURATION", help="Give up after it."
+    "--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION", help="Give up after it."
 )
 @context_option
 def compare(name: str, timeout: float) -> None:
@@ -80,58 +87,64 @@ def compare(name: str, timeout: float) -> None:
     A copy that differs leaves the set and is mended; the command then ends with exit status 1.
     """
 
-    async def compared(cluster: Cluster) -> pb.Operation:
+    async def run_comparison(cluster: ClusterClient) -> pb.Operation:
         from hasys.cli.operate import run_operation
 
-        group, one = _named(await cluster.status(), name)[0]
-        if one.state != "Running":
-            raise Refused(f"{group.name}/{one.name} is {one.state}: it is compared while its group runs")
-        words = ["hasys", "directory", "compare", group.name]
+        group, resource_view = _find_directories(await cluster.status(), name)[0]
+        if resource_view.state != "Running":
+            raise Refused(
+                f"{group.name}/{resource_view.name} is {resource_view.state}: it is compared while its group runs"
+            )
+        argv = ["hasys", "directory", "compare", group.name]
         spec = pb.OperationSpec(
-            type=pb.OperationSpec.Run, node=one.node, command=words, reason=f"hasys directory compare {name}"
+            type=pb.OperationSpec.Run, node=resource_view.node, command=argv, reason=f"hasys directory compare {name}"
         )
         spec.timeout.FromSeconds(int(timeout))
-        return await run_operation(cluster, spec, timeout + SLACK)
+        return await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
 
-    ended = talk(compared)
-    said = ended.status.run.output.strip()
-    if ended.status.state == "Failed" or ended.status.run.exit_code:
-        raise Refused(said or ended.status.message)
-    say(said)
+    operation = run_with_client(run_comparison)
+    output = operation.status.run.output.strip()
+    if operation.status.state == "Failed" or operation.status.run.exit_code:
+        raise Refused(output or operation.status.message)
+    print_message(output)
 
 
-def _named(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:
+def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:
     """Those that are meant; of a name exactly one. Raises :class:`NotFound`, :class:`Refused`."""
-    wanted, _, last = name.rpartition("/")
-    found = [
-        (group, one)
+    group_name, _, directory_name = name.rpartition("/")
+    matches = [
+        (group, resource_view)
         for group in status.groups
-        for one in group.resources
-        if one.kind == "ReplicatedDirectory" and last in ("", one.name) and wanted in ("", group.name)
+        for resource_view in group.resources
+        if resource_view.kind == "ReplicatedDirectory"
+        and directory_name in ("", resource_view.name)
+        and group_name in ("", group.name)
     ]
-    if name and not found:
+    if name and not matches:
         raise NotFound(f"there is no replicated directory {name}: hasys directory status lists them")
-    if name and len(found) > 1:
-        names = ", ".join(f"{group.name}/{one.name}" for group, one in found)
+    if name and len(matches) > 1:
+        names = ", ".join(f"{group.name}/{resource_view.name}" for group, resource_view in matches)
         raise Refused(f"{name} is in several groups: choose one of {names}")
-    return found
+    return matches
 
 
-def _rows(group: str, one: api.ResourceView, when: When) -> Iterator[Sequence[str]]:
-    for copy in one.copies:
+def _replica_rows(
+    group: str, resource_view: api.ResourceView, time_formatter: TimeFormatter
+) -> Iterator[Sequence[str]]:
+    for replica in resource_view.copies:
         yield (
-            f"{group}/{one.name}",
-            copy.node,
-            copy.state,
-            when(copy.since) if copy.HasField("since") else "-",
-            show_bytes(copy.bytes_left) if copy.bytes_left else "-",
-            f"{show_bytes(copy.rate)}/s" if copy.rate else "-",
-            show_duration(copy.time_left) if copy.HasField("time_left") else "-",
-            _why(copy),
+            f"{group}/{resource_view.name}",
+            replica.node,
+            replica.state,
+            time_formatter(replica.since) if replica.HasField("since") else "-",
+            format_bytes(replica.bytes_left) if replica.bytes_left else "-",
+            f"{format_bytes(replica.rate)}/s" if replica.rate else "-",
+            format_duration(replica.time_left) if replica.HasField("time_left") else "-",
+            _format_reason(replica),
         )
 
 
-def _why(copy: api.CopyView) -> str:
+def _format_reason(replica: api.CopyView) -> str:
     """And how old the files are at another site."""
-    age = f"as the files were {show_duration(copy.age)} ago" if copy.age.seconds else ""
-    return "; ".join(filter(None, (age, copy.why))) or "-"
+    age = f"as the files were {format_duration(replica.age)} ago" if replica.age.seconds else ""
+    return "; ".join(filter(None, (age, replica.why))) or "-"

@@ -8,37 +8,40 @@ from shutil import get_terminal_size
 
 import click
 
-from hasys.cli.pages import fitted
+from hasys.cli.pages import reflow_markdown
 from hasys.model.errors import NotFound
 
-HERE = Path(__file__).parents[1]
-_FOLDERS = {"": HERE / "pages", "examples/": HERE / "examples"}
-_TYPES = (".md", ".yaml", ".json")
+PACKAGE_DIR = Path(__file__).parents[1]
+_DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
+_SUFFIXES = (".md", ".yaml", ".json")
 
 
-def names() -> list[str]:
+def list_pages() -> list[str]:
     """What can be printed: ``two-nodes``, ``reference/events``, ``examples/web.yaml``."""
     return [
-        before + path.relative_to(folder).as_posix().removesuffix(".md")
-        for before, folder in _FOLDERS.items()
-        for path in sorted(folder.rglob("*"))
-        if path.suffix in _TYPES
+        prefix + path.relative_to(directory).as_posix().removesuffix(".md")
+        for prefix, directory in _DIRECTORIES.items()
+        for path in sorted(directory.rglob("*"))
+        if path.suffix in _SUFFIXES
     ]
 
 
-def _named(name: str) -> str | None:
+def _resolve_page(name: str) -> str | None:
     """The page of that name; a folder's table of contents; or the one page of that name in any folder."""
-    known = names()
-    alike = [page for page in known if page.endswith(f"/{name}")]
-    return next((page for page in (name, f"{name}/README") if page in known), alike[0] if len(alike) == 1 else None)
+    pages = list_pages()
+    suffix_matches = [page for page in pages if page.endswith(f"/{name}")]
+    return next(
+        (page for page in (name, f"{name}/README") if page in pages),
+        suffix_matches[0] if len(suffix_matches) == 1 else None,
+    )
 
 
-def _complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in names() if name.startswith(incomplete)]
+def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in list_pages() if name.startswith(incomplete)]
 
 
 @click.command()
-@click.argument("page", default="README", shell_complete=_complete)
+@click.argument("page", default="README", shell_complete=_complete_page)
 @click.option("--list", "listed", is_flag=True, help="Print the name of every page and example.")
 def docs(page: str, listed: bool) -> None:
     """Print a page of the manual, or an example; without PAGE the table of contents.
@@ -48,15 +51,17 @@ def docs(page: str, listed: bool) -> None:
     hasys docs examples/web.yaml > web.yaml
     """
     if listed:
-        click.echo("\n".join(names()))
+        click.echo("\n".join(list_pages()))
         return
-    wanted = _named(page.removeprefix("docs/").removesuffix(".md").strip("/"))
-    if wanted is None:
+    name = _resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
+    if name is None:
         raise NotFound(f"no page {page!r}: 'hasys docs --list' prints the name of each")
-    folder = "examples/" if wanted.startswith("examples/") else ""
-    path = _FOLDERS[folder] / wanted.removeprefix(folder)
-    text = (path if path.suffix in _TYPES[1:] else path.with_name(f"{path.name}.md")).read_text("utf-8")
+    prefix = "examples/" if name.startswith("examples/") else ""
+    path = _DIRECTORIES[prefix] / name.removeprefix(prefix)
+    text = (path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")).read_text("utf-8")
     if sys.stdout.isatty():
-        click.echo_via_pager(fitted(text, get_terminal_size().columns) if path.suffix not in _TYPES[1:] else text)
+        click.echo_via_pager(
+            reflow_markdown(text, get_terminal_size().columns) if path.suffix not in _SUFFIXES[1:] else text
+        )
     else:
         click.echo(text, nl=False)

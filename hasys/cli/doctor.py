@@ -11,25 +11,25 @@ import click
 from rich.text import Text
 
 from hasys.cli import context, machine
-from hasys.cli.dataports import data_ports
-from hasys.cli.farroom import rounds
-from hasys.cli.firewall import firewall
-from hasys.cli.home import members_here
-from hasys.cli.language import told
+from hasys.cli.dataports import replication_ports
+from hasys.cli.farroom import check_batch_space
+from hasys.cli.firewall import check_firewall
+from hasys.cli.home import load_local_members
+from hasys.cli.language import translate
 from hasys.cli.machine import BAD, GOOD, WARN, Finding
-from hasys.cli.nameservers import names
+from hasys.cli.nameservers import check_dns_names
 from hasys.cli.output import output_option, print_all, print_json, print_table
-from hasys.cli.owners import owners
+from hasys.cli.owners import check_file_owners
 from hasys.cli.savedrules import check_saved_rulesets
-from hasys.cli.ways import ways
+from hasys.cli.ways import check_connectivity
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.guard.arbiter import seat_of
-from hasys.lease.rights import LIFE
+from hasys.guard.arbiter import slot_from_config
+from hasys.lease.rights import LOCK_LIFETIME_TTLS
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.quarantine import Quarantine
 
-_MARKS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}
+_STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}
 
 
 @click.command()
@@ -46,112 +46,116 @@ def doctor(path: Path | None, output: str) -> None:
 
     Fails when something would keep hasys from working; "look" is advice.
     """
-    findings = list(examine(path or _own()))
+    findings = list(run_checks(path or _local_config_path()))
     if output == "json":
-        print_json([{"check": f.check, "state": f.state, "found": f.found, "mend": f.mend} for f in findings])
+        print_json([{"check": f.check, "state": f.state, "found": f.detail, "mend": f.fix} for f in findings])
     else:
-        rows: list[list[str | Text]] = [[_mark(f), Text(told(f.check)), Text(told(f.found))] for f in findings]
+        rows: list[list[str | Text]] = [
+            [_state_label(f), Text(translate(f.check)), Text(translate(f.detail))] for f in findings
+        ]
         print_table(("", "CHECK", "FOUND"), rows)
         for finding in findings:
-            if finding.mend:
-                print_all([Text(f"{_mark(finding)}: {told(finding.check)}: {told(finding.mend)}")])
-    bad = [f.check for f in findings if f.state == BAD]
-    if bad:
-        raise Refused(f"{len(bad)} of {len(findings)} checks failed: {', '.join(bad)}")
+            if finding.fix:
+                print_all([Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")])
+    failed = [f.check for f in findings if f.state == BAD]
+    if failed:
+        raise Refused(f"{len(failed)} of {len(findings)} checks failed: {', '.join(failed)}")
 
 
-def _mark(finding: Finding) -> Text:
-    word, colour = _MARKS[finding.state]
-    return Text(told(word), colour)
+def _state_label(finding: Finding) -> Text:
+    label, color = _STATE_LABELS[finding.state]
+    return Text(translate(label), color)
 
 
-def _own() -> Path | None:
+def _local_config_path() -> Path | None:
     """The settings of the one member that this machine is."""
     try:
-        here = members_here(context.BASE.glob("*/*/node.yaml"))
+        members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
     except ConfigRefused:  # told of the file that is named
         return None
-    return here[0].path if len(here) == 1 else None
+    return members[0].path if len(members) == 1 else None
 
 
-def examine(path: Path | None) -> Iterable[Finding]:
+def run_checks(path: Path | None) -> Iterable[Finding]:
     """Every finding, those about the machine first."""
-    yield machine.root()
-    yield machine.python()
-    yield machine.libraries()
-    yield machine.kernel()
-    yield machine.nftables()
+    yield machine.check_root()
+    yield machine.check_python()
+    yield machine.check_libraries()
+    yield machine.check_kernel()
+    yield machine.check_nftables()
     yield from check_saved_rulesets()
-    yield machine.cgroups()
-    yield machine.clock()
-    yield from machine.network_managers()
-    yield machine.binding()
+    yield machine.check_cgroups()
+    yield machine.check_clock()
+    yield from machine.check_network_managers()
+    yield machine.check_nonlocal_bind()
     if path is None:
         yield Finding(WARN, "node settings", "not given", "add --config node.yaml to check a node's settings too")
         return
     try:
         config = load(path)
-    except ConfigRefused as fault:
+    except ConfigRefused as error:
         yield Finding(
-            BAD, "node settings", str(fault), "mend the file, or copy the folder that 'hasys init' wrote again"
+            BAD, "node settings", str(error), "mend the file, or copy the folder that 'hasys init' wrote again"
         )
         return
     yield Finding(GOOD, "node settings", f"{config.name} of {config.cluster}, {len(config.members)} members")
-    yield from _node(config)
+    yield from _run_node_checks(config)
 
 
-def _node(config: NodeConfig) -> Iterable[Finding]:
-    yield machine.certificate("node certificate", config.certificate)
-    yield machine.certificate("authority", config.ca)
+def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
+    yield machine.check_certificate("node certificate", config.certificate)
+    yield machine.check_certificate("authority", config.ca)
     if config.etcd is not None:
-        from hasys.cli.etcdcheck import asked, versions
+        from hasys.cli.etcdcheck import check_etcd_latency, check_etcd_versions
 
-        yield asked(config.etcd)
-        if (version := versions(config.etcd)) is not None:
+        yield check_etcd_latency(config.etcd)
+        if (version := check_etcd_versions(config.etcd)) is not None:
             yield version
-    yield machine.addresses(config)
-    yield machine.ports(config)
-    copies = keeps_copies(config)
-    if (wall := firewall(config.me, *data_ports(config))) is not None:
-        yield wall
+    yield machine.check_addresses(config)
+    yield machine.check_ports(config)
+    replicates = has_directory_replica(config)
+    if (firewall_finding := check_firewall(config.me, *replication_ports(config))) is not None:
+        yield firewall_finding
     if config.me.runs_groups:
-        yield machine.fuse(needed=copies)
-        if copies and (found := owners(config)) is not None:
-            yield found
-        yield from names(config)
-        yield from rounds(config)
-        yield from _quarantined(config)
-    yield from ways(config)
+        yield machine.check_fuse(needed=replicates)
+        if replicates and (owner_finding := check_file_owners(config)) is not None:
+            yield owner_finding
+        yield from check_dns_names(config)
+        yield from check_batch_space(config)
+        yield from _check_quarantine(config)
+    yield from check_connectivity(config)
     if config.me.runs_groups:
-        yield machine.watchdog(config.watchdog)
-    if (seat := seat_of(config)) is not None:
-        yield machine.arbiter(seat, LIFE * config.seed_timing().ttl)
-    if config.me.keeps_log:
-        yield machine.disk(_existing(config.data_dir), config.seed_timing().fsync)
-        yield _space(_existing(config.data_dir))
+        yield machine.check_watchdog(config.watchdog)
+    if (slot := slot_from_config(config)) is not None:
+        yield machine.check_arbiter_disk(slot, LOCK_LIFETIME_TTLS * config.seed_timing().ttl)
+    if config.me.has_store:
+        yield machine.check_fsync_latency(_nearest_writable_dir(config.data_dir), config.seed_timing().fsync)
+        yield _check_free_space(_nearest_writable_dir(config.data_dir))
 
 
-def keeps_copies(config: NodeConfig) -> bool:
+def has_directory_replica(config: NodeConfig) -> bool:
     """Is there a copy of directories, or should there be one? What keeps the first one away is to be found too."""
-    return any((folder / "directories").exists() for folder in (config.data_dir, config.run_dir))
+    return any((directory / "directories").exists() for directory in (config.data_dir, config.run_dir))
 
 
-def _quarantined(config: NodeConfig) -> Iterable[Finding]:
+def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
     if entries := Quarantine(config.quarantine_index).entries():
-        found = f"entries: {len(entries)}; disk space in use until they are deleted"
+        detail = f"entries: {len(entries)}; disk space in use until they are deleted"
         yield Finding(
-            WARN, "quarantine", found, "recover what you need and delete the rest; see 'hasys quarantine list'"
+            WARN, "quarantine", detail, "recover what you need and delete the rest; see 'hasys quarantine list'"
         )
 
 
-def _space(folder: Path) -> Finding:
-    free = shutil.disk_usage(folder).free / 2**20
-    state = GOOD if free > 1024 else WARN if free > 100 else BAD
-    return Finding(state, "disk space", f"{free:.0f} MiB free at {folder}", "" if state == GOOD else "make room: 1 GiB")
+def _check_free_space(directory: Path) -> Finding:
+    free_mib = shutil.disk_usage(directory).free / 2**20
+    state = GOOD if free_mib > 1024 else WARN if free_mib > 100 else BAD
+    return Finding(
+        state, "disk space", f"{free_mib:.0f} MiB free at {directory}", "" if state == GOOD else "make room: 1 GiB"
+    )
 
 
-def _existing(folder: Path) -> Path:
+def _nearest_writable_dir(directory: Path) -> Path:
     """The folder, or the nearest one above it that is there already."""
-    while not folder.exists() and folder != folder.parent:
-        folder = folder.parent
-    return folder if os.access(folder, os.W_OK) else Path("/tmp")  # noqa: S108  measured elsewhere rather than not at all
+    while not directory.exists() and directory != directory.parent:
+        directory = directory.parent
+    return directory if os.access(directory, os.W_OK) else Path("/tmp")  # noqa: S108  measured elsewhere rather than not at all

@@ -16,15 +16,15 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from hasys.files import replace_file
-from hasys.joining.token import DOOR_PORT
+from hasys.joining.token import JOIN_PORT
 from hasys.model.errors import ConfigRefused
 from hasys.procfs import boot_id
 
-MANAGER = ".manager"
+MANAGER_SUFFIX = ".manager"
 """Ends the name of a folder that is for a web manager: no member's name has a dot."""
-LIFE = 3600.0
+TOKEN_LIFETIME_SECONDS = 3600.0
 """Seconds that a token is good for."""
-_MOST = 200
+_MAX_INVITATIONS = 200
 """Invitations that are remembered, so that an old token is told from a wrong one."""
 
 
@@ -41,30 +41,33 @@ class Invitation:
     taken_by: str = ""
     """The number that the newcomer gave itself when it had the folder on its disk. Empty: not used yet."""
 
-    def old(self) -> bool:
+    def is_expired(self) -> bool:
         return self.boot != boot_id() or uptime() >= self.ends
 
-    def open(self) -> bool:
+    def is_usable(self) -> bool:
         """May somebody still come with it?"""
-        return not self.taken_by and not self.old()
+        return not self.taken_by and not self.is_expired()
 
 
 @dataclass(frozen=True, slots=True)
-class Invitations:
+class InvitationList:
     """All of them, the newest last, and the port to come to."""
 
-    port: int = DOOR_PORT
+    port: int = JOIN_PORT
     all: tuple[Invitation, ...] = ()
 
-    def invite(self, member: str, secret: str) -> Invitations:
+    def with_invitation(self, member: str, secret: str) -> InvitationList:
         """One more; what the member had before is old from now on."""
-        earlier = tuple(replace(one, ends=0.0) if one.member == member else one for one in self.all)
-        new = Invitation(member, secret, uptime() + LIFE, boot_id())
-        return replace(self, all=(*earlier, new)[-_MOST:])
+        earlier = tuple(replace(entry, ends=0.0) if entry.member == member else entry for entry in self.all)
+        new = Invitation(member, secret, uptime() + TOKEN_LIFETIME_SECONDS, boot_id())
+        return replace(self, all=(*earlier, new)[-_MAX_INVITATIONS:])
 
-    def taken(self, secret: str, by: str) -> Invitations:
+    def with_used(self, secret: str, client_id: str) -> InvitationList:
         """The folder is on the newcomer's disk."""
-        return replace(self, all=tuple(replace(one, taken_by=by) if one.secret == secret else one for one in self.all))
+        return replace(
+            self,
+            all=tuple(replace(entry, taken_by=client_id) if entry.secret == secret else entry for entry in self.all),
+        )
 
 
 def uptime() -> float:
@@ -72,45 +75,45 @@ def uptime() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def file_of(home: Path) -> Path:
+def invitations_path(cluster_dir: Path) -> Path:
     """Where they are kept. No member can have this name."""
-    return home / "invitations.json"
+    return cluster_dir / "invitations.json"
 
 
-def read(home: Path) -> Invitations:
+def read(cluster_dir: Path) -> InvitationList:
     """Raises :class:`ConfigRefused` for a damaged file."""
-    file = file_of(home)
+    file = invitations_path(cluster_dir)
     try:
-        found = json.loads(file.read_text("utf-8"))
-        return Invitations(int(found["port"]), tuple(Invitation(**one) for one in found["all"]))
+        data = json.loads(file.read_text("utf-8"))
+        return InvitationList(int(data["port"]), tuple(Invitation(**entry) for entry in data["all"]))
     except FileNotFoundError:
-        return Invitations()
+        return InvitationList()
     except (OSError, ValueError, KeyError, TypeError) as e:
         raise ConfigRefused(f"{file}: cannot be read ({e}): remove it, then invite again") from None
 
 
-def write(home: Path, invitations: Invitations) -> None:
+def write(cluster_dir: Path, invitations: InvitationList) -> None:
     """Durable when this returns. Raises ``OSError``."""
-    replace_file(file_of(home), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
+    replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
 
 
 @contextmanager
-def alone(home: Path) -> Iterator[None]:
+def locked(cluster_dir: Path) -> Iterator[None]:
     """Nobody else changes the invitations meanwhile. Raises ``OSError``."""
-    descriptor = os.open(home, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(cluster_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        fcntl.flock(fd, fcntl.LOCK_EX)
         yield
     finally:
-        os.close(descriptor)
+        os.close(fd)
 
 
-def take_door(home: Path) -> int | None:
+def acquire_server_lock(cluster_dir: Path) -> int | None:
     """Become the one who keeps the door, for as long as the descriptor is open somewhere. None: there is one."""
-    descriptor = os.open(home / ".door", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    fd = os.open(cluster_dir / ".door", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        os.close(descriptor)
+        os.close(fd)
         return None
-    return descriptor
+    return fd

@@ -16,108 +16,112 @@ import click
 
 from hasys import syscalls
 from hasys.cli import doorlist
-from hasys.cli.folders import write_client_folder
-from hasys.cli.home import members_here, present
-from hasys.cli.language import tell
-from hasys.cli.pki import Authority
-from hasys.cli.seed import servers
+from hasys.cli.folders import write_client_dir
+from hasys.cli.home import filter_local_addresses, load_local_members
+from hasys.cli.language import echo
+from hasys.cli.pki import CertificateAuthority
+from hasys.cli.seed import api_endpoints
 from hasys.config import NodeConfig, endpoint
 from hasys.config.reading import load
-from hasys.joining import token as jointoken
-from hasys.joining.token import Token
+from hasys.joining import token as join_token
+from hasys.joining.token import JoinToken
 from hasys.model.errors import ConfigRefused, Refused
 
-PORT_OPTION = click.option(
+JOIN_PORT_OPTION = click.option(
     "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
-    help=f"Where the others come with their tokens. Default: {jointoken.DOOR_PORT}.",
+    help=f"Where the others come with their tokens. Default: {join_token.JOIN_PORT}.",
 )  # fmt: skip
 
 
-def print_tokens(tokens: Iterable[tuple[str, Token]]) -> None:
+def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
     """One line for each machine, fit for 80 columns."""
     tokens = list(tokens)
     width = max((len(name) for name, _ in tokens), default=0) + 1
-    tell("Type there, as root, within an hour:")
+    echo("Type there, as root, within an hour:")
     for name, token in tokens:
-        tell(f"  on {name + ':':{width}}  hasys join {token}")
+        echo(f"  on {name + ':':{width}}  hasys join {token}")
 
 
-def open_door(home: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, Token]]:
+def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:
     """A new token for each of these members; a door is open when this returns. Raises ``HasysError``, ``OSError``."""
-    here = member_here(home)
+    local_config = load_local_member(cluster_dir)
     for name in names:
-        _prepare(home, name)
-    with doorlist.alone(home), ExitStack() as opened:
-        known = doorlist.read(home)
-        lock = doorlist.take_door(home)
-        if lock is None:
-            if port not in (None, known.port):
-                raise Refused(f"the door is open already, at port {known.port}: leave --door-port out")
+        _prepare_member_dir(cluster_dir, name)
+    with doorlist.locked(cluster_dir), ExitStack() as stack:
+        invitation_list = doorlist.read(cluster_dir)
+        lock_fd = doorlist.acquire_server_lock(cluster_dir)
+        if lock_fd is None:
+            if port not in (None, invitation_list.port):
+                raise Refused(f"the door is open already, at port {invitation_list.port}: leave --door-port out")
         else:
-            opened.callback(os.close, lock)
-            known = replace(known, port=port or known.port)
-            listeners = [opened.enter_context(one) for one in _listen(here, known.port)]
-        address = present(here.me.addresses)[0]
-        tokens = [(name, jointoken.create(address, known.port)) for name in names]
+            stack.callback(os.close, lock_fd)
+            invitation_list = replace(invitation_list, port=port or invitation_list.port)
+            listeners = [
+                stack.enter_context(listener) for listener in _open_listeners(local_config, invitation_list.port)
+            ]
+        address = filter_local_addresses(local_config.me.addresses)[0]
+        tokens = [(name, join_token.create_token(address, invitation_list.port)) for name in names]
         for name, token in tokens:
-            known = known.invite(name, token.secret)
-        doorlist.write(home, known)
-        if lock is not None:
-            _start(home, lock, listeners)
+            invitation_list = invitation_list.with_invitation(name, token.secret)
+        doorlist.write(cluster_dir, invitation_list)
+        if lock_fd is not None:
+            _spawn_join_server(cluster_dir, lock_fd, listeners)
     return tokens
 
 
-def member_here(home: Path) -> NodeConfig:
+def load_local_member(cluster_dir: Path) -> NodeConfig:
     """The member of this home that this machine is. Raises :class:`Refused`."""
-    for config in members_here(home.glob("*/node.yaml")):
+    for config in load_local_members(cluster_dir.glob("*/node.yaml")):
         return config
-    raise Refused(f"this machine is no member of the cluster in {home}: copy the folders, or do this on a member")
+    raise Refused(
+        f"this machine is no member of the cluster in {cluster_dir}: copy the folders, or do this on a member"
+    )
 
 
-def _prepare(home: Path, name: str) -> None:
+def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
     """A server that votes gets a certificate of its own for its administrators; the others read with their node's."""
-    if name.endswith(doorlist.MANAGER):
+    if name.endswith(doorlist.MANAGER_SUFFIX):
         return
-    if not (home / name / "node.yaml").is_file():
-        raise Refused(f"{home / name}: no folder for {name!r} lies here: give the name of a member")
-    config = load(home / name)
-    client, ca = home / name / "client", home / "ca"
-    if client.exists() or not (config.me.keeps_log and config.me.runs_groups) or not (ca / "ca.key").exists():
+    if not (cluster_dir / name / "node.yaml").is_file():
+        raise Refused(f"{cluster_dir / name}: no folder for {name!r} lies here: give the name of a member")
+    config = load(cluster_dir / name)
+    client_dir, ca_dir = cluster_dir / name / "client", cluster_dir / "ca"
+    if client_dir.exists() or not (config.me.has_store and config.me.runs_groups) or not (ca_dir / "ca.key").exists():
         return
-    draft = home / name / ".client"
-    shutil.rmtree(draft, ignore_errors=True)
-    authority = Authority.load(ca)
+    staging_dir = cluster_dir / name / ".client"
+    shutil.rmtree(staging_dir, ignore_errors=True)
+    authority = CertificateAuthority.load(ca_dir)
     admin = authority.issue_admin(f"admin-{name}"[:63])
-    write_client_folder(draft, authority, admin, config.cluster, servers(config.members))
-    draft.rename(client)
+    write_client_dir(staging_dir, authority, admin, config.cluster, api_endpoints(config.members))
+    staging_dir.rename(client_dir)
 
 
-def _listen(here: NodeConfig, port: int) -> list[socket.socket]:
+def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
     """At every address of this member that is up."""
     listeners = []
-    for address in present(here.me.addresses):
+    for address in filter_local_addresses(config.me.addresses):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
             listeners.append(socket.create_server((address, port), family=family, backlog=64))
         except OSError as e:
-            for one in listeners:
-                one.close()
-            taken = e.errno == errno.EADDRINUSE
-            mend = "choose another: 'hasys invite NAME --door-port PORT'" if taken else "is it this machine's?"
-            raise ConfigRefused(f"{endpoint(address, port)}: {e.strerror}: {mend}") from None
+            for listener in listeners:
+                listener.close()
+            in_use = e.errno == errno.EADDRINUSE
+            advice = "choose another: 'hasys invite NAME --door-port PORT'" if in_use else "is it this machine's?"
+            raise ConfigRefused(f"{endpoint(address, port)}: {e.strerror}: {advice}") from None
     return listeners
 
 
-def _start(home: Path, lock: int, listeners: Sequence[socket.socket]) -> int:
+def _spawn_join_server(cluster_dir: Path, lock_fd: int, listeners: Sequence[socket.socket]) -> int:
     """The door's process, which outlives this one; its pid."""
-    kept = [lock, *(one.fileno() for one in listeners)]
-    for descriptor in kept:
-        os.set_inheritable(descriptor, True)
-    command = [sys.executable, "-P", "-m", "hasys.cli.door", str(home.resolve()), *map(str, kept)]
-    log = str(home.resolve() / "door.log")
-    files = [
+    inherited_fds = [lock_fd, *(listener.fileno() for listener in listeners)]
+    for fd in inherited_fds:
+        os.set_inheritable(fd, True)
+    command = [sys.executable, "-P", "-m", "hasys.cli.door", str(cluster_dir.resolve()), *map(str, inherited_fds)]
+    log_path = str(cluster_dir.resolve() / "door.log")
+    file_actions = [
         (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-        (os.POSIX_SPAWN_OPEN, 1, log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600),
+        (os.POSIX_SPAWN_OPEN, 1, log_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600),
         (os.POSIX_SPAWN_DUP2, 1, 2),
     ]
-    return syscalls.spawn(sys.executable, command, os.environ, file_actions=files)
+    return syscalls.spawn(sys.executable, command, os.environ, file_actions=file_actions)

@@ -6,25 +6,27 @@ from collections.abc import Sequence
 
 import click
 
-from hasys.cli.codepage import typed
+from hasys.cli.codepage import decode_argument
 from hasys.cli.context import context_option
 from hasys.cli.drillview import drill_json
 from hasys.cli.names import GROUP, NODE
-from hasys.cli.output import output_option, print_json, print_table, say, taken
-from hasys.cli.session import Cluster, Seconds, talk
+from hasys.cli.output import format_elapsed, output_option, print_json, print_message, print_table
+from hasys.cli.session import ClusterClient, DurationParam, run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "WHY")
-SLACK = 60.0
+TIMEOUT_MARGIN_SECONDS = 60.0
 """Seconds beyond a drill's own limit, for taking everything away."""
 
 
 @click.command()
 @click.argument("groups", type=GROUP, nargs=-1, required=True, metavar="GROUP...")
 @click.option("--on", "node", type=NODE, default="", metavar="NODE", help="Where; else the other node of the group.")
-@click.option("--limit", type=Seconds(), default="30m", show_default=True, metavar="DURATION", help="Then it is ended.")
-@click.option("--reason", default="", metavar="TEXT", callback=typed, help="Kept in the history.")
+@click.option(
+    "--limit", type=DurationParam(), default="30m", show_default=True, metavar="DURATION", help="Then it is ended."
+)
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
 @output_option("table", "json")
 @context_option
 def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output: str) -> None:
@@ -33,40 +35,46 @@ def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output:
     Its steps run there behind walls, with a clone of its data, and its monitors judge. Nothing of it is seen outside,
     and all of it is thrown away. What GROUP needs is started first. Exit status 1: something did not come up.
     """
-    told = talk(lambda cluster: _drilled(cluster, groups, node, limit, reason))
+    report = run_with_client(lambda cluster: _run_drill(cluster, groups, node, limit, reason))
     if output == "json":
-        print_json(drill_json(told))
+        print_json(drill_json(report))
     else:
-        print_table(COLUMNS, [_row(step, len(told.groups) > 1) for step in told.steps])
+        print_table(COLUMNS, [_step_row(step, len(report.groups) > 1) for step in report.steps])
     names = " and ".join(groups)
-    if told.trouble:
-        raise Refused(f"{names} would not come up on {told.node}: {told.trouble}")
+    if report.trouble:
+        raise Refused(f"{names} would not come up on {report.node}: {report.trouble}")
     if output != "json":
-        say(f"{names} came up on {told.node} in {taken(told.took)}")
-        if not any(step.kind == "Monitor" and step.outcome == "Ok" for step in told.steps):
-            say("no monitor asked for its data: that its programs start is all that this shows ('hasys docs monitors')")
+        print_message(f"{names} came up on {report.node} in {format_elapsed(report.took)}")
+        if not any(step.kind == "Monitor" and step.outcome == "Ok" for step in report.steps):
+            print_message(
+                "no monitor asked for its data: that its programs start is all that this shows ('hasys docs monitors')"
+            )
 
 
-async def _drilled(cluster: Cluster, groups: Sequence[str], node: str, limit: float, reason: str) -> pb.DrillReport:
+async def _run_drill(
+    cluster: ClusterClient, groups: Sequence[str], node: str, limit: float, reason: str
+) -> pb.DrillReport:
     from hasys.cli.operate import run_operation
 
     group = (await cluster.get("Group", groups[0])).group
-    words = ["hasys", "drill", *dict.fromkeys(groups)]
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node or _other(group), command=words, reason=reason)
+    argv = ["hasys", "drill", *dict.fromkeys(groups)]
+    spec = pb.OperationSpec(
+        type=pb.OperationSpec.Run, node=node or _default_drill_node(group), command=argv, reason=reason
+    )
     spec.timeout.FromNanoseconds(round(limit * 1e9))
-    ended = await run_operation(cluster, spec, limit + SLACK)
+    operation = await run_operation(cluster, spec, limit + TIMEOUT_MARGIN_SECONDS)
     report = (await cluster.get("Group", groups[0])).group.status.drill
-    names, why = " and ".join(groups), ended.status.run.outcome or ended.status.message
-    if not ended.status.run.exited:
-        raise Refused(f"the drill of {names} proves nothing: {why}")
+    names, cause = " and ".join(groups), operation.status.run.outcome or operation.status.message
+    if not operation.status.run.exited:
+        raise Refused(f"the drill of {names} proves nothing: {cause}")
     if report == group.status.drill:  # it never began
-        raise Refused(f"no drill of {names}: {why}")
+        raise Refused(f"no drill of {names}: {cause}")
     return report
 
 
-def _other(group: pb.Group) -> str:
+def _default_drill_node(group: pb.Group) -> str:
     """Where it could be tried. Raises ``Refused``."""
-    others = [one.name for one in group.spec.nodes if one.name != group.status.assignment.node]
+    others = [candidate.name for candidate in group.spec.nodes if candidate.name != group.status.assignment.node]
     if len(others) != 1:
         raise Refused(
             f"say where: --on {' or '.join(others)}" if others else f"{group.metadata.name} has no other node"
@@ -74,6 +82,12 @@ def _other(group: pb.Group) -> str:
     return others[0]
 
 
-def _row(step: pb.DrillStep, several: bool) -> Sequence[str]:
-    name = f"{step.group}/{step.name}" if several else step.name
-    return name, step.kind, step.outcome, taken(step.took) if step.outcome == "Ok" else "-", step.message or "-"
+def _step_row(step: pb.DrillStep, with_group: bool) -> Sequence[str]:
+    name = f"{step.group}/{step.name}" if with_group else step.name
+    return (
+        name,
+        step.kind,
+        step.outcome,
+        format_elapsed(step.took) if step.outcome == "Ok" else "-",
+        step.message or "-",
+    )

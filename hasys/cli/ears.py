@@ -16,22 +16,22 @@ from pathlib import Path
 
 from hasys.notify import ALIVE, READY
 
-SILENCE = 6.0
+WATCHDOG_SECONDS = 6.0
 """Seconds without a sign of life after which a child does not count as alive; signs come three times as often."""
-_MOST_KEPT = 4
+_MAX_STORED_FDS = 4
 """Descriptors in one message."""
 
 
-class Ear:
+class NotifyListener:
     """What one role said last."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.ready = False
-        self.kept: dict[str, int] = {}
+        self.stored_fds: dict[str, int] = {}
         """Descriptors that the next process of this role is given, by name; lowest first, so that there none of them
         takes the number of one that is still to be placed."""
-        self._heard = 0.0
+        self._last_seen = 0.0
         self._socket: socket.socket | None = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
         self._socket.setblocking(False)
         path.unlink(missing_ok=True)
@@ -46,48 +46,52 @@ class Ear:
         """For the child that is started next."""
         if self._socket is None:
             return os.environ
-        made = {k: v for k, v in os.environ.items() if k != "LISTEN_PID"}
-        made |= {"NOTIFY_SOCKET": str(self.path), "WATCHDOG_USEC": str(int(SILENCE * 1e6)), "FDSTORE": str(_MOST_KEPT)}
-        return made | {"LISTEN_FDS": str(len(self.kept)), "LISTEN_FDNAMES": ":".join(self.kept)}
+        variables = {k: v for k, v in os.environ.items() if k != "LISTEN_PID"}
+        variables |= {
+            "NOTIFY_SOCKET": str(self.path),
+            "WATCHDOG_USEC": str(int(WATCHDOG_SECONDS * 1e6)),
+            "FDSTORE": str(_MAX_STORED_FDS),
+        }
+        return variables | {"LISTEN_FDS": str(len(self.stored_fds)), "LISTEN_FDNAMES": ":".join(self.stored_fds)}
 
-    def listen(self, now: float, *, runs: bool) -> None:
+    def receive(self, now: float, *, is_running: bool) -> None:
         """Take in what was said."""
         if self._socket is None:
-            self.ready, self._heard = runs, now if runs else self._heard
+            self.ready, self._last_seen = is_running, now if is_running else self._last_seen
             return
-        room = socket.CMSG_SPACE(_MOST_KEPT * array.array("i").itemsize)
+        ancillary_size = socket.CMSG_SPACE(_MAX_STORED_FDS * array.array("i").itemsize)
         with contextlib.suppress(BlockingIOError):
             while True:
-                data, rights, _, _ = self._socket.recvmsg(4096, room, socket.MSG_CMSG_CLOEXEC)
-                said = data.decode("ascii", "replace").split("\n")
-                if READY in said or ALIVE in said:
-                    self.ready, self._heard = True, now
-                self._keep(said, [fd for _, _, content in rights for fd in array.array("i", content)])
+                data, ancillary, _, _ = self._socket.recvmsg(4096, ancillary_size, socket.MSG_CMSG_CLOEXEC)
+                lines = data.decode("ascii", "replace").split("\n")
+                if READY in lines or ALIVE in lines:
+                    self.ready, self._last_seen = True, now
+                self._update_fd_store(lines, [fd for _, _, content in ancillary for fd in array.array("i", content)])
 
-    def _keep(self, said: list[str], descriptors: list[int]) -> None:
+    def _update_fd_store(self, lines: list[str], fds: list[int]) -> None:
         """The last one of a name counts: it may be the same again, from a child that does not know what we have."""
-        name = next((line.removeprefix("FDNAME=") for line in said if line.startswith("FDNAME=")), "stored")
-        if descriptors or "FDSTOREREMOVE=1" in said:
-            for earlier in (*descriptors[1:], self.kept.pop(name, -1)):
-                if earlier >= 0:
-                    os.close(earlier)
-        if descriptors:
-            self.kept = dict(sorted({**self.kept, name: descriptors[0]}.items(), key=lambda one: one[1]))
+        name = next((line.removeprefix("FDNAME=") for line in lines if line.startswith("FDNAME=")), "stored")
+        if fds or "FDSTOREREMOVE=1" in lines:
+            for obsolete in (*fds[1:], self.stored_fds.pop(name, -1)):
+                if obsolete >= 0:
+                    os.close(obsolete)
+        if fds:
+            self.stored_fds = dict(sorted({**self.stored_fds, name: fds[0]}.items(), key=lambda item: item[1]))
 
-    def alive(self, now: float) -> bool:
+    def is_alive(self, now: float) -> bool:
         """Was it heard lately?"""
-        return self.ready and now - self._heard < SILENCE
+        return self.ready and now - self._last_seen < WATCHDOG_SECONDS
 
-    def ended(self) -> None:
+    def on_exit(self) -> None:
         """The process is gone; the next one speaks for itself."""
-        self.listen(self._heard, runs=False)  # what it left may still be on its way
+        self.receive(self._last_seen, is_running=False)  # what it left may still be on its way
         self.ready = False
 
     def close(self) -> None:
         """Nobody is heard any more, and nothing is kept."""
-        for descriptor in self.kept.values():
-            os.close(descriptor)
-        self.kept = {}
+        for fd in self.stored_fds.values():
+            os.close(fd)
+        self.stored_fds = {}
         if self._socket is not None:
             self._socket.close()
             self.path.unlink(missing_ok=True)

@@ -7,37 +7,37 @@ import re
 import time
 
 from hasys.cli.machine import BAD, GOOD, WARN, Finding
-from hasys.config import Etcd
+from hasys.config import EtcdConfig
 from hasys.model.errors import HasysError
-from hasys.store.etcd.begin import client
+from hasys.store.etcd.begin import create_client
 from hasys.store.etcd.keys import get
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
-PATIENCE = 2.0
-SLOW = 0.1
+TIMEOUT_SECONDS = 2.0
+SLOW_READ_SECONDS = 0.1
 """Seconds for a read: an etcd that is slower has a disk or a network that will cost it its leader."""
 
 
-def asked(where: Etcd) -> Finding:
+def check_etcd_latency(settings: EtcdConfig) -> Finding:
     """All of them, at once."""
-    found = asyncio.run(_ask(where))
-    silent = [said for said in found.values() if isinstance(said, str)]
-    took = max((said for said in found.values() if isinstance(said, float)), default=0.0)
-    if silent:
-        state = WARN if 2 * len(silent) < len(found) else BAD
-        return Finding(state, "etcd", "; ".join(silent), "look at that server, its certificate and the firewall")
-    if took > SLOW:
-        return Finding(WARN, "etcd", f"answers within {took * 1000:.0f} ms", "give it a faster disk or network")
-    return Finding(GOOD, "etcd", f"{len(found)} servers answer within {took * 1000:.0f} ms")
+    results = asyncio.run(_measure_latencies(settings))
+    errors = [result for result in results.values() if isinstance(result, str)]
+    slowest = max((result for result in results.values() if isinstance(result, float)), default=0.0)
+    if errors:
+        state = WARN if 2 * len(errors) < len(results) else BAD
+        return Finding(state, "etcd", "; ".join(errors), "look at that server, its certificate and the firewall")
+    if slowest > SLOW_READ_SECONDS:
+        return Finding(WARN, "etcd", f"answers within {slowest * 1000:.0f} ms", "give it a faster disk or network")
+    return Finding(GOOD, "etcd", f"{len(results)} servers answer within {slowest * 1000:.0f} ms")
 
 
-def versions(where: Etcd) -> Finding | None:
+def check_etcd_versions(settings: EtcdConfig) -> Finding | None:
     """Warn of servers that stop the groups when etcd is full. Returns None if no server tells its version."""
-    found = asyncio.run(_versions(where))
-    if old := [version for version in found if refuses_reads_when_full(version)]:
+    versions = asyncio.run(_fetch_versions(settings))
+    if affected := [version for version in versions if refuses_reads_when_full(version)]:
         advice = "upgrade to 3.4.20, 3.5.7 or later; older releases refuse reads when full, which stops all groups"
-        return Finding(WARN, "etcd version", ", ".join(old), advice)
-    return Finding(GOOD, "etcd version", ", ".join(found)) if found else None
+        return Finding(WARN, "etcd version", ", ".join(affected), advice)
+    return Finding(GOOD, "etcd version", ", ".join(versions)) if versions else None
 
 
 def refuses_reads_when_full(version: str) -> bool:
@@ -46,30 +46,30 @@ def refuses_reads_when_full(version: str) -> bool:
     return numbers < (3, 4, 20) or (3, 5) <= numbers < (3, 5, 7)
 
 
-async def _versions(where: Etcd) -> list[str]:
-    etcd = client(where)
+async def _fetch_versions(settings: EtcdConfig) -> list[str]:
+    etcd = create_client(settings)
     try:
-        asking = (etcd.version(place, timeout=PATIENCE) for place in etcd.places)
-        answers = await asyncio.gather(*asking, return_exceptions=True)
+        requests = (etcd.get_version(server, timeout=TIMEOUT_SECONDS) for server in etcd.endpoints)
+        responses = await asyncio.gather(*requests, return_exceptions=True)
     finally:
         await etcd.close()
-    return sorted({answer for answer in answers if isinstance(answer, str)})
+    return sorted({response for response in responses if isinstance(response, str)})
 
 
-async def _ask(where: Etcd) -> dict[str, float | str]:
+async def _measure_latencies(settings: EtcdConfig) -> dict[str, float | str]:
     """By server: seconds, or what is wrong."""
-    etcd, key = client(where), where.space.encode()
+    etcd, key = create_client(settings), settings.space.encode()
 
-    async def ask(place: str) -> float | str:
-        begun = time.monotonic()
+    async def measure(server: str) -> float | str:
+        started = time.monotonic()
         try:
-            await etcd.txn(pb.TxnRequest(success=[get(key)]), timeout=PATIENCE, place=place)
+            await etcd.txn(pb.TxnRequest(success=[get(key)]), timeout=TIMEOUT_SECONDS, endpoint=server)
         except HasysError as e:
             return str(e)
-        return time.monotonic() - begun
+        return time.monotonic() - started
 
     try:
-        await asyncio.gather(*map(ask, etcd.places))  # the first call connects
-        return dict(zip(etcd.places, await asyncio.gather(*map(ask, etcd.places)), strict=True))
+        await asyncio.gather(*map(measure, etcd.endpoints))  # the first call connects
+        return dict(zip(etcd.endpoints, await asyncio.gather(*map(measure, etcd.endpoints)), strict=True))
     finally:
         await etcd.close()

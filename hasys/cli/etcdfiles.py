@@ -13,14 +13,14 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hasys.cli.pki import read_certificate
-from hasys.config import Etcd
-from hasys.config.reading import PLACE
-from hasys.files import PUBLIC, write_new
+from hasys.config import EtcdConfig
+from hasys.config.reading import HOST_PORT
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import ConfigRefused, Refused
 
-FILES = {"ca": "etcd-ca.crt", "certificate": "etcd-client.crt", "key": "etcd-client.key"}
+FILE_NAMES = {"ca": "etcd-ca.crt", "certificate": "etcd-client.crt", "key": "etcd-client.key"}
 """Beside node.yaml, so that 'hasys join' takes them along."""
-PROFILE = "wan"
+ETCD_PROFILE = "wan"
 """etcd elects its leader within one to two seconds, and takes no writes meanwhile: shorter leases would end."""
 
 
@@ -31,59 +31,65 @@ class EtcdAccess:
     servers: tuple[str, ...]
     files: dict[str, str]
     """By the name of the field in node.yaml."""
-    space: str = ""
+    key_prefix: str = ""
     """What its keys begin with; empty: /hasys/, and the cluster's id."""
 
-    def write(self, folder: Path) -> dict[str, Any]:
+    def write(self, directory: Path) -> dict[str, Any]:
         """Put the files into a member's folder; returns what its node.yaml says."""
         for field, text in self.files.items():
-            write_new(folder / FILES[field], text, 0o600 if field == "key" else PUBLIC)
-        return {"servers": list(self.servers), **FILES, **({"space": self.space} if self.space else {})}
+            write_new(directory / FILE_NAMES[field], text, 0o600 if field == "key" else PUBLIC_MODE)
+        return {"servers": list(self.servers), **FILE_NAMES, **({"space": self.key_prefix} if self.key_prefix else {})}
 
 
-def access(servers: Sequence[str], ca: Path | None, certificate: Path | None, key: Path | None) -> EtcdAccess:
+def access_from_options(
+    servers: Sequence[str], ca: Path | None, certificate: Path | None, key: Path | None
+) -> EtcdAccess:
     """What the options of ``hasys init`` say, checked without asking anybody. Raises :class:`ConfigRefused`."""
-    places = tuple(part.strip().removeprefix("https://").rstrip("/") for text in servers for part in text.split(","))
-    if not places:
+    endpoints = tuple(part.strip().removeprefix("https://").rstrip("/") for text in servers for part in text.split(","))
+    if not endpoints:
         raise ConfigRefused("--store etcd needs --etcd HOST:PORT, once for each of its servers")
-    for place in places:
-        if place.startswith("http://"):
-            raise ConfigRefused(f"--etcd: {place}: hasys speaks to etcd by TLS alone: give it certificates first")
-        if not PLACE.fullmatch(place):
-            raise ConfigRefused(f"--etcd: {place!r}: write HOST:PORT, as in 10.0.0.1:2379")
-    if len(set(places)) != len(places):
+    for server in endpoints:
+        if server.startswith("http://"):
+            raise ConfigRefused(f"--etcd: {server}: hasys speaks to etcd by TLS alone: give it certificates first")
+        if not HOST_PORT.fullmatch(server):
+            raise ConfigRefused(f"--etcd: {server!r}: write HOST:PORT, as in 10.0.0.1:2379")
+    if len(set(endpoints)) != len(endpoints):
         raise ConfigRefused("--etcd: the same server twice")
     if ca is None or certificate is None or key is None:
         raise ConfigRefused("--store etcd needs --etcd-ca, --etcd-cert and --etcd-key: what 'etcdctl' is given, too")
-    _check(ca, certificate, key)
-    return EtcdAccess(places, dict(zip(FILES, (_text(file) for file in (ca, certificate, key)), strict=True)))
+    _check_tls_files(ca, certificate, key)
+    return EtcdAccess(
+        endpoints, dict(zip(FILE_NAMES, (_read_pem(file) for file in (ca, certificate, key)), strict=True))
+    )
 
 
-def kept(etcd: Etcd) -> EtcdAccess:
+def access_from_config(etcd: EtcdConfig) -> EtcdAccess:
     """The same for another member. Raises :class:`ConfigRefused`."""
-    files = dict(zip(FILES, map(_text, (etcd.ca, etcd.certificate, etcd.key)), strict=True))
+    files = dict(zip(FILE_NAMES, map(_read_pem, (etcd.ca, etcd.certificate, etcd.key)), strict=True))
     return EtcdAccess(etcd.servers, files, etcd.space)
 
 
-def _check(ca: Path, certificate: Path, key: Path) -> None:
+def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
     """Raises :class:`ConfigRefused` for files that etcd would not take."""
     read_certificate(ca)
-    shown = read_certificate(certificate)
+    client_certificate = read_certificate(certificate)
     try:
-        secret = load_pem_private_key(key.read_bytes(), None)
+        private_key = load_pem_private_key(key.read_bytes(), None)
     except OSError as e:
         raise ConfigRefused(f"{key}: {e.strerror}") from None
     except (ValueError, TypeError):
         raise ConfigRefused(f"{key}: not a private key in PEM form without a password") from None
-    if secret.public_key() != shown.public_key():
+    if private_key.public_key() != client_certificate.public_key():
         raise ConfigRefused(f"{key} is not the key of {certificate}")
-    if shown.not_valid_after_utc.timestamp() < time.time():
-        raise ConfigRefused(f"{certificate} ended on {shown.not_valid_after_utc:%Y-%m-%d}: issue a new one first")
-    if not _for_clients(shown):
+    if client_certificate.not_valid_after_utc.timestamp() < time.time():
+        raise ConfigRefused(
+            f"{certificate} ended on {client_certificate.not_valid_after_utc:%Y-%m-%d}: issue a new one first"
+        )
+    if not _allows_client_auth(client_certificate):
         raise ConfigRefused(f"{certificate} is not for clients: etcd refuses it; issue one with the use clientAuth")
 
 
-def _for_clients(certificate: x509.Certificate) -> bool:
+def _allows_client_auth(certificate: x509.Certificate) -> bool:
     try:
         purposes = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
@@ -91,7 +97,7 @@ def _for_clients(certificate: x509.Certificate) -> bool:
     return ExtendedKeyUsageOID.CLIENT_AUTH in purposes
 
 
-def _text(file: Path) -> str:
+def _read_pem(file: Path) -> str:
     try:
         return file.read_text("ascii")
     except OSError as e:
@@ -100,11 +106,11 @@ def _text(file: Path) -> str:
         raise ConfigRefused(f"{file}: not in PEM form") from None
 
 
-def refuse_unfit(profile: str | None, policy: str, sites: Sequence[str]) -> None:
+def check_etcd_compatibility(profile: str | None, policy: str, sites: Sequence[str]) -> None:
     """What a cluster that keeps its state in etcd cannot have. Raises :class:`Refused`."""
-    if profile not in (None, PROFILE):
+    if profile not in (None, ETCD_PROFILE):
         raise Refused(
-            f"--profile {profile}: an election of etcd outlasts its leases; with --store etcd it is {PROFILE}"
+            f"--profile {profile}: an election of etcd outlasts its leases; with --store etcd it is {ETCD_PROFILE}"
         )
     if policy:
         raise Refused(f"--policy {policy}: with --store etcd the majority of etcd decides: leave it out")

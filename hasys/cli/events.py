@@ -13,57 +13,59 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import show_time
-from hasys.api.schema.eventfilter import TYPES, wanted
+from hasys.api.schema.convert import format_time
+from hasys.api.schema.eventfilter import EVENT_TYPES, compile_filter
 from hasys.api.schema.kinds import metadata, wrap
-from hasys.api.schema.timeline import BEGINS, Timeline, timelines
+from hasys.api.schema.timeline import START_REASONS, Timeline, build_timelines
 from hasys.cli.context import context_option
-from hasys.cli.language import told
-from hasys.cli.moments import Moment, stamp
-from hasys.cli.names import GROUP, NODE, either, group_option
+from hasys.cli.language import translate
+from hasys.cli.moments import TimeParam, to_timestamp
+from hasys.cli.names import GROUP, NODE, argument_or_option, group_option
 from hasys.cli.output import (
-    Lines,
-    When,
+    RowPrinter,
+    TimeFormatter,
     exact_option,
+    format_elapsed,
+    make_time_formatter,
     output_option,
-    picked,
+    pick_fields,
     print_all,
     print_json,
     print_table,
-    styled,
-    taken,
-    times,
+    styled_state,
 )
-from hasys.cli.selection import Selection, Target, complete_about, must_be_there, parse
-from hasys.cli.session import Cluster, talk
-from hasys.cli.statusview import EVENT_COLUMNS, EVENT_SPARE, event_row
-from hasys.cli.timelines import TIMELINE_COLUMNS, picture, timeline_json, timeline_rows, title
+from hasys.cli.selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.statusview import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
+from hasys.cli.timelines import TIMELINE_COLUMNS, render_svg, timeline_json, timeline_rows, timeline_title
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_ROLE_CHANGES = frozenset({
+_HISTORY_REASONS = frozenset({
     "GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "GroupUnassigned", "GroupRunning",
     "GroupFailed", "GroupBlocked", "GroupStopped", "Fenced", "ObjectCreated", "ObjectChanged", "ObjectDeleted",
     "MoreChanged",
 })  # fmt: skip
 """Reasons of hasys/model/events.py that belong to the history: who had a group, when, why; who changed what."""
 
-_EVERY = 5000
+_MAX_EVENTS = 5000
 """As many as a cluster keeps."""
 
 
 @click.command()
-@click.argument("what", metavar="[GROUP|KIND/NAME]", nargs=-1, shell_complete=complete_about)
+@click.argument("what", metavar="[GROUP|KIND/NAME]", nargs=-1, shell_complete=complete_event_subject)
 @group_option("Only those about this group.")
 @click.option("-f", "--follow", "-w", "--watch", "follow", is_flag=True, help="Then every new one, until Ctrl-C.")
-@click.option("--limit", type=click.IntRange(1, _EVERY), default=100, show_default=True, help="At most the newest N.")
-@click.option("--since", type=Moment(ahead=False), metavar="TIME", help="Not older: 06:00, 2h, '2026-12-24 06:00'.")
-@click.option("--until", type=Moment(ahead=False), metavar="TIME", help="Only those before this time.")
+@click.option(
+    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+)
+@click.option("--since", type=TimeParam(future=False), metavar="TIME", help="Not older: 06:00, 2h, '2026-12-24 06:00'.")
+@click.option("--until", type=TimeParam(future=False), metavar="TIME", help="Only those before this time.")
 @click.option(
     "--type",
     "types",
-    type=click.Choice(TYPES, case_sensitive=False),
+    type=click.Choice(EVENT_TYPES, case_sensitive=False),
     multiple=True,
     help="Only these; Warning includes Critical. Repeatable.",
 )
@@ -83,29 +85,33 @@ def events(
     until: datetime | None,
     exact: bool,
     output: str,
-    **asked: Any,
+    **filters: Any,
 ) -> None:
     """What happened and why, oldest first: all of it, or what is about a group, a node or a resource.
 
     With -o json -f: one object per line.
     """
-    asked = {name: value for name, value in asked.items() if value}
-    if "Warning" in asked.get("types", ()):  # a search for problems must not hide the worst ones
-        asked["types"] = sorted({*asked["types"], "Critical"})
-    asked |= {name: stamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
-    asked_for = api.EventFilter(**asked)
+    filters = {name: value for name, value in filters.items() if value}
+    if "Warning" in filters.get("types", ()):  # a search for problems must not hide the worst ones
+        filters["types"] = sorted({*filters["types"], "Critical"})
+    filters |= {name: to_timestamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
+    event_filter = api.EventFilter(**filters)
     if len(what) == 1 and "/" not in what[0]:
-        story = _Story(either(what[0], group), asked=asked_for)
+        query = _EventQuery(argument_or_option(what[0], group), event_filter=event_filter)
     else:
-        story = _Story(group, Selection(parse(what), group) if what else None, asked_for)
-    limit = _EVERY if follow and story.asked.after else limit
-    talk(lambda cluster: _events(cluster, story, follow, limit, output, times(exact=exact)))
+        query = _EventQuery(group, Selection(parse_targets(what), group) if what else None, event_filter)
+    limit = _MAX_EVENTS if follow and query.event_filter.after else limit
+    run_with_client(
+        lambda cluster: _show_events(cluster, query, follow, limit, output, make_time_formatter(exact=exact))
+    )
 
 
 @click.command()
 @click.argument("name", metavar="[GROUP]", type=GROUP, required=False, default="")
 @group_option("The same as GROUP.")
-@click.option("--limit", type=click.IntRange(1, _EVERY), default=100, show_default=True, help="At most the newest N.")
+@click.option(
+    "--limit", type=click.IntRange(1, _MAX_EVENTS), default=100, show_default=True, help="At most the newest N."
+)
 @exact_option
 @output_option("table", "json")
 @click.option(
@@ -120,66 +126,71 @@ def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Pa
 
     With GROUP also the timeline of each change: noticed, decided, free, each step, first answer.
     """
-    group = either(name, group)
+    group = argument_or_option(name, group)
     if svg is not None and not group:
         raise click.UsageError("--svg draws the timelines of one group: name it")
-    talk(lambda cluster: _history(cluster, group, limit, output, svg, times(exact=exact)))
+    run_with_client(lambda cluster: _show_history(cluster, group, limit, output, svg, make_time_formatter(exact=exact)))
 
 
 @dataclass(frozen=True)
-class _Story:
-    """What the events are to be about: everything, a group, or what ``wanted`` selects."""
+class _EventQuery:
+    """What the events are to be about: everything, a group, or what ``selection`` selects."""
 
     group: str = ""
-    wanted: Selection | None = None
-    asked: api.EventFilter = field(default_factory=api.EventFilter)
+    selection: Selection | None = None
+    event_filter: api.EventFilter = field(default_factory=api.EventFilter)
     """What servers look at too; here once more, for a leader of an older version."""
 
     @cached_property
-    def _passes(self) -> Callable[[pb.Object], bool]:
-        return wanted(self.asked)
+    def _predicate(self) -> Callable[[pb.Object], bool]:
+        return compile_filter(self.event_filter)
 
-    def has(self, event: pb.Event) -> bool:
-        return (self.wanted is None or self.wanted.concerns(event)) and self._passes(wrap(event))
+    def matches(self, event: pb.Event) -> bool:
+        return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
-    async def begin(self, cluster: Cluster, limit: int) -> tuple[list[pb.Event], int]:
+    async def fetch_initial(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
         """The newest events, oldest first, and the version that they are of. Raises ``NotFound`` for what never was."""
-        whole = self.wanted is not None or bool(self.asked.ListFields())
-        listed = await cluster.list("Event", self.group, limit=0 if whole else limit, events=self.asked)
-        found = [o.event for o in listed.objects if self.has(o.event)]
-        if listed.missed_events:
-            click.echo(told(f"{listed.missed_events} events after {self.asked.after} are no longer kept"), err=True)
-        if not found and self.wanted is not None and self.wanted.named:
-            must_be_there((await self.wanted.fetch_named(cluster))[1])
-        elif self.wanted is None and not self.asked.ListFields():
-            await _must_be_known(cluster, self.group, found)
-        found.sort(key=lambda event: event.metadata.resource_version)
-        return found[:limit] if self.asked.after else found[-limit:], listed.resource_version
+        needs_all = self.selection is not None or bool(self.event_filter.ListFields())
+        response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
+        matching = [o.event for o in response.objects if self.matches(o.event)]
+        if response.missed_events:
+            click.echo(
+                translate(f"{response.missed_events} events after {self.event_filter.after} are no longer kept"),
+                err=True,
+            )
+        if not matching and self.selection is not None and self.selection.has_names:
+            raise_if_not_found((await self.selection.fetch_named(cluster))[1])
+        elif self.selection is None and not self.event_filter.ListFields():
+            await _require_known_group(cluster, self.group, matching)
+        matching.sort(key=lambda event: event.metadata.resource_version)
+        return matching[:limit] if self.event_filter.after else matching[-limit:], response.resource_version
 
 
-async def _events(cluster: Cluster, story: _Story, follow: bool, limit: int, output: str, when: When) -> None:
-    if story.group and story.wanted is None and await _is_node(cluster, story.group):
-        story = _Story(wanted=Selection((Target(("Node",), story.group),)), asked=story.asked)
-    found, version = await story.begin(cluster, limit)
+async def _show_events(
+    cluster: ClusterClient, query: _EventQuery, follow: bool, limit: int, output: str, time_formatter: TimeFormatter
+) -> None:
+    if query.group and query.selection is None and await _is_node_name(cluster, query.group):
+        query = _EventQuery(selection=Selection((Target(("Node",), query.group),)), event_filter=query.event_filter)
+    initial, version = await query.fetch_initial(cluster, limit)
     if output == "json" and not follow:
-        print_json([event_json(event) for event in found])
+        print_json([event_json(event) for event in initial])
     elif output == "json":
-        for event in found:
+        for event in initial:
             print_json(event_json(event), compact=True)
     else:
-        print_table(EVENT_COLUMNS, [event_row(event, when) for event in found], EVENT_SPARE)
+        print_table(EVENT_COLUMNS, [event_row(event, time_formatter) for event in initial], EVENT_OPTIONAL_COLUMNS)
     if not follow:
         return
-    lines = Lines(EVENT_COLUMNS, [event_row(event, when) for event in found], EVENT_SPARE)
-    async for answer in cluster.watch(["Event"], story.group, events=story.asked):
-        for change in answer.changes:
+    printer = RowPrinter(EVENT_COLUMNS, [event_row(event, time_formatter) for event in initial], EVENT_OPTIONAL_COLUMNS)
+    async for response in cluster.watch(["Event"], query.group, events=query.event_filter):
+        for change in response.changes:
             event = change.object.event
             is_new = event.metadata.resource_version > version
-            if is_new and change.type != api.WatchResponse.DELETED and story.has(event):
-                _print_new(event, output, lines, when)
+            if is_new and change.type != api.WatchResponse.DELETED and query.matches(event):
+                _print_new_event(event, output, printer, time_formatter)
 
 
-async def _is_node(cluster: Cluster, name: str) -> bool:
+async def _is_node_name(cluster: ClusterClient, name: str) -> bool:
     """A node that no group is called like."""
     nodes, groups = [
         {metadata(obj).name for obj in (await cluster.list(kind)).objects} for kind in ("Node", "Group")
@@ -187,74 +198,76 @@ async def _is_node(cluster: Cluster, name: str) -> bool:
     return name in nodes - groups
 
 
-async def _must_be_known(cluster: Cluster, group: str, found: Sequence[object]) -> None:
+async def _require_known_group(cluster: ClusterClient, group: str, records: Sequence[object]) -> None:
     """Nothing about a group that does not exist is a slip of the pen; a deleted one still has its past."""
-    if group and not found:
+    if group and not records:
         groups = [o.group.metadata.name for o in (await cluster.list("Group")).objects]
         if group not in groups:
             raise NotFound(f"Group/{group}: no such group, and nothing is recorded about one")
 
 
-def _print_new(event: pb.Event, output: str, lines: Lines, when: When) -> None:
+def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_formatter: TimeFormatter) -> None:
     if output == "json":
         print_json(event_json(event), compact=True)
     else:
-        lines.print(event_row(event, when))
+        printer.print(event_row(event, time_formatter))
 
 
 def event_json(event: pb.Event) -> dict[str, Any]:
     """One event for scripts."""
     return {
         "name": event.metadata.name,
-        "time": show_time(event.time),
-        **picked(event, "type", "reason"),
-        "regarding": picked(event.regarding, "kind", "group", "name"),
-        **picked(event, "node", "epoch", "actor", "message", "cause"),
-        "duration": taken(event.duration),
+        "time": format_time(event.time),
+        **pick_fields(event, "type", "reason"),
+        "regarding": pick_fields(event.regarding, "kind", "group", "name"),
+        **pick_fields(event, "node", "epoch", "actor", "message", "cause"),
+        "duration": format_elapsed(event.duration),
         "clock": event.clock,
     }
 
 
-async def _history(cluster: Cluster, group: str, limit: int, output: str, svg: Path | None, when: When) -> None:
+async def _show_history(
+    cluster: ClusterClient, group: str, limit: int, output: str, svg: Path | None, time_formatter: TimeFormatter
+) -> None:
     operations = [o.operation for o in (await cluster.list("Operation", group)).objects]
     events = [o.event for o in (await cluster.list("Event", group)).objects]
-    changes = [event for event in events if event.reason in _ROLE_CHANGES]
-    await _must_be_known(cluster, group, [*operations, *changes])
-    drawn = timelines(events)[-limit:]
+    changes = [event for event in events if event.reason in _HISTORY_REASONS]
+    await _require_known_group(cluster, group, [*operations, *changes])
+    recent = build_timelines(events)[-limit:]
     if svg is not None:
         with click.open_file(str(svg), "w", encoding="utf-8") as file:
-            file.write(picture(drawn))
+            file.write(render_svg(recent))
         if str(svg) == "-":
             return
-    lines = {(line.group, line.epoch): line for line in drawn}
-    rows = [(_begun(operation), _operation_json(operation)) for operation in operations]
-    rows += [(event.time, _change_json(event, lines)) for event in changes]
+    by_epoch = {(timeline.group, timeline.epoch): timeline for timeline in recent}
+    rows = [(_start_time(operation), _operation_json(operation)) for operation in operations]
+    rows += [(event.time, _change_json(event, by_epoch)) for event in changes]
     rows = sorted(rows, key=lambda row: str(row[1]["time"]))[-limit:]
     if output == "json":
         print_json([row for _, row in rows])
         return
     columns = ("TIME", "GROUP", "WHAT", "STATE", "NODE", "EPOCH", "TOOK", "ACTOR", "MESSAGE")
-    spare = ("NODE", "EPOCH", *(["GROUP"] if group else []))
-    print_table(columns, [_history_row(when(time), row) for time, row in rows], spare)
-    for line in drawn if group else ():
-        print_all([Text(f"\n{told(title(line, when))}")])
-        print_table(TIMELINE_COLUMNS, timeline_rows(line))
+    optional_columns = ("NODE", "EPOCH", *(["GROUP"] if group else []))
+    print_table(columns, [_history_row(time_formatter(time), row) for time, row in rows], optional_columns)
+    for timeline in recent if group else ():
+        print_all([Text(f"\n{translate(timeline_title(timeline, time_formatter))}")])
+        print_table(TIMELINE_COLUMNS, timeline_rows(timeline))
 
 
-def _begun(operation: pb.Operation) -> Timestamp:
+def _start_time(operation: pb.Operation) -> Timestamp:
     return operation.status.started if operation.status.HasField("started") else operation.metadata.created
 
 
 def _operation_json(operation: pb.Operation) -> dict[str, Any]:
     spec, status = operation.spec, operation.status
     return {
-        "time": show_time(_begun(operation)),
+        "time": format_time(_start_time(operation)),
         "group": spec.group,
         "what": pb.OperationSpec.Type.Name(spec.type),
         "state": status.state or "Pending",
         "node": spec.node,
         "epoch": status.epoch,
-        "duration": taken(status.duration),
+        "duration": format_elapsed(status.duration),
         "actor": spec.actor,
         "reason": spec.reason,
         "message": status.message,
@@ -262,29 +275,29 @@ def _operation_json(operation: pb.Operation) -> dict[str, Any]:
     }
 
 
-def _change_json(event: pb.Event, lines: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
+def _change_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
     group = event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
-    line = lines.get((group, event.epoch)) if event.reason in BEGINS else None
+    timeline = by_epoch.get((group, event.epoch)) if event.reason in START_REASONS else None
     return {
-        "time": show_time(event.time),
+        "time": format_time(event.time),
         "group": group,
         "what": event.reason,
         "state": "",
         "node": event.node,
         "epoch": event.epoch,
-        "duration": taken(event.duration),
+        "duration": format_elapsed(event.duration),
         "actor": event.actor,
         "reason": "",
         "message": event.message,
         "operation": "",
-        **({"timeline": timeline_json(line)} if line is not None else {}),
+        **({"timeline": timeline_json(timeline)} if timeline is not None else {}),
     }
 
 
 def _history_row(time: str, row: dict[str, Any]) -> list[str | Text]:
     message = f"{row['reason']}: {row['message']}".strip(": ") if row["reason"] else row["message"]
-    plain = [str(row[key] or "-") for key in ("node", "epoch", "duration", "actor")]
+    plain_cells = [str(row[key] or "-") for key in ("node", "epoch", "duration", "actor")]
     return [
-        Text(time), Text(row["group"] or "-"), Text(told(row["what"])), styled(row["state"] or "-"), *map(Text, plain),
-        Text(told(message)),
+        Text(time), Text(row["group"] or "-"), Text(translate(row["what"])), styled_state(row["state"] or "-"), *map(Text, plain_cells),
+        Text(translate(message)),
     ]  # fmt: skip

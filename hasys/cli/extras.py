@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from hasys.model.errors import Refused
 
-LIBRARIES = {
+MODULES_BY_EXTRA = {
     "telemetry": ("opentelemetry", "prometheus_client"),
     "top": ("textual",),
     "manager": ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2", "apprise", "xlsxwriter"),
@@ -17,12 +17,12 @@ LIBRARIES = {
 
 
 @contextmanager
-def needs(extra: str) -> Iterator[None]:
+def requires_extra(extra: str) -> Iterator[None]:
     """Around an import: where its library is missing, raises ``Refused`` with the command that installs it."""
     try:
         yield
-    except ModuleNotFoundError as missing:
-        if (missing.name or "").partition(".")[0] not in LIBRARIES[extra]:
+    except ModuleNotFoundError as error:
+        if (error.name or "").partition(".")[0] not in MODULES_BY_EXTRA[extra]:
             raise
         command = f"{sys.executable} -m pip install 'hasys[{extra}]'"
         raise Refused(f"hasys {extra} needs libraries that are not installed: {command}") from None

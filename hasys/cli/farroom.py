@@ -7,30 +7,32 @@ from collections.abc import Iterator
 
 from hasys.cli.machine import GOOD, WARN, Finding
 from hasys.config import NodeConfig
-from hasys.model.rates import show_bytes
+from hasys.model.rates import format_bytes
 from hasys.reconciler import lastknown
 from hasys.v1 import objects_pb2 as pb
 
-LEAST = 0.1
+MIN_BATCH_FRACTION = 0.1
 """Part of what lies on the disk that a round may bring, at least."""
 
 
-def rounds(config: NodeConfig) -> Iterator[Finding]:
+def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
     """Of each replicated directory whose writer sends whole states here, as the agent knew it last. A round may fill
     half of what is free: the other half is for what it changes."""
-    kept = lastknown.read(lastknown.path_of(config))
-    directories = [obj.replicated_directory for obj, _ in kept.changes] if kept is not None else []
-    for path in sorted(one.spec.path for one in directories if _is_far(one, config.name)):
+    cached = lastknown.read(lastknown.cache_path(config))
+    directories = [obj.replicated_directory for obj, _ in cached.changes] if cached is not None else []
+    for path in sorted(directory.spec.path for directory in directories if _is_remote_replica(directory, config.name)):
         try:
-            disk = shutil.disk_usage(path)
+            usage = shutil.disk_usage(path)
         except OSError as e:
             yield Finding(WARN, f"room for {path}", str(e.strerror), "make the directory, or mount its disk")
             continue
-        fits = disk.free / 2
-        short = fits < LEAST * disk.used
-        mend = "make room: after a long cut of the line this copy would stay as it is" if short else ""
-        yield Finding(WARN if short else GOOD, f"room for {path}", f"a round may bring {show_bytes(fits)}", mend)
+        max_batch_bytes = usage.free / 2
+        is_low = max_batch_bytes < MIN_BATCH_FRACTION * usage.used
+        fix = "make room: after a long cut of the line this copy would stay as it is" if is_low else ""
+        yield Finding(
+            WARN if is_low else GOOD, f"room for {path}", f"a round may bring {format_bytes(max_batch_bytes)}", fix
+        )
 
 
-def _is_far(directory: pb.ReplicatedDirectory, node: str) -> bool:
-    return any(copy.directory.others[node].far for copy in directory.status.copies.values())
+def _is_remote_replica(directory: pb.ReplicatedDirectory, node: str) -> bool:
+    return any(replica.directory.others[node].far for replica in directory.status.copies.values())

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import yaml
 
-from hasys.cli.pki import Authority, Issued
-from hasys.cli.seed import Seed, servers
-from hasys.config import SMALL_CLUSTER, Member
-from hasys.files import PUBLIC, write_new
+from hasys.cli.pki import CertificateAuthority, IssuedCertificate
+from hasys.cli.seed import ClusterPlan, api_endpoints
+from hasys.config import SMALL_CLUSTER_MEMBERS, Member
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.lease.wire import derive_key
 from hasys.model.errors import ConfigRefused
-from hasys.model.timing import PROFILES, figures, show
+from hasys.model.timing import PROFILES, format_seconds, timing_settings
 
 _SECRET_BYTES = 32
 
-_CA_NOTE = """\
+_CA_README = """\
 This folder is the certificate authority of the cluster {cluster!r}.
 
 Whoever has ca.key can issue certificates that the cluster trusts. No node needs it: keep this folder off the servers,
@@ -33,97 +33,101 @@ in a safe place. It is needed to renew certificates (they last two years), to is
 """
 
 
-def _folders(seed: Seed) -> list[str]:
-    return ["ca", "client", *(m.name for m in seed.members)]
+def _directory_names(plan: ClusterPlan) -> list[str]:
+    return ["ca", "client", *(m.name for m in plan.members)]
 
 
-def refuse_written(seed: Seed, out: Path) -> None:
+def check_not_written(plan: ClusterPlan, out: Path) -> None:
     """Raises :class:`ConfigRefused` when one of the cluster's folders is there."""
-    for folder in _folders(seed):
-        if (out / folder).exists():
+    for name in _directory_names(plan):
+        if (out / name).exists():
             raise ConfigRefused(
-                f"{out / folder} exists: nothing is overwritten, its keys may be in use; choose another --out"
+                f"{out / name} exists: nothing is overwritten, its keys may be in use; choose another --out"
             )
 
 
-def write_cluster(seed: Seed, out: Path) -> None:
+def write_cluster(plan: ClusterPlan, out: Path) -> None:
     """Write all folders of the cluster below ``out``, or none. Raises :class:`ConfigRefused` when one is there."""
-    refuse_written(seed, out)
-    folders = _folders(seed)
+    check_not_written(plan, out)
+    names = _directory_names(plan)
     out.mkdir(parents=True, exist_ok=True)
-    draft = Path(tempfile.mkdtemp(prefix=".init-", dir=out))
+    staging_dir = Path(tempfile.mkdtemp(prefix=".init-", dir=out))
     try:
-        authority = Authority.create(seed.cluster, seed.cluster_id)
+        authority = CertificateAuthority.create(plan.cluster, plan.cluster_id)
         lease_secret = secrets.token_bytes(_SECRET_BYTES)
-        _write_authority(draft / "ca", authority, seed, lease_secret)
-        _write_client(draft / "client", authority, seed)
-        for member in seed.members:
-            write_member(draft / member.name, member, authority, seed, lease_secret)
-        for folder in folders:
-            (draft / folder).rename(out / folder)
+        _write_ca_dir(staging_dir / "ca", authority, plan, lease_secret)
+        _write_admin_dir(staging_dir / "client", authority, plan)
+        for member in plan.members:
+            write_member_dir(staging_dir / member.name, member, authority, plan, lease_secret)
+        for name in names:
+            (staging_dir / name).rename(out / name)
     finally:
-        shutil.rmtree(draft, ignore_errors=True)
+        shutil.rmtree(staging_dir, ignore_errors=True)
 
 
-def _write_authority(folder: Path, authority: Authority, seed: Seed, lease_secret: bytes) -> None:
-    folder.mkdir(mode=0o700)
-    write_new(folder / "ca.crt", authority.issued.certificate_pem, PUBLIC)
-    write_new(folder / "ca.key", authority.issued.key_pem)
-    write_new(folder / "lease.secret", lease_secret.hex() + "\n")
-    write_new(folder / "README", _CA_NOTE.format(cluster=seed.cluster), PUBLIC)
+def _write_ca_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes) -> None:
+    directory.mkdir(mode=0o700)
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "ca.key", authority.issued.key_pem)
+    write_new(directory / "lease.secret", lease_secret.hex() + "\n")
+    write_new(directory / "README", _CA_README.format(cluster=plan.cluster), PUBLIC_MODE)
 
 
-def _write_client(folder: Path, authority: Authority, seed: Seed) -> None:
-    write_client_folder(folder, authority, authority.issue_admin("admin"), seed.cluster, servers(seed.members))
+def _write_admin_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan) -> None:
+    write_client_dir(directory, authority, authority.issue_admin("admin"), plan.cluster, api_endpoints(plan.members))
 
 
-def write_client_folder(
-    folder: Path, authority: Authority, issued: Issued, cluster: str, reachable: Sequence[str]
+def write_client_dir(
+    directory: Path, authority: CertificateAuthority, issued: IssuedCertificate, cluster: str, endpoints: Sequence[str]
 ) -> None:
     """client.yaml with the certificate that it names."""
-    folder.mkdir(mode=0o755)
-    write_new(folder / "ca.crt", authority.issued.certificate_pem, PUBLIC)
-    write_new(folder / "client.crt", issued.certificate_pem, PUBLIC)
-    write_new(folder / "client.key", issued.key_pem)
+    directory.mkdir(mode=0o755)
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "client.key", issued.key_pem)
     settings = {
         "cluster": cluster,
-        "servers": list(reachable),
+        "servers": list(endpoints),
         "tls": {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"},
     }
-    write_new(folder / "client.yaml", _yaml("Client settings; any of the servers serves.", settings), PUBLIC)
+    write_new(
+        directory / "client.yaml", _render_yaml("Client settings; any of the servers serves.", settings), PUBLIC_MODE
+    )
 
 
-def write_member(folder: Path, member: Member, authority: Authority, seed: Seed, lease_secret: bytes) -> None:
-    folder.mkdir(mode=0o755)
+def write_member_dir(
+    directory: Path, member: Member, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes
+) -> None:
+    directory.mkdir(mode=0o755)
     issued = authority.issue_node(member.name, member.addresses)
-    write_new(folder / "ca.crt", authority.issued.certificate_pem, PUBLIC)
-    write_new(folder / "node.crt", issued.certificate_pem, PUBLIC)
-    write_new(folder / "node.key", issued.key_pem)
-    write_new(folder / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
-    if member.keeps_log:
-        write_new(folder / "lease.secret", lease_secret.hex() + "\n")
-    etcd = {"etcd": seed.etcd.write(folder)} if seed.etcd is not None and member.keeps_log else {}
+    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "node.crt", issued.certificate_pem, PUBLIC_MODE)
+    write_new(directory / "node.key", issued.key_pem)
+    write_new(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
+    if member.has_store:
+        write_new(directory / "lease.secret", lease_secret.hex() + "\n")
+    etcd = {"etcd": plan.etcd.write(directory)} if plan.etcd is not None and member.has_store else {}
     settings = {
-        "cluster": seed.cluster,
-        "clusterId": seed.cluster_id,
+        "cluster": plan.cluster,
+        "clusterId": plan.cluster_id,
         "node": member.name,
-        "profile": seed.profile,
-        "timing": {key: show(value) for key, (_, value) in figures(PROFILES[seed.profile]).items()},
-        **({"policy": seed.policy} if seed.policy else {}),
-        **({"arbiter": seed.arbiter} if seed.arbiter else {}),
-        "members": [_member_settings(m) for m in _named(member, seed)],
+        "profile": plan.profile,
+        "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(PROFILES[plan.profile]).items()},
+        **({"policy": plan.policy} if plan.policy else {}),
+        **({"arbiter": plan.arbiter} if plan.arbiter else {}),
+        "members": [_member_settings(m) for m in _listed_members(member, plan)],
         "tls": {"ca": "ca.crt", "certificate": "node.crt", "key": "node.key"},
-        **({"leaseSecret": "lease.secret"} if member.keeps_log else {}),
+        **({"leaseSecret": "lease.secret"} if member.has_store else {}),
         "nodeSecret": "node.secret",
         **etcd,
     }
     heading = "Who this node is. Paths are relative to this file; 'profile' and 'timing' only seed a new cluster."
-    write_new(folder / "node.yaml", _yaml(heading, settings), PUBLIC)
+    write_new(directory / "node.yaml", _render_yaml(heading, settings), PUBLIC_MODE)
 
 
-def _named(member: Member, seed: Seed) -> list[Member]:
+def _listed_members(member: Member, plan: ClusterPlan) -> list[Member]:
     """Of a large cluster only those through whom it finds the others."""
-    return [m for m in seed.members if len(seed.members) <= SMALL_CLUSTER or m.keeps_log or m == member]
+    return [m for m in plan.members if len(plan.members) <= SMALL_CLUSTER_MEMBERS or m.has_store or m == member]
 
 
 def _member_settings(member: Member) -> dict[str, object]:
@@ -139,7 +143,7 @@ def _member_settings(member: Member) -> dict[str, object]:
     }
 
 
-def _yaml(heading: str, content: Mapping[str, object]) -> str:
+def _render_yaml(heading: str, content: Mapping[str, object]) -> str:
     return f"# {heading}\n" + yaml.safe_dump(content, sort_keys=False, default_flow_style=None, width=120)
 
 

@@ -8,39 +8,55 @@ from typing import Any
 import click
 from google.protobuf.message import Message
 
-from hasys.api.schema.kinds import KINDS, Ref, copy, inner, metadata, ref_of
+from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of, unwrap
 from hasys.api.schema.manifest import to_json, to_yaml
-from hasys.cli.columns import rows_of
+from hasys.cli.columns import build_table
 from hasys.cli.context import context_option
-from hasys.cli.language import told
-from hasys.cli.lastword import doubted
-from hasys.cli.lazy import Accommodating
+from hasys.cli.language import translate
+from hasys.cli.lastword import mask_stale_states
+from hasys.cli.lazy import KubectlFlagsCommand
 from hasys.cli.names import group_option
-from hasys.cli.output import Lines, When, exact_option, output_option, print_folded, print_json, print_table, times
-from hasys.cli.selection import Labels, Selection, complete, is_about, must_be_there, parse
-from hasys.cli.session import Cluster, talk
-from hasys.cli.statusview import EVENT_COLUMNS, EVENT_SPARE, OWN_COLUMNS, event_row, own_row
+from hasys.cli.output import (
+    RowPrinter,
+    TimeFormatter,
+    exact_option,
+    make_time_formatter,
+    output_option,
+    print_json,
+    print_table,
+    print_wrapped,
+)
+from hasys.cli.selection import (
+    LabelsParam,
+    Selection,
+    complete_selection,
+    is_event_about,
+    parse_targets,
+    raise_if_not_found,
+)
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.statusview import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, PROCESS_COLUMNS, event_row, process_row
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_EVENTS_DESCRIBED = 20
-_TOLD = ("reason", "message", "cause")
+_MAX_DESCRIBED_EVENTS = 20
+_TRANSLATED_FIELDS = ("reason", "message", "cause")
 """Fields of a state that hold a text of hasys's own."""
-_SPARE = {"Event": (*EVENT_SPARE, "AGE")}
+_OPTIONAL_COLUMNS = {"Event": (*EVENT_OPTIONAL_COLUMNS, "AGE")}
 
 
-_GET = f"""List objects of KIND, or print those with a NAME.
+_GET_HELP = f"""List objects of KIND, or print those with a NAME.
 
-KIND: {", ".join(f"{kind.plural} ({kind.short[0]})" if kind.short else kind.plural for kind in KINDS.values())};
+KIND: {", ".join(f"{kind.plural} ({kind.aliases[0]})" if kind.aliases else kind.plural for kind in KINDS.values())};
 'resources' for every resource of the groups, 'all' for those, the groups and their monitors. KIND/NAME... and KIND,KIND
 work too.
 """
 
 
-@click.command(cls=Accommodating, help=_GET)
-@click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete)
+@click.command(cls=KubectlFlagsCommand, help=_GET_HELP)
+@click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
 @group_option("Only what belongs to this group.")
-@click.option("-l", "--selector", type=Labels(), metavar="KEY=VALUE,...", help="Only what has these labels.")
+@click.option("-l", "--selector", type=LabelsParam(), metavar="KEY=VALUE,...", help="Only what has these labels.")
 @click.option("-w", "--watch", is_flag=True, help="Then every change, until Ctrl-C.")
 @click.option("--stale", is_flag=True, help="What the asked server has, maybe old: works without a majority.")
 @click.option("--previous", count=True, help="The manifest before the last change; twice: before the last but one.")
@@ -50,165 +66,178 @@ def get(
     what: Sequence[str], group: str, selector: Mapping[str, str] | None, watch: bool, stale: bool, previous: int,
     output: str,
 ) -> None:  # fmt: skip
-    wanted = Selection(parse(what), group, selector, stale=stale)
+    selection = Selection(parse_targets(what), group, selector, stale=stale)
     if previous:
-        from hasys.cli.previous import manifests, show
+        from hasys.cli.previous import fetch_previous_manifests, print_manifests
 
-        show(talk(lambda cluster: manifests(cluster, wanted, previous)), output)
+        print_manifests(run_with_client(lambda cluster: fetch_previous_manifests(cluster, selection, previous)), output)
         return
-    talk(lambda cluster: _get(cluster, wanted, watch, output))
+    run_with_client(lambda cluster: _list_and_watch(cluster, selection, watch, output))
 
 
 @click.command()
-@click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete)
+@click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
 @group_option("The group it belongs to, when several have the name.")
 @exact_option
 @context_option
 def describe(what: Sequence[str], group: str, exact: bool) -> None:
     """Objects with their defaults, their state and the latest events about them."""
-    talk(lambda cluster: _describe(cluster, Selection(parse(what), group), times(exact=exact)))
+    run_with_client(
+        lambda cluster: _describe_selection(
+            cluster, Selection(parse_targets(what), group), make_time_formatter(exact=exact)
+        )
+    )
 
 
-async def _get(cluster: Cluster, wanted: Selection, watch: bool, output: str) -> None:
-    found, absent = await wanted.fetch_named(cluster)
-    if found or not absent:
-        shown = await doubted(cluster, found, stale=wanted.stale) if output in ("table", "wide") else found
-        _print(shown, wanted, output, compact=watch)
-    must_be_there(absent)
+async def _list_and_watch(cluster: ClusterClient, selection: Selection, watch: bool, output: str) -> None:
+    objects, not_found = await selection.fetch_named(cluster)
+    if objects or not not_found:
+        shown = (
+            await mask_stale_states(cluster, objects, stale=selection.stale) if output in ("table", "wide") else objects
+        )
+        _print_objects(shown, selection, output, compact=watch)
+    raise_if_not_found(not_found)
     if not watch:
         return
-    known = {ref_of(obj): metadata(obj).resource_version for obj in found}
-    lines = _lines_below(found, output)
-    async for answer in cluster.watch(wanted.kinds, wanted.group, labels=wanted.labels):
-        for change in answer.changes:
+    versions = {ref_of(obj): metadata(obj).resource_version for obj in objects}
+    printers = _make_row_printers(objects, output)
+    async for response in cluster.watch(selection.kinds, selection.group, labels=selection.labels):
+        for change in response.changes:
             if not change.HasField("object"):
                 continue
-            gone = change.type == api.WatchResponse.DELETED  # perhaps for want of a label
-            if (gone or wanted.matches(change.object)) and _is_news(change, known):
-                _print_change(change, output, lines)
+            deleted = change.type == api.WatchResponse.DELETED  # perhaps for want of a label
+            if (deleted or selection.matches(change.object)) and _record_if_new(change, versions):
+                _print_change(change, output, printers)
 
 
-def _is_news(change: api.Change, shown: dict[Ref, int]) -> bool:
+def _record_if_new(change: api.Change, versions: dict[Ref, int]) -> bool:
     """A watch begins with what there is: that was printed already."""
     ref, version = ref_of(change.object), metadata(change.object).resource_version
     if change.type == api.WatchResponse.DELETED:
-        return shown.pop(ref, None) is not None
-    if shown.get(ref) == version:
+        return versions.pop(ref, None) is not None
+    if versions.get(ref) == version:
         return False
-    shown[ref] = version
+    versions[ref] = version
     return True
 
 
-def _print(found: list[pb.Object], wanted: Selection, output: str, *, compact: bool) -> None:
+def _print_objects(objects: list[pb.Object], selection: Selection, output: str, *, compact: bool) -> None:
     if output == "json":
         if compact:
-            for obj in found:
+            for obj in objects:
                 print_json(to_json(obj), compact=True)
-        elif wanted.named and len(wanted.targets) == 1:
-            print_json(to_json(found[0]))
+        elif selection.has_names and len(selection.targets) == 1:
+            print_json(to_json(objects[0]))
         else:
-            print_json({"apiVersion": "hasys/v1", "kind": "List", "items": [to_json(obj) for obj in found]})
+            print_json({"apiVersion": "hasys/v1", "kind": "List", "items": [to_json(obj) for obj in objects]})
     elif output == "yaml":
-        click.echo("---\n".join(to_yaml(obj) for obj in found), nl=False)
+        click.echo("---\n".join(to_yaml(obj) for obj in objects), nl=False)
     elif output == "name":
-        for obj in found:
+        for obj in objects:
             click.echo(ref_of(obj))
     else:
-        _print_tables(found, wanted, wide=output == "wide")
+        _print_tables(objects, selection, wide=output == "wide")
 
 
-def _print_tables(found: list[pb.Object], wanted: Selection, *, wide: bool) -> None:
-    several = len(wanted.kinds) > 1
-    shown = False
-    for kind in wanted.kinds:
-        objects: list[Any] = [inner(obj) for obj in found if ref_of(obj).kind == kind]
+def _print_tables(all_objects: list[pb.Object], selection: Selection, *, wide: bool) -> None:
+    several_kinds = len(selection.kinds) > 1
+    printed_any = False
+    for kind in selection.kinds:
+        objects: list[Any] = [unwrap(obj) for obj in all_objects if ref_of(obj).kind == kind]
         if not objects:
             continue
-        if several:
-            click.echo(f"\n{KINDS[kind].plural}" if shown else KINDS[kind].plural)
-        headings, rows = _table(kind, objects, wide=wide)
-        print_table(headings, rows, _SPARE.get(kind, ()), english=True)
-        shown = True
-    if not shown:
-        where = f" in group {wanted.group}" if wanted.group else ""
-        what = "objects" if several else KINDS[wanted.kinds[0]].plural
-        click.echo(f"no {what}{where}", err=True)
+        if several_kinds:
+            click.echo(f"\n{KINDS[kind].plural}" if printed_any else KINDS[kind].plural)
+        headings, rows = _table_for_kind(kind, objects, wide=wide)
+        print_table(headings, rows, _OPTIONAL_COLUMNS.get(kind, ()), english=True)
+        printed_any = True
+    if not printed_any:
+        scope = f" in group {selection.group}" if selection.group else ""
+        noun = "objects" if several_kinds else KINDS[selection.kinds[0]].plural
+        click.echo(f"no {noun}{scope}", err=True)
 
 
-def _lines_below(found: list[pb.Object], output: str) -> dict[str, Lines]:
+def _make_row_printers(objects: list[pb.Object], output: str) -> dict[str, RowPrinter]:
     """For each kind that has a table already, the lines that a watch adds to it."""
-    kinds = {ref_of(obj).kind for obj in found}
+    kinds = {ref_of(obj).kind for obj in objects}
     tables = {
-        kind: _table(kind, [inner(obj) for obj in found if ref_of(obj).kind == kind], wide=output == "wide")
+        kind: _table_for_kind(kind, [unwrap(obj) for obj in objects if ref_of(obj).kind == kind], wide=output == "wide")
         for kind in kinds
     }
     return {
-        kind: Lines(headings, rows, _SPARE.get(kind, ()), english=True) for kind, (headings, rows) in tables.items()
+        kind: RowPrinter(headings, rows, _OPTIONAL_COLUMNS.get(kind, ()), english=True)
+        for kind, (headings, rows) in tables.items()
     }
 
 
-def _table(kind: str, objects: list[Any], *, wide: bool) -> tuple[list[str], list[list[str]]]:
-    return rows_of(kind, objects, wide=wide, when=times(exact=wide))
+def _table_for_kind(kind: str, objects: list[Any], *, wide: bool) -> tuple[list[str], list[list[str]]]:
+    return build_table(kind, objects, wide=wide, time_formatter=make_time_formatter(exact=wide))
 
 
-def _print_change(change: api.Change, output: str, lines: dict[str, Lines]) -> None:
+def _print_change(change: api.Change, output: str, printers: dict[str, RowPrinter]) -> None:
     kind = ref_of(change.object).kind
-    gone = change.type == api.WatchResponse.DELETED
+    deleted = change.type == api.WatchResponse.DELETED
     if output == "json":
-        print_json({**to_json(change.object), **({"deleted": True} if gone else {})}, compact=True)
+        print_json({**to_json(change.object), **({"deleted": True} if deleted else {})}, compact=True)
     elif output == "yaml":
-        click.echo("---\n" + ("# deleted\n" if gone else "") + to_yaml(change.object), nl=False)
+        click.echo("---\n" + ("# deleted\n" if deleted else "") + to_yaml(change.object), nl=False)
     elif output == "name":
         click.echo(ref_of(change.object))
     else:
-        headings, rows = _table(kind, [inner(change.object)], wide=output == "wide")
-        if gone:
+        headings, rows = _table_for_kind(kind, [unwrap(change.object)], wide=output == "wide")
+        if deleted:
             rows[0][-1] = "deleted"
-        lines.setdefault(kind, Lines(headings, spare=_SPARE.get(kind, ()), english=True)).print(rows[0])
+        printers.setdefault(kind, RowPrinter(headings, optional=_OPTIONAL_COLUMNS.get(kind, ()), english=True)).print(
+            rows[0]
+        )
 
 
-async def _describe(cluster: Cluster, wanted: Selection, when: When) -> None:
-    found, absent = await wanted.fetch_named(cluster)
-    for number, obj in enumerate(await doubted(cluster, found)):
+async def _describe_selection(cluster: ClusterClient, selection: Selection, time_formatter: TimeFormatter) -> None:
+    objects, not_found = await selection.fetch_named(cluster)
+    for number, obj in enumerate(await mask_stale_states(cluster, objects)):
         if number:
             click.echo("\n---")
-        await _describe_one(cluster, obj, when)
-    must_be_there(absent)
+        await _describe_object(cluster, obj, time_formatter)
+    raise_if_not_found(not_found)
 
 
-async def _describe_one(cluster: Cluster, obj: pb.Object, when: When) -> None:
-    print_folded(to_yaml(_readable(obj)))
-    about = ref_of(obj)
-    listed = await cluster.list("Event", about.name if about.kind == "Group" else about.group)
-    events = [o.event for o in listed.objects if is_about(o.event, about)]
-    if about.kind == "Node":
-        await _describe_processes(cluster, about.name)
+async def _describe_object(cluster: ClusterClient, obj: pb.Object, time_formatter: TimeFormatter) -> None:
+    print_wrapped(to_yaml(_translated_copy(obj)))
+    ref = ref_of(obj)
+    response = await cluster.list("Event", ref.name if ref.kind == "Group" else ref.group)
+    events = [o.event for o in response.objects if is_event_about(o.event, ref)]
+    if ref.kind == "Node":
+        await _describe_processes(cluster, ref.name)
     events.sort(key=lambda event: event.metadata.resource_version)
     if events:
-        click.echo(f"\n{told('events:')}")
-        print_table(EVENT_COLUMNS, [event_row(event, when) for event in events[-_EVENTS_DESCRIBED:]], EVENT_SPARE)
+        click.echo(f"\n{translate('events:')}")
+        print_table(
+            EVENT_COLUMNS,
+            [event_row(event, time_formatter) for event in events[-_MAX_DESCRIBED_EVENTS:]],
+            EVENT_OPTIONAL_COLUMNS,
+        )
 
 
-def _readable(obj: pb.Object) -> pb.Object:
+def _translated_copy(obj: pb.Object) -> pb.Object:
     """With what hasys says of its state in the reader's language."""
-    shown = copy(obj)
-    if isinstance(status := getattr(inner(shown), "status", None), Message):
-        _translate(status)
-    return shown
+    result = copy_object(obj)
+    if isinstance(status := getattr(unwrap(result), "status", None), Message):
+        _translate_fields(status)
+    return result
 
 
-def _translate(message: Message) -> None:
+def _translate_fields(message: Message) -> None:
     for field, value in message.ListFields():
-        if isinstance(value, str) and field.name in _TOLD:
-            setattr(message, field.name, told(value))
+        if isinstance(value, str) and field.name in _TRANSLATED_FIELDS:
+            setattr(message, field.name, translate(value))
         elif isinstance(value, Message):
-            _translate(value)
+            _translate_fields(value)
 
 
-async def _describe_processes(cluster: Cluster, node: str) -> None:
+async def _describe_processes(cluster: ClusterClient, node: str) -> None:
     """hasys's own on this node; a witness, and a node that is not there, tell none."""
     status = await cluster.status()
-    own = next((one.figures.own for one in status.nodes if one.name == node), ())
-    if own:
-        click.echo(f"\n{told('processes:')}")
-        print_table(OWN_COLUMNS, map(own_row, own))
+    processes = next((view.figures.own for view in status.nodes if view.name == node), ())
+    if processes:
+        click.echo(f"\n{translate('processes:')}")
+        print_table(PROCESS_COLUMNS, map(process_row, processes))

@@ -18,30 +18,30 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.files import replace_file
-from hasys.netlink import Route
+from hasys.netlink import RouteNetlink
 from hasys.procfs import boot_id
 
-LOOK = 0.5
+POLL_SECONDS = 0.5
 """Seconds between two looks at the addresses of this machine."""
-_SEEN = "at-home"
+_MARKER_FILE = "at-home"
 """File of the run directory, which no copy of the folder brings along: the boot in which an address was seen."""
 
 
-def present(addresses: Iterable[str]) -> list[str]:
+def filter_local_addresses(addresses: Iterable[str]) -> list[str]:
     """Those that are on an interface of this machine, ready or not. Asking the kernel to bind one proves nothing: with
     ``ip_nonlocal_bind`` it binds them all."""
     parsed = {address: ipaddress.ip_address(address.partition("%")[0]) for address in addresses}
     try:
-        with contextlib.closing(Route()) as route:
-            here = {ipaddress.ip_address(found.address) for found in route.addresses()}
+        with contextlib.closing(RouteNetlink()) as route:
+            local = {ipaddress.ip_address(entry.address) for entry in route.addresses()}
     except OSError:  # a container that may not ask: who can bind it has it
         return [address for address in parsed if _can_bind(address)]
-    return [address for address, value in parsed.items() if value in here or value.is_loopback]
+    return [address for address, value in parsed.items() if value in local or value.is_loopback]
 
 
-def members_here(files: Iterable[Path]) -> list[NodeConfig]:
+def load_local_members(files: Iterable[Path]) -> list[NodeConfig]:
     """Of these node.yaml, the ones whose member has an address of this machine. Raises ``ConfigRefused``."""
-    return [config for file in sorted(files) if present((config := load(file)).me.addresses)]
+    return [config for file in sorted(files) if filter_local_addresses((config := load(file)).me.addresses)]
 
 
 def _can_bind(address: str) -> bool:
@@ -53,27 +53,27 @@ def _can_bind(address: str) -> bool:
     return True
 
 
-def wait_until_home(
+def wait_for_own_address(
     config: NodeConfig,
-    say: Callable[[str], None] = lambda line: print(line, file=sys.stderr, flush=True),
-    look: Callable[[Iterable[str]], list[str]] = present,
+    log: Callable[[str], None] = lambda line: print(line, file=sys.stderr, flush=True),
+    find_local: Callable[[Iterable[str]], list[str]] = filter_local_addresses,
     sleep: Callable[[float], None] = time.sleep,
 ) -> None:
     """Return when this machine has, or had since its boot, an address of the node. Says once why it waits."""
-    seen, boot = config.run_dir / _SEEN, boot_id()
-    if seen.exists() and seen.read_text().strip() == boot:
+    marker, boot = config.run_dir / _MARKER_FILE, boot_id()
+    if marker.exists() and marker.read_text().strip() == boot:
         return
-    said = False
-    while not look(config.me.addresses):
-        if not said:
-            say(stranger(config))
-            said = True
-        sleep(LOOK)
+    logged = False
+    while not find_local(config.me.addresses):
+        if not logged:
+            log(describe_wrong_machine(config))
+            logged = True
+        sleep(POLL_SECONDS)
     with contextlib.suppress(OSError):  # then the next process looks again
-        replace_file(seen, boot.encode())
+        replace_file(marker, boot.encode())
 
 
-def stranger(config: NodeConfig) -> str:
+def describe_wrong_machine(config: NodeConfig) -> str:
     """Why a node does not start here, and what to do in each case."""
     return (
         f"{config.name} does not start: this machine has none of its addresses ({', '.join(config.me.addresses)}). "

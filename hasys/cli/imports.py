@@ -9,29 +9,29 @@ from typing import Any, TypeVar
 import click
 
 from hasys.api.schema.manifest import load
-from hasys.cli.sources import read_all
+from hasys.cli.sources import read_manifest_files
 from hasys.importing import hasys_v5, keepalived
-from hasys.importing.result import LONGEST, Imported, node_fault, one_line
+from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault, to_comment_text
 from hasys.model.errors import Refused
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
-_SAMPLE = 10
+_SAMPLE_LINES = 10
 """The number of untranslated lines that are shown for a file from which nothing could be imported."""
 
 
-def _node(context: click.Context, parameter: click.Parameter, given: Sequence[str]) -> Sequence[str]:
-    for one in given:
-        if wrong := node_fault(one):
-            raise click.BadParameter(wrong)
-    return given
+def _validate_nodes(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> Sequence[str]:
+    for value in values:
+        if problem := node_fault(value):
+            raise click.BadParameter(problem)
+    return values
 
 
-def _common(command: _Command) -> _Command:
-    node = click.option(
-        "--node", "nodes", multiple=True, required=True, callback=_node, metavar="NAME[=PRIORITY]",
+def _common_options(command: _Command) -> _Command:
+    node_option = click.option(
+        "--node", "nodes", multiple=True, required=True, callback=_validate_nodes, metavar="NAME[=PRIORITY]",
         help="A node of the cluster that may run the groups, the preferred one first. Repeat it.",
     )  # fmt: skip
-    return click.argument("file", metavar="FILE|-", type=click.Path())(node(command))
+    return click.argument("file", metavar="FILE|-", type=click.Path())(node_option(command))
 
 
 @click.group("import")
@@ -44,22 +44,22 @@ def import_() -> None:
 
 
 @import_.command("keepalived")
-@_common
+@_common_options
 def keepalived_(file: str, nodes: Sequence[str]) -> None:
     """FILE is a keepalived.conf, of the first node named: its vrrp instances become groups with their addresses."""
-    name, text = _read(file)
-    made = keepalived.translate(text, nodes, _read_script)
-    if not made.objects:
-        _report(made.left[:_SAMPLE])
+    name, text = _read_input(file)
+    result = keepalived.translate(text, nodes, _read_script)
+    if not result.objects:
+        _report_untranslated(result.skipped[:_SAMPLE_LINES])
         raise Refused(
             f"{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a keepalived.conf,"
             " or the file that it includes"
         )
-    _print(made, name)
+    _print_manifest(result, name)
 
 
 @import_.command("hasys-v5")
-@_common
+@_common_options
 @click.option("--group", default="ha-group", show_default=True, metavar="NAME", help="Name of the group.")
 @click.option("--cluster", default="", metavar="NAME", help="Name of the cluster, to set its profile.")
 @click.option("--device", default="", metavar="PATH", help="The shared disk, with --mount-point.")
@@ -68,19 +68,19 @@ def hasys_v5_(
     file: str, nodes: Sequence[str], group: str, cluster: str, device: str, mount_point: str
 ) -> None:  # fmt: skip
     """FILE is HA_SYS's hasys_variable_opt.sh. It is read, never executed."""
-    name, text = _read(file)
+    name, text = _read_input(file)
     if not hasys_v5.is_settings_file(text):
         raise Refused(f"{name} sets no variable of HA_SYS, so nothing was imported; name its hasys_variable_opt.sh")
-    wanted = hasys_v5.Wanted(group, nodes, cluster, device, mount_point)
-    _print(hasys_v5.translate(text, wanted), name)
+    options = hasys_v5.ImportOptions(group, nodes, cluster, device, mount_point)
+    _print_manifest(hasys_v5.translate(text, options), name)
 
 
-def _read(file: str) -> tuple[str, str]:
+def _read_input(file: str) -> tuple[str, str]:
     """Name and text. Raises ``Refused``."""
-    found = read_all([file])
-    name, text = found[0]
-    if len(found) > 1 or len(text) > LONGEST:
-        raise Refused(f"{file}: expected one settings file of at most {LONGEST >> 10} KiB")
+    inputs = read_manifest_files([file])
+    name, text = inputs[0]
+    if len(inputs) > 1 or len(text) > MAX_INPUT_CHARS:
+        raise Refused(f"{file}: expected one settings file of at most {MAX_INPUT_CHARS >> 10} KiB")
     return name, text
 
 
@@ -90,22 +90,22 @@ def _read_script(path: str) -> str | None:
         if not Path(path).is_file():
             return None
         with Path(path).open("rb") as file:
-            data = file.read(LONGEST)
+            data = file.read(MAX_INPUT_CHARS)
     except (OSError, ValueError):
         return None
     return "" if b"\0" in data else data.decode("utf-8", "replace")
 
 
-def _report(untranslated: Sequence[str]) -> None:
+def _report_untranslated(untranslated: Sequence[str]) -> None:
     for line in untranslated:
-        click.echo(f"not translated: {one_line(line)}", err=True)
+        click.echo(f"not translated: {to_comment_text(line)}", err=True)
 
 
-def _print(made: Imported, source: str) -> None:
+def _print_manifest(result: ImportResult, source: str) -> None:
     """Raises ``Refused`` when what was made is no manifest: a fault of ours or of a name given on the command line."""
-    manifest = made.manifest(source)
+    manifest = result.render_manifest(source)
     load([("what was made", manifest)])
-    _report(made.left)
-    for line in made.notes:
-        click.echo(f"different from now on: {one_line(line)}", err=True)
+    _report_untranslated(result.skipped)
+    for line in result.notes:
+        click.echo(f"different from now on: {to_comment_text(line)}", err=True)
     click.echo(manifest, nl=False)

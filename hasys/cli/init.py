@@ -10,21 +10,21 @@ from pathlib import Path
 import click
 
 from hasys.cli import context, systemd
-from hasys.cli.dooropen import PORT_OPTION, open_door, print_tokens
-from hasys.cli.etcdfiles import PROFILE, access, refuse_unfit
-from hasys.cli.folders import refuse_written, start_command, write_cluster
-from hasys.cli.home import present
+from hasys.cli.dooropen import JOIN_PORT_OPTION, invite_members, print_tokens
+from hasys.cli.etcdfiles import ETCD_PROFILE, access_from_options, check_etcd_compatibility
+from hasys.cli.folders import check_not_written, start_command, write_cluster
+from hasys.cli.home import filter_local_addresses
 from hasys.cli.install import install_service
-from hasys.cli.language import tell
-from hasys.cli.machine import port_taken
-from hasys.cli.seed import Seed, parse_member, placed, plan
+from hasys.cli.language import echo
+from hasys.cli.machine import is_port_in_use
+from hasys.cli.seed import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE, Member, endpoint
-from hasys.files import PUBLIC, write_new
-from hasys.joining.token import DOOR_PORT
+from hasys.files import PUBLIC_MODE, write_new
+from hasys.joining.token import JOIN_PORT
 from hasys.model.errors import HasysError, Refused
 from hasys.model.timing import PROFILES
 
-_MEANS = {
+_POLICY_NOTICES = {
     SAFE: "a lost node is not taken over by itself",
     ARBITER: "a lock on a shared disk decides who goes on; hasys doctor checks the disk on each node",
     ALONE_ALLOWED: "a lost node is taken over, and BOTH serve while only the link between them is cut",
@@ -72,7 +72,7 @@ _MEANS = {
 @click.option("--start/--no-start", "start", default=None,
               help="On a member: start its service and let the others join ('hasys join'). Default: with the default"
                    " folder; on a terminal it asks.")  # fmt: skip
-@PORT_OPTION
+@JOIN_PORT_OPTION
 def init(
     cluster: str | None,
     nodes: Sequence[str],
@@ -105,101 +105,103 @@ def init(
     members = [parse_member(n, "Voter") for n in nodes]
     members += [parse_member(w, "Witness") for w in witnesses]
     members += [parse_member(o, "Observer") for o in observers]
-    members = placed(members, sites)
+    members = assign_sites(members, sites)
     etcd = None
     if store == "etcd":
-        refuse_unfit(profile, policy, sites)
-        etcd, profile = access(etcd_servers, etcd_ca, etcd_cert, etcd_key), PROFILE
+        check_etcd_compatibility(profile, policy, sites)
+        etcd, profile = access_from_options(etcd_servers, etcd_ca, etcd_cert, etcd_key), ETCD_PROFILE
     elif etcd_servers or etcd_ca or etcd_cert or etcd_key:
         raise click.UsageError("--etcd and its files go with --store etcd")
     if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
-        seed, first = plan(cluster, members, profile or "default", policy, arbiter, etcd), None
+        plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd), None
         if out is None:
-            _refuse_elsewhere(seed)
+            _require_local_member(plan)
         start = start if start is not None or out is None else False
-        out = out or context.BASE / cluster
-        refuse_written(seed, out)
-    elif _on_terminal() and etcd is None:
-        from hasys.cli.ask import Wanted, ask_for_cluster
+        out = out or context.CLUSTERS_DIR / cluster
+        check_not_written(plan, out)
+    elif _is_interactive() and etcd is None:
+        from hasys.cli.ask import InitOptions, prompt_for_cluster
 
-        wanted = Wanted(cluster, tuple(members), profile, policy, arbiter, out)
-        seed, out, first = ask_for_cluster(wanted, refuse_written)
+        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out)
+        plan, out, first_group = prompt_for_cluster(options, check_not_written)
     else:
         raise click.UsageError("--cluster, --node and --out are needed (on a terminal, init asks for them)")
-    me = _member_here(seed) if start is not False else None
-    if me and start is None and _on_terminal():
-        what = "Install its service and start it now" if systemd.runs() else "Let the others join from here"
-        me = me if click.confirm(f"This machine is {me.name}. {what}", default=True) else None
-    if me:
-        _refuse_taken(me, door_port or DOOR_PORT)
-    write_cluster(seed, out)
-    _say_what_is_there(seed, out)
-    if first:
-        write_new(out / first.file, first.manifest(seed), PUBLIC)
-    if me:
-        _start(seed, out, me, door_port)
+    local_member = _find_local_member(plan) if start is not False else None
+    if local_member and start is None and _is_interactive():
+        question = "Install its service and start it now" if systemd.is_running() else "Let the others join from here"
+        local_member = (
+            local_member if click.confirm(f"This machine is {local_member.name}. {question}", default=True) else None
+        )
+    if local_member:
+        _check_ports_free(local_member, door_port or JOIN_PORT)
+    write_cluster(plan, out)
+    _print_summary(plan, out)
+    if first_group:
+        write_new(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
+    if local_member:
+        _start_and_invite(plan, out, local_member, door_port)
     else:
-        _say_what_to_copy(seed, out)
-    if first:
-        tell(f"  then: hasys apply -f {out / first.file} --wait")
+        _print_copy_instructions(plan, out)
+    if first_group:
+        echo(f"  then: hasys apply -f {out / first_group.filename} --wait")
 
 
-def _member_here(seed: Seed) -> Member | None:
+def _find_local_member(plan: ClusterPlan) -> Member | None:
     """Which of the members this machine is."""
-    here = [m for m in seed.members if present(m.addresses)]
-    return here[0] if len(here) == 1 else None
+    matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
+    return matches[0] if len(matches) == 1 else None
 
 
-def _refuse_elsewhere(seed: Seed) -> None:
+def _require_local_member(plan: ClusterPlan) -> None:
     """A folder of /etc is for a member's own machine. Raises :class:`Refused`, above all for a wrong address."""
-    if not any(present(m.addresses) for m in seed.members):
+    if not any(filter_local_addresses(m.addresses) for m in plan.members):
         raise Refused(
             "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
         )
 
 
-def _refuse_taken(me: Member, door_port: int) -> None:
+def _check_ports_free(local_member: Member, join_port: int) -> None:
     """Before anything is written. Raises :class:`Refused` when this machine cannot serve at its ports."""
-    address = me.addresses[0]
-    for port in (me.api_port, me.raft_port):
-        if port_taken(address, port):
+    address = local_member.addresses[0]
+    for port in (local_member.api_port, local_member.raft_port):
+        if is_port_in_use(address, port):
             raise Refused(f"{endpoint(address, port)} is in use: stop what uses it (ss -ltnp), or give ADDR:PORT")
-    if port_taken(address, door_port):
-        raise Refused(f"{endpoint(address, door_port)} is in use: choose another --door-port")
+    if is_port_in_use(address, join_port):
+        raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
 
 
-def _start(seed: Seed, out: Path, me: Member, door_port: int | None) -> None:
+def _start_and_invite(plan: ClusterPlan, out: Path, local_member: Member, join_port: int | None) -> None:
     """The service of this machine, and the door for the others."""
-    others = [m.name for m in seed.members if m is not me]
+    others = [m.name for m in plan.members if m is not local_member]
     try:
-        if systemd.runs():
-            install_service(out / me.name, start=True, brief=True)
+        if systemd.is_running():
+            install_service(out / local_member.name, start=True, brief=True)
         else:
-            tell(f"this machine is {me.name}; start it: {start_command(me, out)}")
+            echo(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
         if others:
-            print_tokens(open_door(out, others, door_port))
+            print_tokens(invite_members(out, others, join_port))
     except HasysError as e:
-        rest = f"hasys install --config {out / me.name} --start; hasys invite {' '.join(others)}"
-        raise Refused(f"{e}. The cluster is written to {out}; go on with: {rest}") from None
+        remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
+        raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None
 
 
-def _on_terminal() -> bool:
+def _is_interactive() -> bool:
     return sys.stdin.isatty()
 
 
-def _say_what_is_there(seed: Seed, out: Path) -> None:
-    tell(f"cluster {seed.cluster}: {len(seed.members)} members, {len(seed.voters)} of them vote; written to {out}")
-    if seed.etcd is not None:
-        tell(f"  its state is kept by etcd at {', '.join(seed.etcd.servers)}; 'hasys doctor' on a member tries it")
-    if seed.policy:
-        tell(
-            f"  two nodes, policy {seed.policy}: {_MEANS[seed.policy]} ('hasys docs two-nodes');"
+def _print_summary(plan: ClusterPlan, out: Path) -> None:
+    echo(f"cluster {plan.cluster}: {len(plan.members)} members, {len(plan.voters)} of them vote; written to {out}")
+    if plan.etcd is not None:
+        echo(f"  its state is kept by etcd at {', '.join(plan.etcd.servers)}; 'hasys doctor' on a member tries it")
+    if plan.policy:
+        echo(
+            f"  two nodes, policy {plan.policy}: {_POLICY_NOTICES[plan.policy]} ('hasys docs two-nodes');"
             " --witness NAME=ADDR makes failover automatic and safe"
         )
 
 
-def _say_what_to_copy(seed: Seed, out: Path) -> None:
-    for member in seed.members:
-        tell(f"  on {member.name}: copy {out / member.name}/, then: {start_command(member)}")
-    tell(f"  here: export HASYS_CONTEXT={(out / 'client' / 'client.yaml').resolve()}; hasys status -w")
-    tell(f"  keep {out / 'ca'}/ in a safe place, off the servers")
+def _print_copy_instructions(plan: ClusterPlan, out: Path) -> None:
+    for member in plan.members:
+        echo(f"  on {member.name}: copy {out / member.name}/, then: {start_command(member)}")
+    echo(f"  here: export HASYS_CONTEXT={(out / 'client' / 'client.yaml').resolve()}; hasys status -w")
+    echo(f"  keep {out / 'ca'}/ in a safe place, off the servers")

@@ -14,21 +14,21 @@ import click
 
 from hasys.cli import remains, systemd, unitfiles
 from hasys.cli.context import context_option, context_path
-from hasys.cli.firewall import firewall
-from hasys.cli.language import tell
-from hasys.cli.machine import obstacles
-from hasys.cli.run import roles_of
-from hasys.cli.serving import command_of
+from hasys.cli.firewall import check_firewall
+from hasys.cli.language import echo
+from hasys.cli.machine import find_blocking_problems
+from hasys.cli.run import member_roles
+from hasys.cli.serving import hasys_command
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused
 
 UNIT_DIR = Path("/etc/systemd/system")
 
-HAND_OVER_LIMIT = 3700.0
+HAND_OVER_TIMEOUT_SECONDS = 3700.0
 """Seconds that a stopping node waits for its groups to go: the longest stop time, and what comes with it."""
-_COMMAND_FILES = "command-files"
-_PURPOSE = {
+_COMMAND_FILES_ROLE = "command-files"
+_ROLE_DESCRIPTIONS = {
     "store": "store: consensus, API, controllers",
     "guard": "guard: keeps the lease, fences when it is lost",
     "agent": "agent: runs the resources",
@@ -52,127 +52,133 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
         if write or start or directory:
             raise click.UsageError("--remove stands alone: leave --apply, --start and --command-files out")
         remove_service(load(path), unit_dir)
-        tell(f"left as it is: {load(path).path.parent} (keys and data); 'hasys install --start' uses it again")
+        echo(f"left as it is: {load(path).path.parent} (keys and data); 'hasys install --start' uses it again")
         return
     if write or start:
-        install_service(path, start=start, directory=directory, unit_dir=unit_dir)
+        install_service(path, start=start, command_dir=directory, unit_dir=unit_dir)
         return
     config = load(path)
-    for name, text in units(config, _command_files(config, directory) if directory else "").items():
+    for name, text in render_units(config, _render_command_files_unit(config, directory) if directory else "").items():
         click.echo(f"# {unit_dir / name}\n{text}")
     click.echo("# dry run: nothing was written; add --apply, or --start", err=True)
 
 
 def install_service(
-    path: Path, *, start: bool, directory: Path | None = None, unit_dir: Path | None = None, brief: bool = False
+    path: Path, *, start: bool, command_dir: Path | None = None, unit_dir: Path | None = None, brief: bool = False
 ) -> None:
-    """Write the units of the node of node.yaml; with ``start`` it runs when this returns. ``directory``: of command
+    """Write the units of the node of node.yaml; with ``start`` it runs when this returns. ``command_dir``: of command
     files; ``brief``: name no single unit. Raises ``Refused`` with the mend."""
     unit_dir = unit_dir or UNIT_DIR
     config = load(path)
-    made = units(config, _command_files(config, directory) if directory else "")
-    if start and not systemd.runs():
+    units = render_units(config, _render_command_files_unit(config, command_dir) if command_dir else "")
+    if start and not systemd.is_running():
         raise Refused("systemd does not run on this machine: start the node in the foreground, 'hasys node run'")
     if not os.access(unit_dir, os.W_OK):
         raise Refused(f"{unit_dir}: cannot be written: run 'hasys install --config {path} --start' as root")
-    if directory:
-        directory.mkdir(mode=0o750, parents=True, exist_ok=True)
-    unitfiles.write(made, unit_dir, config.path.parent)
-    for name in () if brief else made:
+    if command_dir:
+        command_dir.mkdir(mode=0o750, parents=True, exist_ok=True)
+    unitfiles.write_units(units, unit_dir, config.path.parent)
+    for name in () if brief else units:
         click.echo(f"{unit_dir / name} written")
     if start:
-        wall = firewall(config.me)
-        if wall is not None and wall.mend:
-            tell(f"look: {wall.found}: {wall.mend}", err=True)
-        for line in obstacles() if config.me.runs_groups else ():
-            tell(f"look: no group can run here: {line}", err=True)
-        systemd.enable_and_start(node_unit(config))
-        tell(f"{node_unit(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
+        firewall_finding = check_firewall(config.me)
+        if firewall_finding is not None and firewall_finding.fix:
+            echo(f"look: {firewall_finding.detail}: {firewall_finding.fix}", err=True)
+        for line in find_blocking_problems() if config.me.runs_groups else ():
+            echo(f"look: no group can run here: {line}", err=True)
+        systemd.enable_and_start(node_unit_name(config))
+        echo(f"{node_unit_name(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
     else:
-        tell(f"now: systemctl daemon-reload && systemctl enable --now {node_unit(config)}")
+        echo(f"now: systemctl daemon-reload && systemctl enable --now {node_unit_name(config)}")
 
 
 def remove_service(config: NodeConfig, unit_dir: Path | None = None) -> None:
     """Stop the node, which hands its groups over, and remove its units. None there: nothing to do. Raises ``Refused``,
     ``TimedOut``; then the units stay."""
     unit_dir = unit_dir or UNIT_DIR
-    parts = [unit for unit in _parts(config) if (unit_dir / unit).exists()]
-    there = [unit for unit in (node_unit(config), *parts) if (unit_dir / unit).exists()]
-    if not there:
-        tell(f"no units of {config.name} in {unit_dir}")
+    role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
+    installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
+    if not installed:
+        echo(f"no units of {config.name} in {unit_dir}")
         return
     if not os.access(unit_dir, os.W_OK):
         raise Refused(f"{unit_dir}: cannot be written: type the same as root")
-    if systemd.runs():
-        last = config.common_stop.timeout if config.common_stop else 0.0
-        systemd.stop_and_disable(node_unit(config), parts, HAND_OVER_LIMIT + last + systemd.PATIENCE)
-    for unit in there:
+    if systemd.is_running():
+        common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
+        systemd.stop_and_disable(
+            node_unit_name(config),
+            role_units,
+            HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout + systemd.TIMEOUT_SECONDS,
+        )
+    for unit in installed:
         (unit_dir / unit).unlink()
-    if systemd.runs():
+    if systemd.is_running():
         systemd.reload()
-        remains.clear(config)
-    tell(f"{node_unit(config)} is stopped and removed")
+        remains.clean_up(config)
+    echo(f"{node_unit_name(config)} is stopped and removed")
 
 
-def forget_changes(config: NodeConfig) -> None:
+def remove_drop_ins(config: NodeConfig) -> None:
     """Remove what 'systemctl edit' made for the units of a node that is gone for good."""
-    for unit in (node_unit(config), *_parts(config)):
+    for unit in (node_unit_name(config), *_role_unit_names(config)):
         shutil.rmtree(UNIT_DIR / f"{unit}.d", ignore_errors=True)
 
 
-def _parts(config: NodeConfig) -> list[str]:
+def _role_unit_names(config: NodeConfig) -> list[str]:
     """Every unit that a node can have beside the one that stands for all."""
-    return [_role_unit(config, role) for role in (*_PURPOSE, _COMMAND_FILES)]
+    return [_role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
 
 
-def node_unit(config: NodeConfig) -> str:
+def node_unit_name(config: NodeConfig) -> str:
     """The unit that stands for the whole node: start it, stop it."""
     return f"hasys-{config.instance}.service"
 
 
-def units(config: NodeConfig, command_files: str = "") -> dict[str, str]:
-    """File name and content of every unit of this member; ``command_files``: the content of one more."""
-    roles = roles_of(config)
-    made = {_role_unit(config, role): _process_unit(config, role) for role in roles}
-    if command_files:
-        made[_role_unit(config, _COMMAND_FILES)] = command_files
-    made[node_unit(config)] = _whole_unit(config, [*roles, *([_COMMAND_FILES] if command_files else [])])
-    return {name: unitfiles.marked(name, text) for name, text in made.items()}
+def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, str]:
+    """File name and content of every unit of this member; ``command_files_unit``: the content of one more."""
+    roles = member_roles(config)
+    units = {_role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
+    if command_files_unit:
+        units[_role_unit_name(config, _COMMAND_FILES_ROLE)] = command_files_unit
+    units[node_unit_name(config)] = _render_node_unit(
+        config, [*roles, *([_COMMAND_FILES_ROLE] if command_files_unit else [])]
+    )
+    return {name: unitfiles.with_header(name, text) for name, text in units.items()}
 
 
-def _role_unit(config: NodeConfig, role: str) -> str:
+def _role_unit_name(config: NodeConfig, role: str) -> str:
     return f"hasys-{config.instance}-{role}.service"
 
 
-def _process_unit(config: NodeConfig, role: str) -> str:
+def _render_role_unit(config: NodeConfig, role: str) -> str:
     after = "network.target"
     if role == "agent":
-        after += f" {_role_unit(config, 'guard')}"
-    order = _BEFORE_THE_NETWORK if role == "guard" else f"After={after}\n"
+        after += f" {_role_unit_name(config, 'guard')}"
+    ordering = _GUARD_ORDERING if role == "guard" else f"After={after}\n"
     return f"""\
 [Unit]
-Description=hasys {_PURPOSE[role]} ({config.name} of {config.cluster})
-{order}PartOf={node_unit(config)}
+Description=hasys {_ROLE_DESCRIPTIONS[role]} ({config.name} of {config.cluster})
+{ordering}PartOf={node_unit_name(config)}
 StartLimitIntervalSec=0
 
 [Service]
 Type=notify
 SyslogIdentifier=hasys
-ExecStart={_quoted(command_of(config, role, "run"))}
+ExecStart={_quote_for_unit(hasys_command(config, role, "run"))}
 Restart=always
-{_RETURN.get(role, "RestartSec=200ms")}
-WatchdogSec={_silence(config, role):g}s
+{_RESTART_SETTINGS.get(role, "RestartSec=200ms")}
+WatchdogSec={_watchdog_seconds(config, role):g}s
 WatchdogSignal=SIGKILL
 KillMode=process
 TimeoutStartSec=infinity
 TimeoutStopSec=10s
-{_LIMITS[role]}
+{_RESOURCE_SETTINGS[role]}
 [Install]
-WantedBy={node_unit(config)}
+WantedBy={node_unit_name(config)}
 """
 
 
-_BEFORE_THE_NETWORK = """\
+_GUARD_ORDERING = """\
 DefaultDependencies=no
 Conflicts=shutdown.target
 Before=network-pre.target shutdown.target
@@ -183,7 +189,7 @@ After=systemd-modules-load.service systemd-sysctl.service systemd-tmpfiles-setup
 """By default a service comes after sysinit.target. On cloud images the network comes *before* that (cloud-init), and
 systemd would break the circle by leaving something out: the network, D-Bus or the guard."""
 
-_STAY = (
+_STOPPED_AFTER_NODE = (
     "network-online.target", "networking.service", "NetworkManager.service", "systemd-networkd.service",
     "remote-fs.target", "dbus.service", "drbd.service", "iscsid.service", "open-iscsi.service", "iscsi.service",
     "multipathd.service", "blk-availability.service", "libvirtd.service", "virtqemud.service", "libvirt-guests.service",
@@ -194,7 +200,7 @@ _STAY = (
 stops it after the node's unit. libvirt-guests would even save a virtual machine, to wake it up over newer data later.
 Not Docker: a group may stop it itself, and that would wait for this order."""
 
-_LIMITS = {
+_RESOURCE_SETTINGS = {
     "store": "OOMScoreAdjust=-500\nLimitNOFILE=65536\nLimitMEMLOCK=infinity\nCPUWeight=1000\n",
     "guard": "OOMScoreAdjust=-1000\nLimitMEMLOCK=infinity\nLimitRTPRIO=99\n"
     "FileDescriptorStoreMax=2\nEnvironment=FDSTORE=2\n",  # the watchdog stays open while it is away: hasys.notify
@@ -204,7 +210,7 @@ _LIMITS = {
 }
 """The guard is the last one to go when memory is short; only the agent's process is stopped, never what it runs."""
 
-_RETURN = {
+_RESTART_SETTINGS = {
     "guard": "RestartSec=0\nExecStopPost=/bin/sh -c 'case $$EXIT_STATUS in 0|KILL) ;; *) sleep 0.2 ;; esac'",
 }
 """How a role is started again where not after a short pause. systemd lets any such pause last up to 250 ms longer (the
@@ -212,52 +218,52 @@ accuracy of its timers, sd_event_add_time(3)); with that a guard that was killed
 the profile ``fast``. It pauses only after it has ended with an error, which would come again."""
 
 
-def _silence(config: NodeConfig, role: str) -> float:
+def _watchdog_seconds(config: NodeConfig, role: str) -> float:
     """Seconds without a sign of life after which systemd kills a process that hangs, and starts it again.
 
     The agent must be back before the guard loses patience with it. When the guard hangs, the kernel has muted the
     addresses long before; a new one fences what is left. A store may wait for a slow disk.
     """
-    agent = config.seed_timing().agent_grace / 2
-    return {"agent": agent, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
+    agent_timeout = config.seed_timing().agent_grace / 2
+    return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
 
 
-def _command_files(config: NodeConfig, directory: Path) -> str:
+def _render_command_files_unit(config: NodeConfig, directory: Path) -> str:
     if not config.me.runs_groups:
         raise Refused(f"--command-files: {config.name} is a witness, there is nothing to move on it")
-    context = context_path().resolve()
-    if not context.is_file():
-        raise Refused(f"--command-files: {context}: no client settings there: name them with --context FILE")
-    command = [sys.executable, "-P", "-m", "hasys", "--context", str(context), "command-files"]
+    settings_path = context_path().resolve()
+    if not settings_path.is_file():
+        raise Refused(f"--command-files: {settings_path}: no client settings there: name them with --context FILE")
+    command = [sys.executable, "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]
     return f"""\
 [Unit]
 Description=hasys command files in {directory} ({config.name} of {config.cluster})
-After={_role_unit(config, "agent")}
-PartOf={node_unit(config)}
+After={_role_unit_name(config, "agent")}
+PartOf={node_unit_name(config)}
 StartLimitIntervalSec=0
 
 [Service]
 SyslogIdentifier=hasys
-ExecStart={_quoted([*command, "--directory", str(directory.resolve()), "--node", config.name])}
+ExecStart={_quote_for_unit([*command, "--directory", str(directory.resolve()), "--node", config.name])}
 Restart=always
 RestartSec=5s
 
 [Install]
-WantedBy={node_unit(config)}
+WantedBy={node_unit_name(config)}
 """
 
 
-def _whole_unit(config: NodeConfig, parts: Sequence[str]) -> str:
-    wants = " ".join(_role_unit(config, part) for part in parts)
-    stop = command_of(config, "node", "hand-over")
-    last = config.common_stop.timeout if config.common_stop else 0.0
-    hand_over = f"ExecStop={_quoted(stop)}\nTimeoutStopSec={HAND_OVER_LIMIT + last:g}s\n"
-    what = "node: stopping it hands its groups over first" if config.me.runs_groups else "witness"
+def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
+    wants = " ".join(_role_unit_name(config, role) for role in roles)
+    stop_command = hasys_command(config, "node", "hand-over")
+    common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
+    hand_over = f"ExecStop={_quote_for_unit(stop_command)}\nTimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
+    description = "node: stopping it hands its groups over first" if config.me.runs_groups else "witness"
     return f"""\
 [Unit]
-Description=hasys {what} ({config.name} of {config.cluster})
+Description=hasys {description} ({config.name} of {config.cluster})
 Wants={wants} network-online.target virt-guest-shutdown.target
-After={wants} {" ".join(_STAY)}
+After={wants} {" ".join(_STOPPED_AFTER_NODE)}
 
 [Service]
 Type=oneshot
@@ -270,5 +276,5 @@ WantedBy=multi-user.target
 """
 
 
-def _quoted(command: list[str]) -> str:
+def _quote_for_unit(command: list[str]) -> str:
     return shlex.join(command).replace("%", "%%")

@@ -9,13 +9,13 @@ import click
 from google.protobuf.message import Message
 from rich.text import Text
 
-from hasys.api.schema.convert import show_time
-from hasys.cli.language import told
-from hasys.cli.output import picked, print_all, print_json, print_table
-from hasys.cli.session import talk
+from hasys.api.schema.convert import format_time
+from hasys.cli.language import translate
+from hasys.cli.output import pick_fields, print_all, print_json, print_table
+from hasys.cli.session import run_with_client
 from hasys.v1 import api_pb2 as api
 
-_LISTS: Mapping[str, tuple[str, ...]] = {
+_JSON_LIST_FIELDS: Mapping[str, tuple[str, ...]] = {
     "interfaces": ("name", "link", "speed", "mac", "addresses"),
     "disks": (
         "path", "stable", "kind", "size", "model", "file_system", "label", "uuid", "mounted", "parent",
@@ -26,81 +26,94 @@ _LISTS: Mapping[str, tuple[str, ...]] = {
 }  # fmt: skip
 
 
-def show(node: str, paths: Sequence[str], output: str) -> None:
+def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
     """Print it. With paths: what is there, and nothing else."""
-    found = talk(lambda cluster: cluster.inventory(node, paths))
+    inventory = run_with_client(lambda cluster: cluster.inventory(node, paths))
     if output == "json":
-        print_json(as_json(found))
+        print_json(inventory_json(inventory))
         return
     if paths:
-        print_table(("PATH", "WHAT"), [[one.path, _what(one)] for one in found.paths])
+        print_table(("PATH", "WHAT"), [[entry.path, _describe_path(entry)] for entry in inventory.paths])
         return
-    for heading, rows in _tables(found):
+    for heading, rows in _build_tables(inventory):
         print_table(heading, rows)
         click.echo()
-    units = [unit.name.removesuffix(".service") for unit in found.units]
-    for what, names in (("services", units), ("users", found.users), ("DRBD", found.drbd)):
+    units = [unit.name.removesuffix(".service") for unit in inventory.units]
+    for label, names in (("services", units), ("users", inventory.users), ("DRBD", inventory.drbd)):
         if names:
-            print_all([Text(f"{told(what)}: {', '.join(names)}")])
-    for line in found.missing:
-        click.echo(told(f"not found out: {line}"), err=True)
+            print_all([Text(f"{translate(label)}: {', '.join(names)}")])
+    for line in inventory.missing:
+        click.echo(translate(f"not found out: {line}"), err=True)
 
 
-def as_json(found: api.InventoryResponse) -> dict[str, Any]:
+def inventory_json(inventory: api.InventoryResponse) -> dict[str, Any]:
     """For scripts: docs/reference/json.md."""
     return {
-        "node": found.node,
-        "time": show_time(found.time),
-        **{_camel(name): [_plain(one, fields) for one in getattr(found, name)] for name, fields in _LISTS.items()},
-        "users": list(found.users),
-        "drbd": list(found.drbd),
-        "settings": found.settings,
-        "missing": list(found.missing),
+        "node": inventory.node,
+        "time": format_time(inventory.time),
+        **{
+            _json_name(name): [_entry_json(entry, fields) for entry in getattr(inventory, name)]
+            for name, fields in _JSON_LIST_FIELDS.items()
+        },
+        "users": list(inventory.users),
+        "drbd": list(inventory.drbd),
+        "settings": inventory.settings,
+        "missing": list(inventory.missing),
     }
 
 
-def _camel(name: str) -> str:
+def _json_name(name: str) -> str:
     return api.InventoryResponse.DESCRIPTOR.fields_by_name[name].json_name
 
 
-def _plain(one: Message, fields: Sequence[str]) -> dict[str, Any]:
-    values = picked(one, *fields)
+def _entry_json(entry: Message, fields: Sequence[str]) -> dict[str, Any]:
+    values = pick_fields(entry, *fields)
     return {name: list(value) if name == "addresses" else value for name, value in values.items()}
 
 
-def _what(one: api.PathFacts) -> str:
-    return f"{told(one.kind) or '-'}{', ' + told('executable') if one.executable else ''}"
+def _describe_path(entry: api.PathFacts) -> str:
+    return f"{translate(entry.kind) or '-'}{', ' + translate('executable') if entry.executable else ''}"
 
 
-def _tables(found: api.InventoryResponse) -> list[tuple[tuple[str, ...], list[list[str]]]]:
+def _build_tables(inventory: api.InventoryResponse) -> list[tuple[tuple[str, ...], list[list[str]]]]:
     interfaces = [
-        [one.name, "up" if one.link else "down", f"{one.speed} Mbit/s" if one.speed else "-", ", ".join(one.addresses)]
-        for one in found.interfaces
+        [
+            entry.name,
+            "up" if entry.link else "down",
+            f"{entry.speed} Mbit/s" if entry.speed else "-",
+            ", ".join(entry.addresses),
+        ]
+        for entry in inventory.interfaces
     ]
     disks = [
         [
-            one.path,
-            one.kind,
-            size_of(one.size),
-            one.file_system or "-",
-            one.mounted or "-",
-            one.model or "-",
-            one.stable,
+            entry.path,
+            entry.kind,
+            format_size(entry.size),
+            entry.file_system or "-",
+            entry.mounted or "-",
+            entry.model or "-",
+            entry.stable,
         ]
-        for one in found.disks
+        for entry in inventory.disks
     ]
-    used = [
-        [one.point, one.type, size_of(one.size), f"{100 * (1 - one.free / one.size):.0f}%" if one.size else "-"]
-        for one in found.file_systems
+    file_systems = [
+        [
+            entry.point,
+            entry.type,
+            format_size(entry.size),
+            f"{100 * (1 - entry.free / entry.size):.0f}%" if entry.size else "-",
+        ]
+        for entry in inventory.file_systems
     ]
     return [
         (("INTERFACE", "LINK", "SPEED", "ADDRESSES"), interfaces),
         (("DISK", "KIND", "SIZE", "HOLDS", "MOUNTED", "MODEL", "STABLE NAME"), disks),
-        (("MOUNTED", "TYPE", "SIZE", "USED"), used),
+        (("MOUNTED", "TYPE", "SIZE", "USED"), file_systems),
     ]
 
 
-def size_of(size: int) -> str:
+def format_size(size: int) -> str:
     """``931.5 GiB``."""
     amount, units = float(size), ["B", "KiB", "MiB", "GiB", "TiB"]
     while amount >= 1024 and len(units) > 1:

@@ -18,24 +18,24 @@ import click
 import yaml
 
 from hasys.cli import context, systemd
-from hasys.cli.home import present
+from hasys.cli.home import filter_local_addresses
 from hasys.cli.install import install_service
-from hasys.cli.joinstate import state
-from hasys.cli.language import tell
-from hasys.cli.machine import port_taken
-from hasys.cli.seed import servers
+from hasys.cli.joinstate import wait_for_cluster
+from hasys.cli.language import echo
+from hasys.cli.machine import is_port_in_use
+from hasys.cli.seed import api_endpoints
 from hasys.config import NodeConfig, endpoint
 from hasys.config.reading import load
-from hasys.files import PUBLIC, alone, replace_file, sync_names, write_new
-from hasys.joining.ask import Introduction, Used, Visitor, ask
-from hasys.joining.token import Token, parse
+from hasys.files import PUBLIC_MODE, exclusive_lock, replace_file, sync_directory, write_new
+from hasys.joining.ask import JoinHandler, JoinOffer, TokenUsed, fetch_files
+from hasys.joining.token import JoinToken, parse_token
 from hasys.model.errors import Refused
 
-CLOCK_OFF, CLOCK_DIFFERS = 3600.0, 30.0
+MAX_CLOCK_SKEW_SECONDS, WARN_CLOCK_SKEW_SECONDS = 3600.0, 30.0
 """Seconds between this clock and the other machine's: from the first on it is refused, from the second on told."""
-MARK = "joined"
+MARKER_FILE = "joined"
 """File of a member's folder: which attempt brought it, and whether the other side knows that it is here."""
-_DRAFT = ".join-"
+_STAGING_PREFIX = ".join-"
 
 
 @click.command()
@@ -49,128 +49,136 @@ def join(token: str | None, home: Path | None) -> None:
     the service and starts it. Interrupted, the same line goes on. Without TOKEN it asks, and no list of processes shows
     the secret.
     """
-    wanted = parse(token or click.prompt("Token"))
+    parsed_token = parse_token(token or click.prompt("Token"))
     if home is None and os.geteuid() != 0:
         raise Refused("only root can install the service of a node: type it as root, or with sudo")
-    config = Newcomer(wanted, home).settle()
-    _serve(config)
+    config = JoinAttempt(parsed_token, home).run()
+    _start_member(config)
 
 
-class Newcomer:
+class JoinAttempt:
     """One machine with one token."""
 
-    def __init__(self, token: Token, home: Path | None) -> None:
-        self._token, self._home = token, home
-        self._id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
-        self._number = secrets.token_hex(16)
-        self._folder: Path | None = None
+    def __init__(self, token: JoinToken, cluster_dir: Path | None) -> None:
+        self._token, self._cluster_dir = token, cluster_dir
+        self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
+        self._client_id = secrets.token_hex(16)
+        self._member_dir: Path | None = None
 
-    def settle(self) -> NodeConfig:
+    def run(self) -> NodeConfig:
         """The member's folder is here, whole, and nowhere else. Raises ``HasysError``; then nothing is here, or what
         the same line goes on with."""
-        base = self._home.parent if self._home else context.BASE
+        base = self._cluster_dir.parent if self._cluster_dir else context.CLUSTERS_DIR
         base.mkdir(mode=0o755, parents=True, exist_ok=True)
-        with alone(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
-            places = self._home.glob("*") if self._home else base.glob("*/*")
-            for folder in places:
-                mark = Mark.read(folder)
-                if mark and mark.token == self._id and (folder / "node.yaml").exists():
-                    self._folder, self._number = folder, mark.number
-                    if mark.known:
-                        return load(folder)
+        with exclusive_lock(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
+            candidates = self._cluster_dir.glob("*") if self._cluster_dir else base.glob("*/*")
+            for directory in candidates:
+                marker = JoinMarker.read(directory)
+                if marker and marker.token_id == self._token_id and (directory / "node.yaml").exists():
+                    self._member_dir, self._client_id = directory, marker.client_id
+                    if marker.confirmed:
+                        return load(directory)
             try:
-                asyncio.run(ask(self._token, Visitor(self._number, self._check, self._save)))
-            except Used:
-                self._forget()
+                asyncio.run(
+                    fetch_files(self._token, JoinHandler(self._client_id, self._check_machine, self._save_files))
+                )
+            except TokenUsed:
+                self._discard_files()
                 raise
-            assert self._folder is not None, "the door knows our number by what is written there"
-            Mark(self._id, self._number, known=True).write(self._folder)
-            (self._folder.parent / "client" / MARK).unlink(missing_ok=True)
-            return load(self._folder)
+            assert self._member_dir is not None, "the door knows our number by what is written there"
+            JoinMarker(self._token_id, self._client_id, confirmed=True).write(self._member_dir)
+            (self._member_dir.parent / "client" / MARKER_FILE).unlink(missing_ok=True)
+            return load(self._member_dir)
 
-    def _check(self, met: Introduction) -> None:
+    def _check_machine(self, introduction: JoinOffer) -> None:
         """Is this the right machine, in a state to be the member? Raises :class:`Refused`."""
-        if met.manager:
+        if introduction.manager:
             raise Refused("this token lets a web manager in: paste it there, or type 'hasys manager join TOKEN'")
-        if not present(met.addresses):
+        if not filter_local_addresses(introduction.addresses):
             raise Refused(
-                f"this machine has no address of {met.member} ({', '.join(met.addresses)}): type the line on"
-                f" {met.member}, or give this machine its address first"
+                f"this machine has no address of {introduction.member} ({', '.join(introduction.addresses)}): type the line on"
+                f" {introduction.member}, or give this machine its address first"
             )
-        off = time.time() - met.time
-        if abs(off) > CLOCK_OFF:
+        skew = time.time() - introduction.time
+        if abs(skew) > MAX_CLOCK_SKEW_SECONDS:
             raise Refused(
-                f"the clocks differ by {_span(off)}: here it is {_clock(time.time())}, at {self._token.address}"
-                f" {_clock(met.time)}: set the wrong one (timedatectl), certificates depend on it"
+                f"the clocks differ by {_format_skew(skew)}: here it is {_format_utc(time.time())}, at {self._token.address}"
+                f" {_format_utc(introduction.time)}: set the wrong one (timedatectl), certificates depend on it"
             )
-        if abs(off) > CLOCK_DIFFERS:
-            tell(f"look: the clocks differ by {_span(off)}: run an NTP client on both machines", err=True)
-        home = self._home_of(met)
-        for folder in (home / met.member, home / "client"):
-            if folder.exists() and not _replaceable(folder):
+        if abs(skew) > WARN_CLOCK_SKEW_SECONDS:
+            echo(f"look: the clocks differ by {_format_skew(skew)}: run an NTP client on both machines", err=True)
+        cluster_dir = self._cluster_dir_for(introduction)
+        for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
+            if directory.exists() and not _is_replaceable(directory):
                 raise Refused(
-                    f"{folder} exists: this machine was set up before; 'hasys leave' takes it out of its cluster,"
+                    f"{directory} exists: this machine was set up before; 'hasys leave' takes it out of its cluster,"
                     " or remove the folder if nothing needs it"
                 )
-        taken = [endpoint(a, port) for a in met.addresses for port in met.ports if port_taken(a, port)]
-        if taken:
-            raise Refused(f"{', '.join(taken)} in use by another program: stop it (ss -ltnp), then type the line again")
+        ports_in_use = [
+            endpoint(a, port) for a in introduction.addresses for port in introduction.ports if is_port_in_use(a, port)
+        ]
+        if ports_in_use:
+            raise Refused(
+                f"{', '.join(ports_in_use)} in use by another program: stop it (ss -ltnp), then type the line again"
+            )
 
-    def _home_of(self, met: Introduction) -> Path:
-        return self._home or context.BASE / met.cluster
+    def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
+        return self._cluster_dir or context.CLUSTERS_DIR / introduction.cluster
 
-    def _save(self, met: Introduction, files: dict[str, str]) -> None:
+    def _save_files(self, introduction: JoinOffer, files: dict[str, str]) -> None:
         """On disk when this returns, or nothing of it is here."""
-        home = self._home_of(met)
-        home.mkdir(mode=0o755, exist_ok=True)
-        for left in home.glob(f"{_DRAFT}*"):
-            shutil.rmtree(left, ignore_errors=True)
-        draft = Path(tempfile.mkdtemp(prefix=_DRAFT, dir=home))
+        cluster_dir = self._cluster_dir_for(introduction)
+        cluster_dir.mkdir(mode=0o755, exist_ok=True)
+        for leftover in cluster_dir.glob(f"{_STAGING_PREFIX}*"):
+            shutil.rmtree(leftover, ignore_errors=True)
+        staging_dir = Path(tempfile.mkdtemp(prefix=_STAGING_PREFIX, dir=cluster_dir))
         try:
-            self._write(draft, met, files)
-            for name in ("client", met.member):  # the member's last: where it is, all is
-                shutil.rmtree(home / name, ignore_errors=True)
-                (draft / name).rename(home / name)
-            sync_names(home)
-            sync_names(home.parent)
+            self._write_staging(staging_dir, introduction, files)
+            for name in ("client", introduction.member):  # the member's last: where it is, all is
+                shutil.rmtree(cluster_dir / name, ignore_errors=True)
+                (staging_dir / name).rename(cluster_dir / name)
+            sync_directory(cluster_dir)
+            sync_directory(cluster_dir.parent)
         except OSError as e:
-            raise Refused(f"{e.filename or home}: {e.strerror}: nothing was kept, the token stays good") from None
+            raise Refused(
+                f"{e.filename or cluster_dir}: {e.strerror}: nothing was kept, the token stays good"
+            ) from None
         finally:
-            shutil.rmtree(draft, ignore_errors=True)
+            shutil.rmtree(staging_dir, ignore_errors=True)
             with suppress(OSError):  # unless something is in it
-                home.rmdir()
-        self._folder = home / met.member
+                cluster_dir.rmdir()
+        self._member_dir = cluster_dir / introduction.member
 
-    def _write(self, draft: Path, met: Introduction, files: dict[str, str]) -> None:
-        for name in (met.member, "client"):
-            (draft / name).mkdir(mode=0o755)
-            Mark(self._id, self._number, known=False).write(draft / name)
+    def _write_staging(self, staging_dir: Path, introduction: JoinOffer, files: dict[str, str]) -> None:
+        for name in (introduction.member, "client"):
+            (staging_dir / name).mkdir(mode=0o755)
+            JoinMarker(self._token_id, self._client_id, confirmed=False).write(staging_dir / name)
         for name, text in files.items():
-            write_new(draft / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC)
-        config = load(draft / met.member)
+            write_new(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
+        config = load(staging_dir / introduction.member)
         if "client/client.yaml" not in files:
-            write_new(draft / "client" / "client.yaml", _reading(config), PUBLIC)
-        for name in (met.member, "client"):
-            sync_names(draft / name)
+            write_new(staging_dir / "client" / "client.yaml", _render_read_only_settings(config), PUBLIC_MODE)
+        for name in (introduction.member, "client"):
+            sync_directory(staging_dir / name)
 
-    def _forget(self) -> None:
+    def _discard_files(self) -> None:
         """Another machine has the folder: what is here is worth nothing."""
-        if self._folder is not None:
-            home = self._folder.parent
-            for folder in (self._folder, home / "client"):
-                if _replaceable(folder):
-                    shutil.rmtree(folder, ignore_errors=True)
+        if self._member_dir is not None:
+            cluster_dir = self._member_dir.parent
+            for directory in (self._member_dir, cluster_dir / "client"):
+                if _is_replaceable(directory):
+                    shutil.rmtree(directory, ignore_errors=True)
             with suppress(OSError):
-                home.rmdir()
+                cluster_dir.rmdir()
 
 
-def _reading(config: NodeConfig) -> str:
+def _render_read_only_settings(config: NodeConfig) -> str:
     """Client settings with the member's own certificate, which may read and change nothing."""
-    own = f"../{config.name}"
+    member_dir = f"../{config.name}"
     settings = {
         "cluster": config.cluster,
-        "servers": servers(config.members),
-        "tls": {"ca": f"{own}/ca.crt", "certificate": f"{own}/node.crt", "key": f"{own}/node.key"},
+        "servers": api_endpoints(config.members),
+        "tls": {"ca": f"{member_dir}/ca.crt", "certificate": f"{member_dir}/node.crt", "key": f"{member_dir}/node.key"},
     }
     return f"# To look at the cluster with the certificate of {config.name}.\n" + yaml.safe_dump(
         settings, sort_keys=False
@@ -178,54 +186,57 @@ def _reading(config: NodeConfig) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class JoinMarker:
     """Which attempt brought a folder."""
 
-    token: str
+    token_id: str
     """Names the token without telling it."""
-    number: str
-    known: bool
+    client_id: str
+    confirmed: bool
     """The door knows that the folder is here, and has removed its own."""
 
-    def write(self, folder: Path) -> None:
+    def write(self, directory: Path) -> None:
         """Durable when this returns. Raises ``OSError``."""
-        replace_file(folder / MARK, f"{self.token} {self.number} {'known' if self.known else 'unknown'}\n".encode())
+        replace_file(
+            directory / MARKER_FILE,
+            f"{self.token_id} {self.client_id} {'known' if self.confirmed else 'unknown'}\n".encode(),
+        )
 
     @classmethod
-    def read(cls, folder: Path) -> Mark | None:
+    def read(cls, directory: Path) -> JoinMarker | None:
         """None: no attempt brought it."""
         try:
-            token, number, known = (folder / MARK).read_text("ascii").split()
+            token_id, client_id, state = (directory / MARKER_FILE).read_text("ascii").split()
         except (OSError, ValueError):
             return None
-        return cls(token, number, known == "known")
+        return cls(token_id, client_id, state == "known")
 
 
-def _replaceable(folder: Path) -> bool:
+def _is_replaceable(directory: Path) -> bool:
     """Left by an attempt that did not end: nothing ever ran with it."""
-    mark = Mark.read(folder)
-    return mark is not None and not mark.known
+    marker = JoinMarker.read(directory)
+    return marker is not None and not marker.confirmed
 
 
-def _span(seconds: float) -> str:
+def _format_skew(seconds: float) -> str:
     seconds = abs(seconds)
-    for size, word in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
+    for size, unit in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
         if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {word}"
+            return f"{seconds / size:.0f} {unit}"
     return f"{seconds:.0f} seconds"
 
 
-def _clock(moment: float) -> str:
-    return datetime.datetime.fromtimestamp(moment, datetime.UTC).strftime("%Y-%m-%d %H:%M UTC")
+def _format_utc(unix_time: float) -> str:
+    return datetime.datetime.fromtimestamp(unix_time, datetime.UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
-def _serve(config: NodeConfig) -> None:
+def _start_member(config: NodeConfig) -> None:
     """From a folder to a running member."""
-    folder = config.path.parent
-    tell(f"this machine is {config.name} of cluster {config.cluster}; its keys are in {folder} and nowhere else")
-    if not systemd.runs():
+    directory = config.path.parent
+    echo(f"this machine is {config.name} of cluster {config.cluster}; its keys are in {directory} and nowhere else")
+    if not systemd.is_running():
         verb = "node" if config.me.runs_groups else "witness"
-        tell(f"systemd does not run here; start it with: hasys {verb} run --config {config.path}")
+        echo(f"systemd does not run here; start it with: hasys {verb} run --config {config.path}")
         return
     install_service(config.path, start=True, brief=True)
-    tell(state(config))
+    echo(wait_for_cluster(config))

@@ -12,12 +12,12 @@ from typing import Any, NoReturn
 import click
 
 from hasys.cli import exits
-from hasys.cli.language import told
+from hasys.cli.language import translate
 from hasys.model.errors import HasysError
 
 
 @dataclass(frozen=True, slots=True)
-class Lazy:
+class LazyCommand:
     """Where a command lives, and the line that ``--help`` shows for it without importing it."""
 
     module: str
@@ -31,54 +31,54 @@ class Lazy:
         return command
 
 
-class Accommodating(click.Command):
+class KubectlFlagsCommand(click.Command):
     """Takes flags also as kubectl users write them: ``--wait=false``, ``--dry-run=server``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """As others do, after such words were brought into our form."""
         flags = {
             name
-            for one in self.params
-            if isinstance(one, click.Option) and one.is_flag
-            for name in (*one.opts, *one.secondary_opts)
+            for param in self.params
+            if isinstance(param, click.Option) and param.is_flag
+            for name in (*param.opts, *param.secondary_opts)
         }
-        return super().parse_args(ctx, [word for arg in args if (word := _flag(arg, flags))])
+        return super().parse_args(ctx, [normalized for arg in args if (normalized := _normalize_flag(arg, flags))])
 
 
-def _flag(word: str, flags: Container[str]) -> str:
+def _normalize_flag(arg: str, flags: Container[str]) -> str:
     """The flag that ``--flag=value`` stands for; empty: none."""
-    name, equals, value = word.partition("=")
+    name, equals, value = arg.partition("=")
     if not equals or name not in flags:
-        return word
+        return arg
     if value in ("false", "none"):
         return "--no-wait" if name == "--wait" and "--no-wait" in flags else ""
-    return name if value in ("true", "client", "server") else word
+    return name if value in ("true", "client", "server") else arg
 
 
 class LazyGroup(click.Group):
     """The root of the commands: lazy, sorted into sections, and the one place where errors become exit statuses."""
 
     def __init__(
-        self, *args: Any, table: Mapping[str, Lazy], elsewhere: Mapping[str, str] | None = None, **kwargs: Any
+        self, *args: Any, table: Mapping[str, LazyCommand], suggestions: Mapping[str, str] | None = None, **kwargs: Any
     ) -> None:
-        """``elsewhere``: words that other programs have for it, and what to type here."""
+        """``suggestions``: words that other programs have for it, and what to type here."""
         super().__init__(*args, **kwargs)
-        self.table, self.elsewhere = table, elsewhere or {}
+        self.table, self.suggestions = table, suggestions or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.table)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        lazy = self.table.get(cmd_name)
-        return lazy.load() if lazy else None
+        entry = self.table.get(cmd_name)
+        return entry.load() if entry else None
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
         """Commands by the table, which costs no import, then options."""
         from click.shell_completion import CompletionItem
 
-        found = [(name, lazy.summary) for name, lazy in self.table.items() if name.startswith(incomplete)]
+        matches = [(name, entry.summary) for name, entry in self.table.items() if name.startswith(incomplete)]
         return [
-            *(CompletionItem(name, help=summary) for name, summary in found),
+            *(CompletionItem(name, help=summary) for name, summary in matches),
             *click.Command.shell_complete(self, ctx, incomplete),
         ]
 
@@ -91,13 +91,13 @@ class LazyGroup(click.Group):
                 ctx.exit()
             args = [*args[1:], "--help"]
         if args[0] not in self.table and not args[0].startswith("-"):
-            hint = self.elsewhere.get(args[0])
-            ctx.fail(f"no such command: {args[0]!r}" + (f": {hint}" if hint else _nearest(args[0], self.table)))
+            hint = self.suggestions.get(args[0])
+            ctx.fail(f"no such command: {args[0]!r}" + (f": {hint}" if hint else _suggest_command(args[0], self.table)))
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for section in dict.fromkeys(lazy.section for lazy in self.table.values()):
-            rows = [(name, lazy.summary) for name, lazy in self.table.items() if lazy.section == section]
+        for section in dict.fromkeys(entry.section for entry in self.table.values()):
+            rows = [(name, entry.summary) for name, entry in self.table.items() if entry.section == section]
             with formatter.section(section):
                 formatter.write_dl(rows)
 
@@ -113,43 +113,45 @@ class LazyGroup(click.Group):
         try:
             result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         except HasysError as error:
-            exit_with(error)
+            exit_with_error(error)
         except click.UsageError as error:
-            said = _readable(f"Error: {told(error.format_message(), err=True)}").removeprefix("Error: ")
-            click.UsageError(said, error.ctx).show()
-            _end(exits.USAGE)
+            message = _wrap_for_terminal(f"Error: {translate(error.format_message(), err=True)}").removeprefix(
+                "Error: "
+            )
+            click.UsageError(message, error.ctx).show()
+            _exit(exits.USAGE)
         except click.ClickException as error:
-            _end(exits.REFUSED, error.format_message())
+            _exit(exits.REFUSED, error.format_message())
         except click.Abort as abort:
             if isinstance(abort.__cause__, KeyboardInterrupt):
-                _end(exits.INTERRUPTED)
-            _end(exits.REFUSED, "not confirmed: nothing was done")
+                _exit(exits.INTERRUPTED)
+            _exit(exits.REFUSED, "not confirmed: nothing was done")
         except BrokenPipeError:
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             sys.exit(exits.REFUSED)
         except OSError as error:
-            exit_with(error)
+            exit_with_error(error)
         except Exception as error:
             if os.environ.get("HASYS_DEBUG"):
                 raise
-            _end(exits.REFUSED, f"internal error: {type(error).__name__}: {error}; HASYS_DEBUG=1 shows where")
+            _exit(exits.REFUSED, f"internal error: {type(error).__name__}: {error}; HASYS_DEBUG=1 shows where")
         sys.exit(result if isinstance(result, int) else exits.DONE)
 
 
-def exit_with(error: HasysError | OSError) -> NoReturn:
+def exit_with_error(error: HasysError | OSError) -> NoReturn:
     """Print the error, and end the process with the exit status that belongs to it."""
     if isinstance(error, HasysError):
-        _end(exits.status_of(error), str(error))
-    _end(exits.REFUSED, _os_error(error))
+        _exit(exits.exit_code_for(error), str(error))
+    _exit(exits.REFUSED, _format_os_error(error))
 
 
-def _end(status: int, message: str = "") -> NoReturn:
+def _exit(status: int, message: str = "") -> NoReturn:
     if message:
-        click.echo(_readable(f"hasys: {told(message, err=True)}"), err=True)
+        click.echo(_wrap_for_terminal(f"hasys: {translate(message, err=True)}"), err=True)
     sys.exit(status)
 
 
-def _readable(message: str) -> str:
+def _wrap_for_terminal(message: str) -> str:
     """On a terminal no word is cut at its edge; elsewhere a line stays a line."""
     if not sys.stderr.isatty():
         return message
@@ -161,12 +163,12 @@ def _readable(message: str) -> str:
     return "\n".join(line.plain.rstrip() for line in lines)
 
 
-def _os_error(error: OSError) -> str:
+def _format_os_error(error: OSError) -> str:
     return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
 
 
-def _nearest(word: str, known: Mapping[str, Lazy]) -> str:
+def _suggest_command(name: str, commands: Mapping[str, LazyCommand]) -> str:
     import difflib  # only on a mistake
 
-    close = difflib.get_close_matches(word, known, n=1)
-    return f"; did you mean {close[0]!r}?" if close else ""
+    matches = difflib.get_close_matches(name, commands, n=1)
+    return f"; did you mean {matches[0]!r}?" if matches else ""

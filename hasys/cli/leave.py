@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import click
 
 from hasys.api.schema.kinds import wrap
-from hasys.cli.install import forget_changes, remove_service
-from hasys.cli.language import tell
-from hasys.cli.localnode import local_node
+from hasys.cli.install import remove_drop_ins, remove_service
+from hasys.cli.language import echo
+from hasys.cli.localnode import load_local_config
 from hasys.cli.operate import run_operation
 from hasys.config import NodeConfig
 from hasys.model.errors import Conflict, HasysError, Refused, TimedOut
@@ -26,12 +26,12 @@ from hasys.v1 import objects_pb2 as pb
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-REASON = "leave"
-MOVE = 600.0
+DRAIN_REASON = "leave"
+DRAIN_TIMEOUT_SECONDS = 600.0
 """Seconds for the groups to go elsewhere."""
-LET_GO = 60.0
+RELEASE_TIMEOUT_SECONDS = 60.0
 """Seconds until nothing of a group that went is here any more."""
-_LOOK = 0.2
+_POLL_SECONDS = 0.2
 
 
 @click.command()
@@ -45,7 +45,7 @@ def leave(path: Path | None, yes: bool) -> None:
     removed, and so are its keys and data. Refused when the others would have no majority, or nowhere to run the groups.
     Interrupted, the same command goes on.
     """
-    config = local_node(path)
+    config = load_local_config(path)
     if entries := Quarantine(config.quarantine_index).entries():
         raise Refused(
             f"{config.name} still has quarantined data ({', '.join(entry.id for entry in entries)}); export what you"
@@ -54,43 +54,45 @@ def leave(path: Path | None, yes: bool) -> None:
     if not yes:
         question = f"{config.name} leaves cluster {config.cluster}: its keys and data here are removed. Go on"
         click.confirm(question, abort=True, err=True)
-    asyncio.run(_leave(config))
+    asyncio.run(_remove_from_cluster(config))
     remove_service(config)
-    if RoleLock(config.run_dir, "store").held() or RoleLock(config.run_dir, "agent").held():
+    if RoleLock(config.run_dir, "store").is_held() or RoleLock(config.run_dir, "agent").is_held():
         raise Refused(
             f"{config.name} is no member any more, but still runs here: stop it, then type 'hasys leave' again"
         )
-    forget_changes(config)
-    _remove_keys(config)
+    remove_drop_ins(config)
+    _remove_member_files(config)
 
 
-async def _leave(config: NodeConfig) -> None:
+async def _remove_from_cluster(config: NodeConfig) -> None:
     from hasys.api.client import Client, load_context
 
     name, settings = config.name, config.path.parent.parent / "client" / "client.yaml"
-    who = load_context(settings)
-    if who.certificate.resolve() == config.certificate.resolve():
+    client_context = load_context(settings)
+    if client_context.certificate.resolve() == config.certificate.resolve():
         raise Refused(
             f"{name} has no administrator's certificate: type 'hasys member remove {name}' on a server, then"
             f" 'hasys install --remove --config {config.path}' here"
         )
-    async with Client(who) as client:
+    async with Client(client_context) as client:
         members = (await client.members()).members
         if all(view.name != name for view in members):
             return  # an earlier attempt came so far
         groups = [o.group for o in (await client.list("Group")).objects]
-        refuse(name, members, groups, (await client.status()).cluster.policy)
+        check_can_leave(name, members, groups, (await client.status()).cluster.policy)
         try:
-            await _empty(client, name)
+            await _evacuate(client, name)
             await client.remove_member(name)
         except HasysError:
             with suppress(HasysError):
-                await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Undrain, node=name, reason=REASON))
+                await client.create_operation(
+                    pb.OperationSpec(type=pb.OperationSpec.Undrain, node=name, reason=DRAIN_REASON)
+                )
             raise
-    tell(f"{name} is no member of {config.cluster} any more")
+    echo(f"{name} is no member of {config.cluster} any more")
 
 
-def refuse(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Group], policy: str) -> None:
+def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Group], policy: str) -> None:
     """Before anything moves, what would speak against the removal at its end. Raises :class:`Refused`."""
     others = [view for view in members if view.name != name]
     if policy:
@@ -100,54 +102,54 @@ def refuse(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Gro
     voters = [view for view in others if view.role != "Observer"]
     alive = [view for view in voters if view.state in ("Leader", "Follower")]
     if len(alive) <= len(voters) // 2:
-        silent = ", ".join(view.name for view in voters if view not in alive)
-        raise Refused(f"without {name} there would be no majority: {silent} must run first")
-    alone = [g.metadata.name for g in groups if {node.name for node in g.spec.nodes} == {name}]
-    if alone:
-        raise Refused(f"group {alone[0]} can run on {name} alone: name another node in its spec.nodes, or delete it")
+        down = ", ".join(view.name for view in voters if view not in alive)
+        raise Refused(f"without {name} there would be no majority: {down} must run first")
+    stranded = [g.metadata.name for g in groups if {node.name for node in g.spec.nodes} == {name}]
+    if stranded:
+        raise Refused(f"group {stranded[0]} can run on {name} alone: name another node in its spec.nodes, or delete it")
 
 
-async def _empty(client: Client, name: str) -> None:
+async def _evacuate(client: Client, name: str) -> None:
     """Nothing of a group is on the node, and none names it."""
-    spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=REASON)
-    ended = await run_operation(client, spec, MOVE)
-    if ended.status.state == "Failed":
-        raise Refused(f"its groups do not go: {ended.status.message}")
-    end = asyncio.get_running_loop().time() + LET_GO
-    while held := [g for g in await _groups(client) if _has(g.status.assignment, name)]:
-        if asyncio.get_running_loop().time() > end:
+    spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=DRAIN_REASON)
+    operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
+    if operation.status.state == "Failed":
+        raise Refused(f"its groups do not go: {operation.status.message}")
+    deadline = asyncio.get_running_loop().time() + RELEASE_TIMEOUT_SECONDS
+    while held := [g for g in await _list_groups(client) if _may_hold(g.status.assignment, name)]:
+        if asyncio.get_running_loop().time() > deadline:
             raise TimedOut(f"{name} still has something of group {held[0].metadata.name}: type the same again")
-        await asyncio.sleep(_LOOK)
-    while named := [g for g in await _groups(client) if any(node.name == name for node in g.spec.nodes)]:
+        await asyncio.sleep(_POLL_SECONDS)
+    while listing := [g for g in await _list_groups(client) if any(node.name == name for node in g.spec.nodes)]:
         changed = []
-        for group in named:
-            stay = [node for node in group.spec.nodes if node.name != name]
+        for group in listing:
+            remaining = [node for node in group.spec.nodes if node.name != name]
             del group.spec.nodes[:]
-            group.spec.nodes.extend(stay)
+            group.spec.nodes.extend(remaining)
             group.ClearField("status")
             changed.append(wrap(group))
         with suppress(Conflict):  # somebody else changed it meanwhile: read again
             await client.apply(changed)
-            tell(f"{', '.join(g.metadata.name for g in named)}: {name} is taken out of spec.nodes")
+            echo(f"{', '.join(g.metadata.name for g in listing)}: {name} is taken out of spec.nodes")
 
 
-async def _groups(client: Client) -> list[pb.Group]:
+async def _list_groups(client: Client) -> list[pb.Group]:
     return [o.group for o in (await client.list("Group")).objects]
 
 
-def _has(assignment: pb.Assignment, name: str) -> bool:
+def _may_hold(assignment: pb.Assignment, name: str) -> bool:
     return name in (assignment.node, assignment.previous_node, *(holder.node for holder in assignment.earlier))
 
 
-def _remove_keys(config: NodeConfig) -> None:
+def _remove_member_files(config: NodeConfig) -> None:
     """The member's folder and client settings; the authority stays, it may be the only one."""
-    folder = config.path.parent
-    home = folder.parent
-    shutil.rmtree(folder)
-    if (home / "ca").exists():
-        tell(f"{folder} is removed; {home} keeps the authority: take it to another member, new ones need it")
+    member_dir = config.path.parent
+    cluster_dir = member_dir.parent
+    shutil.rmtree(member_dir)
+    if (cluster_dir / "ca").exists():
+        echo(f"{member_dir} is removed; {cluster_dir} keeps the authority: take it to another member, new ones need it")
         return
-    shutil.rmtree(home / "client", ignore_errors=True)
+    shutil.rmtree(cluster_dir / "client", ignore_errors=True)
     with suppress(OSError):
-        home.rmdir()
-    tell(f"{folder} is removed, and nothing of the cluster is left here")
+        cluster_dir.rmdir()
+    echo(f"{member_dir} is removed, and nothing of the cluster is left here")

@@ -6,24 +6,26 @@ import os
 from pathlib import Path
 
 from hasys.cli import context
-from hasys.cli.home import members_here
+from hasys.cli.home import load_local_members
 from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import Refused
 
 
-def local_node(path: Path | None = None) -> NodeConfig:
+def load_local_config(path: Path | None = None) -> NodeConfig:
     """Load ``path``, else the node whose agent started this command, else the one member that this machine is.
 
     Raises :class:`Refused` if the machine is no member, or several.
     """
-    if named := path or os.environ.get(CONFIG_VARIABLE):
-        return load(Path(named))
-    if context.BASE.is_dir() and not os.access(context.BASE, os.R_OK):
-        raise Refused(f"only root can read {context.BASE}; run this command with sudo")
-    members = members_here(context.BASE.glob("*/*/node.yaml"))
+    if explicit := path or os.environ.get(CONFIG_VARIABLE):
+        return load(Path(explicit))
+    if context.CLUSTERS_DIR.is_dir() and not os.access(context.CLUSTERS_DIR, os.R_OK):
+        raise Refused(f"only root can read {context.CLUSTERS_DIR}; run this command with sudo")
+    members = load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if not members:
-        raise Refused(f"no member in {context.BASE} has an address of this machine: name its node.yaml with --config")
+        raise Refused(
+            f"no member in {context.CLUSTERS_DIR} has an address of this machine: name its node.yaml with --config"
+        )
     if len(members) > 1:
         raise Refused(f"this machine is {len(members)} members; name the node.yaml of one with --config")
     return members[0]

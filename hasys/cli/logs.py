@@ -7,9 +7,9 @@ import sys
 import click
 
 from hasys.cli.context import context_option
-from hasys.cli.language import told
+from hasys.cli.language import translate
 from hasys.cli.names import NODE
-from hasys.cli.session import Cluster, talk
+from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.farms import node_of
 
 
@@ -26,15 +26,16 @@ def logs(node: str, follow: bool, lines: int) -> None:
 
     node = node_of(node) or node  # of a farm's part there
 
-    async def read(cluster: Cluster) -> None:
-        said = False
-        async for answer in cluster.logs(node, lines=lines, follow=follow):
-            said = True
-            sys.stdout.buffer.write(answer.text)
+    async def stream_logs(cluster: ClusterClient) -> None:
+        received = False
+        async for response in cluster.logs(node, lines=lines, follow=follow):
+            received = True
+            sys.stdout.buffer.write(response.text)
             sys.stdout.buffer.flush()
-        if not said:
+        if not received:
             click.echo(
-                told(f"{node} has no log: neither 'hasys node run' nor a unit of 'hasys install' runs there"), err=True
+                translate(f"{node} has no log: neither 'hasys node run' nor a unit of 'hasys install' runs there"),
+                err=True,
             )
 
-    talk(read)
+    run_with_client(stream_logs)

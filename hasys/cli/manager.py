@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.cli import managers, managerservice, notifier
-from hasys.cli.extras import needs
+from hasys.cli.extras import requires_extra
 from hasys.model.lines import log_to_stderr
 
 
@@ -48,11 +48,11 @@ def run(listen: str, data: Path | None, database: str, certificate: Path | None,
         raise click.BadParameter("give ADDRESS:PORT, for example 0.0.0.0:7443", param_hint="--listen")
     if (certificate is None) != (key is None):
         raise click.UsageError("give --certificate and --key together, or neither")
-    with needs("manager"):
-        from hasys.manager.home import Home, usual_folder
-        from hasys.manager.serving import Settings, serve
+    with requires_extra("manager"):
+        from hasys.manager.home import DataDirectory, default_data_directory
+        from hasys.manager.serving import ManagerSettings, serve
     log_to_stderr(role="manager")
-    home = Home((data or usual_folder()).expanduser().resolve())
-    own = (certificate, key) if certificate and key else None
-    settings = Settings(home, address.strip("[]") or "0.0.0.0", int(port), database, own, proxy)  # noqa: S104
+    data_dir = DataDirectory((data or default_data_directory()).expanduser().resolve())
+    tls_files = (certificate, key) if certificate and key else None
+    settings = ManagerSettings(data_dir, address.strip("[]") or "0.0.0.0", int(port), database, tls_files, proxy)  # noqa: S104
     asyncio.run(serve(settings, click.echo))

@@ -11,28 +11,28 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.access import Role
-from hasys.api.schema.convert import show_time
+from hasys.api.schema.convert import format_time
 from hasys.api.schema.kinds import Ref, wrap
-from hasys.cli.context import context_option, home_in_use
-from hasys.cli.doorlist import MANAGER
-from hasys.cli.dooropen import PORT_OPTION, open_door
-from hasys.cli.folders import write_client_folder
-from hasys.cli.language import tell
-from hasys.cli.names import Name
+from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.doorlist import MANAGER_SUFFIX
+from hasys.cli.dooropen import JOIN_PORT_OPTION, invite_members
+from hasys.cli.folders import write_client_dir
+from hasys.cli.language import echo
+from hasys.cli.names import ObjectNameParam
 from hasys.cli.output import output_option, print_json, print_table
-from hasys.cli.pki import Authority, fingerprint
-from hasys.cli.seed import servers
-from hasys.cli.session import Cluster, talk
-from hasys.config import LABEL
+from hasys.cli.pki import CertificateAuthority, fingerprint
+from hasys.cli.seed import api_endpoints
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.config import DNS_LABEL
 from hasys.config.members import member_from
 from hasys.model import level
 from hasys.model.errors import ConfigRefused, NotFound
 from hasys.v1 import objects_pb2 as pb
 
 _CEILINGS = tuple(str(role).lower() for role in (Role.VIEWER, Role.OPERATOR, Role.EDITOR))
-_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
+_DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
 """For those who get none."""
-NAME = Name("Manager")
+MANAGER_NAME = ObjectNameParam("Manager")
 
 
 @click.command(short_help="Let a web manager in: prints a token for it.")
@@ -41,7 +41,7 @@ NAME = Name("Manager")
               help="Nobody may do more through it.")  # fmt: skip
 @click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
               help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
-@PORT_OPTION
+@JOIN_PORT_OPTION
 @context_option
 def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | None) -> None:
     """Let a web manager in: prints a token to paste into it, good once, for an hour.
@@ -49,32 +49,36 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
     Type it where 'hasys init' was typed: the authority's key is there, or say where with --ca. The history of the
     cluster calls the manager NAME. For one that is in already: gives it a new certificate, and the earlier one ends.
     """
-    home = home_in_use()
-    ca = ca or home / "ca"
+    cluster_dir = current_cluster_dir()
+    ca = ca or cluster_dir / "ca"
     if not (ca / "ca.key").is_file():
         raise ConfigRefused(f"{ca / 'ca.key'} is not here: type it where 'hasys init' was typed, or give --ca FOLDER")
-    authority = Authority.load(ca)
-    if name is not None and not LABEL.match(name):
+    authority = CertificateAuthority.load(ca)
+    if name is not None and not DNS_LABEL.match(name):
         raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
-    cluster = talk(_look)
-    chosen = name or next(one for one in _NAMES if one not in cluster.managers)
-    issued = authority.issue_manager(chosen)
-    folder = home / (chosen + MANAGER)
-    shutil.rmtree(folder, ignore_errors=True)  # of an invitation that nobody took
-    folder.mkdir(mode=0o700)
-    write_client_folder(folder / "client", authority, issued, cluster.name, cluster.servers)
-    ((_, token),) = open_door(home, [folder.name], door_port)
-    if cluster.level < level.of_kind("Manager"):
-        tell("look: this cluster is being upgraded: until that has ended the manager may look at everything, and change"
+    cluster = run_with_client(_fetch_cluster_info)
+    manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
+    issued = authority.issue_manager(manager_name)
+    directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
+    shutil.rmtree(directory, ignore_errors=True)  # of an invitation that nobody took
+    directory.mkdir(mode=0o700)
+    write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
+    ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
+    if cluster.level < level.kind_level("Manager"):
+        echo("look: this cluster is being upgraded: until that has ended the manager may look at everything, and change"
              " nothing; then type this again", err=True)  # fmt: skip
     else:
-        talk(lambda client: client.apply([_manager(chosen, Role[ceiling.upper()], fingerprint(issued.certificate))]))
-    tell(f"Paste this into the manager {chosen} within an hour, or type there: hasys manager join TOKEN")
+        run_with_client(
+            lambda client: client.apply(
+                [_manager_object(manager_name, Role[ceiling.upper()], fingerprint(issued.certificate))]
+            )
+        )
+    echo(f"Paste this into the manager {manager_name} within an hour, or type there: hasys manager join TOKEN")
     click.echo(str(token))
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _ClusterInfo:
     """What the cluster says before somebody is let in."""
 
     name: str
@@ -83,17 +87,19 @@ class _Known:
     servers: Sequence[str]
 
 
-async def _look(cluster: Cluster) -> _Known:
-    (whole,) = (await cluster.list("Cluster")).objects
+async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
+    (cluster_object,) = (await cluster.list("Cluster")).objects
     managers: frozenset[str] = frozenset()
-    if whole.cluster.status.level >= level.of_kind("Manager"):  # a member that is not upgraded yet knows none
+    if cluster_object.cluster.status.level >= level.kind_level(
+        "Manager"
+    ):  # a member that is not upgraded yet knows none
         managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
-    reachable = servers(member_from(one.metadata.name, one.spec) for one in nodes)
-    return _Known(whole.cluster.metadata.name, whole.cluster.status.level, managers, reachable)
+    endpoints = api_endpoints(member_from(node.metadata.name, node.spec) for node in nodes)
+    return _ClusterInfo(cluster_object.cluster.metadata.name, cluster_object.cluster.status.level, managers, endpoints)
 
 
-def _manager(name: str, ceiling: Role, certificate: str) -> pb.Object:
+def _manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:
     spec = pb.ManagerSpec(ceiling=pb.Access.Role.Value(str(ceiling)), certificate=certificate)
     return wrap(pb.Manager(metadata=pb.Metadata(name=name), spec=spec))
 
@@ -103,14 +109,14 @@ def _manager(name: str, ceiling: Role, certificate: str) -> pb.Object:
 @context_option
 def list_(output: str) -> None:
     """The web managers that are let in, and when each asked something last."""
-    objects = talk(lambda cluster: cluster.list("Manager")).objects
+    objects = run_with_client(lambda cluster: cluster.list("Manager")).objects
     rows = [
         {
-            "name": one.metadata.name,
-            "ceiling": str(Role(one.spec.ceiling)),
-            "seen": show_time(one.status.seen) if one.status.HasField("seen") else "",
+            "name": manager.metadata.name,
+            "ceiling": str(Role(manager.spec.ceiling)),
+            "seen": format_time(manager.status.seen) if manager.status.HasField("seen") else "",
         }
-        for one in (obj.manager for obj in objects)
+        for manager in (obj.manager for obj in objects)
     ]
     if output == "json":
         print_json(rows)
@@ -121,17 +127,17 @@ def list_(output: str) -> None:
 
 
 @click.command(short_help="Shut one out, at once.")
-@click.argument("name", type=NAME)
+@click.argument("name", type=MANAGER_NAME)
 @context_option
 def revoke(name: str) -> None:
     """Shut a web manager out, at once."""
     try:
-        talk(lambda cluster: cluster.delete(Ref("Manager", "", name)))
+        run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", name)))
     except NotFound:
         raise NotFound(f"no manager {name!r} is let in: 'hasys manager list' shows those that are") from None
-    if folder := next(home_in_use().glob(f"{name}{MANAGER}"), None):
-        shutil.rmtree(folder, ignore_errors=True)
-    tell(f"{name} is shut out")
+    if directory := next(current_cluster_dir().glob(f"{name}{MANAGER_SUFFIX}"), None):
+        shutil.rmtree(directory, ignore_errors=True)
+    echo(f"{name} is shut out")
 
 
 @click.command(short_help="Let this machine's manager into a cluster.")
@@ -145,14 +151,14 @@ def join(token: str | None, out: Path | None) -> None:
     """
     from hasys.api.client import join_manager
 
-    folder = asyncio.run(join_manager(token or click.prompt("Token"), out or _of_manager))
-    tell(f"{folder / 'client.yaml'} written" + ("" if out else ": a manager that runs shows the cluster now"))
+    directory = asyncio.run(join_manager(token or click.prompt("Token"), out or _default_settings_dir))
+    echo(f"{directory / 'client.yaml'} written" + ("" if out else ": a manager that runs shows the cluster now"))
 
 
-def _of_manager(cluster: str) -> Path:
+def _default_settings_dir(cluster: str) -> Path:
     """Where ``hasys manager run`` looks when it starts."""
-    from hasys.manager.home import Home, usual_folder
+    from hasys.manager.home import DataDirectory, default_data_directory
 
-    clusters = Home(usual_folder()).clusters
+    clusters = DataDirectory(default_data_directory()).clusters
     names = (cluster, *(f"{cluster}-{number}" for number in range(2, 1000)))
-    return next(clusters / one for one in names if not (clusters / one).exists())
+    return next(clusters / name for name in names if not (clusters / name).exists())

@@ -12,14 +12,14 @@ from pathlib import Path
 import click
 
 from hasys.cli import systemd, unitfiles
-from hasys.cli.extras import needs
+from hasys.cli.extras import requires_extra
 from hasys.cli.install import UNIT_DIR
-from hasys.cli.language import tell
+from hasys.cli.language import echo
 from hasys.model.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class SandboxedService:
     """A systemd service that runs as a user of its own and can write only to /var/lib/NAME."""
 
     name: str
@@ -29,13 +29,13 @@ class Service:
     def unit(self) -> str:
         return f"{self.name}.service"
 
-    def unit_text(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
+    def render_unit(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
         """Return the unit that runs hasys with these arguments."""
         command = [sys.executable, "-P", "-m", "hasys", *arguments]
-        secrets, own = "", ""
+        credentials, tls_options = "", ""
         if certificate is not None:  # its user may not read root's files: systemd hands them over
-            secrets = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
-            own = " --certificate %d/page.crt --key %d/page.key"
+            credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
+            tls_options = " --certificate %d/page.crt --key %d/page.key"
         text = f"""\
 [Unit]
 Description=hasys {self.description}
@@ -46,8 +46,8 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 SyslogIdentifier={self.name}
-ExecStart={shlex.join(command).replace("%", "%%")}{own}
-{secrets}Restart=always
+ExecStart={shlex.join(command).replace("%", "%%")}{tls_options}
+{credentials}Restart=always
 RestartSec=1s
 DynamicUser=yes
 StateDirectory={self.name}
@@ -68,33 +68,33 @@ MemoryMax=1G
 [Install]
 WantedBy=multi-user.target
 """
-        return unitfiles.marked(self.unit, text)
+        return unitfiles.with_header(self.unit, text)
 
     def start(self, text: str) -> None:
         """Write the unit, enable it and start it."""
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-        unitfiles.write({self.unit: text}, UNIT_DIR, Path("/etc/hasys"))
+        unitfiles.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"))
         systemd.enable_and_start(self.unit)
-        tell(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+        echo(f"{self.unit} runs; its log: journalctl -u {self.unit}")
 
     def remove(self) -> None:
         """Stop the service and remove its unit."""
         file = UNIT_DIR / self.unit
         if not file.exists():
-            tell(f"no {self.unit} in {UNIT_DIR}")
+            echo(f"no {self.unit} in {UNIT_DIR}")
             return
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
-        if systemd.runs():
-            systemd.stop_and_disable(self.unit, [self.unit], systemd.PATIENCE)
+        if systemd.is_running():
+            systemd.stop_and_disable(self.unit, [self.unit], systemd.TIMEOUT_SECONDS)
         file.unlink()
-        if systemd.runs():
+        if systemd.is_running():
             systemd.reload()
-        tell(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
+        echo(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
 
 
-MANAGER = Service("hasys-manager", "manager: the web page for people")
+MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for people")
 
 
 @click.command()
@@ -115,18 +115,18 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
     if (certificate is None) != (key is None):
         raise click.UsageError("give --certificate and --key together, or neither")
     if remove:
-        MANAGER.remove()
+        MANAGER_SERVICE.remove()
         return
     options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
     arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
-    text = MANAGER.unit_text(arguments, (certificate, key) if certificate and key else None)
+    text = MANAGER_SERVICE.render_unit(arguments, (certificate, key) if certificate and key else None)
     if not start:
         click.echo(text)
         return
-    with needs("manager"):
-        from hasys.manager.home import Home, usual_folder
-    MANAGER.start(text)
-    _print_link(Home(usual_folder()), "", "")
+    with requires_extra("manager"):
+        from hasys.manager.home import DataDirectory, default_data_directory
+    MANAGER_SERVICE.start(text)
+    _print_link(DataDirectory(default_data_directory()), "", "")
 
 
 @click.command()
@@ -138,17 +138,17 @@ def link(name: str, data: Path | None, database: str) -> None:
 
     Without NAME: the link of the first administrator, while there is none.
     """
-    with needs("manager"):
-        from hasys.manager.home import Home, usual_folder
-    _print_link(Home((data or usual_folder()).expanduser().resolve()), database, name)
+    with requires_extra("manager"):
+        from hasys.manager.home import DataDirectory, default_data_directory
+    _print_link(DataDirectory((data or default_data_directory()).expanduser().resolve()), database, name)
 
 
-def _print_link(home: object, database: str, name: str) -> None:
-    from hasys.manager.home import Home
-    from hasys.manager.links import make_link
+def _print_link(data_dir: object, database: str, name: str) -> None:
+    from hasys.manager.home import DataDirectory
+    from hasys.manager.links import create_login_link
 
-    assert isinstance(home, Home)
-    made = asyncio.run(make_link(home, database, name))
-    if made.token:
-        tell("Open this once, within a day:")
-    click.echo(made.url)
+    assert isinstance(data_dir, DataDirectory)
+    login_link = asyncio.run(create_login_link(data_dir, database, name))
+    if login_link.token:
+        echo("Open this once, within a day:")
+    click.echo(login_link.url)

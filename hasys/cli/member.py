@@ -14,18 +14,18 @@ from typing import Any
 import click
 
 from hasys.cli import context, session
-from hasys.cli.context import context_option, context_path, home_in_use
-from hasys.cli.dooropen import member_here, open_door, print_tokens
-from hasys.cli.etcdfiles import PROFILE, kept
-from hasys.cli.folders import start_command, write_member
-from hasys.cli.home import members_here
-from hasys.cli.joinstate import why_unreached
-from hasys.cli.language import tell
+from hasys.cli.context import context_option, context_path, current_cluster_dir
+from hasys.cli.dooropen import invite_members, load_local_member, print_tokens
+from hasys.cli.etcdfiles import ETCD_PROFILE, access_from_config
+from hasys.cli.folders import start_command, write_member_dir
+from hasys.cli.home import load_local_members
+from hasys.cli.joinstate import probe_raft_port
+from hasys.cli.language import echo
 from hasys.cli.names import NODE
-from hasys.cli.output import output_option, picked, print_json, print_table, role_of
-from hasys.cli.pki import Authority
-from hasys.cli.seed import Seed, check_label, parse_member
-from hasys.cli.session import Cluster, timeout_option
+from hasys.cli.output import format_role, output_option, pick_fields, print_json, print_table
+from hasys.cli.pki import CertificateAuthority
+from hasys.cli.seed import ClusterPlan, check_label, parse_member
+from hasys.cli.session import ClusterClient, timeout_option
 from hasys.config import Member, endpoint
 from hasys.config.members import member_from
 from hasys.config.reading import load
@@ -35,21 +35,21 @@ from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-LOOK = 0.5
+POLL_SECONDS = 0.5
 """Seconds between two looks at a member that catches up."""
 
 _ROLES = ("Voter", "Witness", "Observer")
-_CA = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
+_CA_OPTION = click.option("--ca", type=click.Path(path_type=Path), metavar="FOLDER",
                    help="The authority that 'hasys init' wrote. Default: 'ca' beside the client settings.")  # fmt: skip
-_ADDRESS = click.option("--address", required=True, metavar="ADDR[:PORT][,ADDR2]", help="One IP per network.")
-_ROLE = click.option("--role", type=click.Choice(_ROLES), default="Voter", show_default=True)
-_SITE = click.option("--site", metavar="SITE", default="",
+_ADDRESS_OPTION = click.option("--address", required=True, metavar="ADDR[:PORT][,ADDR2]", help="One IP per network.")
+_ROLE_OPTION = click.option("--role", type=click.Choice(_ROLES), default="Voter", show_default=True)
+_SITE_OPTION = click.option("--site", metavar="SITE", default="",
                      help="Where it stands, if not at home: groups come there by an operator's word alone. An Observer"
                           " of another site copies the log.")  # fmt: skip
-_OUT = click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
+_OUT_OPTION = click.option("--out", type=click.Path(path_type=Path), metavar="DIR",
                     help="Where to write the new member's folder (DIR/NAME), to copy it by hand. Default: beside the"
                          " client settings, and the line to type on NAME is printed.")  # fmt: skip
-_SECRET = click.option("--lease-secret", "secret", type=click.Path(path_type=Path), metavar="FILE",
+_SECRET_OPTION = click.option("--lease-secret", "secret", type=click.Path(path_type=Path), metavar="FILE",
                        help="The cluster's lease.secret; else the one beside the authority.")  # fmt: skip
 
 
@@ -63,20 +63,20 @@ def member() -> None:
 @context_option
 def list_(output: str) -> None:
     """Who belongs to the cluster, and how each takes part."""
-    answer = asyncio.run(_ask())
+    response = asyncio.run(_list_members())
     if output == "json":
-        print_json({"members": [_json(view) for view in answer.members]})
+        print_json({"members": [_member_json(view) for view in response.members]})
         return
     print_table(
         ("NAME", "ROLE", "STATE", "ADDRESSES"),
         [
             (
                 v.name,
-                role_of(v),
+                format_role(v),
                 v.state,
                 ",".join(endpoint(a, v.api_port) for a in v.addresses),
             )
-            for v in answer.members
+            for v in response.members
         ],
     )
 
@@ -85,49 +85,49 @@ def list_(output: str) -> None:
 @output_option("table", "json")
 def here(output: str) -> None:
     """Which member this machine is, and whether it runs. Asks no server."""
-    from hasys.cli.join import Mark
-    from hasys.cli.run import roles_of
+    from hasys.cli.join import JoinMarker
+    from hasys.cli.run import member_roles
 
-    found = []
-    for config in members_here(context.BASE.glob("*/*/node.yaml")):
-        mark = Mark.read(config.path.parent)
-        if mark is None or mark.known:  # else 'hasys join' was interrupted
-            runs = any(RoleLock(config.run_dir, role).held() for role in roles_of(config))
-            found.append((config.name, config.cluster, str(config.path), runs))
+    rows = []
+    for config in load_local_members(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
+        marker = JoinMarker.read(config.path.parent)
+        if marker is None or marker.confirmed:  # else 'hasys join' was interrupted
+            is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))
+            rows.append((config.name, config.cluster, str(config.path), is_running))
     if output == "json":
-        print_json({"members": [dict(zip(("name", "cluster", "config", "runs"), one, strict=True)) for one in found]})
+        print_json({"members": [dict(zip(("name", "cluster", "config", "runs"), row, strict=True)) for row in rows]})
         return
-    print_table(("NAME", "CLUSTER", "CONFIG", "RUNS"), [(*one[:3], "yes" if one[3] else "no") for one in found])
+    print_table(("NAME", "CLUSTER", "CONFIG", "RUNS"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
 
 
 @dataclass(frozen=True, slots=True)
-class Newcomer:
+class NewMember:
     """What ``add`` and ``replace`` need to make a member's folder."""
 
     member: Member
-    ca: Path
+    ca_dir: Path
     out: Path
-    secret: Path
-    joins: bool
+    secret_file: Path
+    uses_token: bool
     """It fetches its folder by 'hasys join'; else somebody copies it."""
 
-    def say_how(self) -> None:
+    def print_instructions(self) -> None:
         """How the folder gets to its machine."""
         name = self.member.name
-        if self.joins:
-            print_tokens(open_door(self.out, [name]))
+        if self.uses_token:
+            print_tokens(invite_members(self.out, [name]))
         else:
-            tell(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
+            echo(f"copy {self.out / name}/ to {name} and start it there: {start_command(self.member)}")
 
 
 @member.command()
 @click.argument("name")
-@_ROLE
-@_SITE
-@_ADDRESS
-@_CA
-@_OUT
-@_SECRET
+@_ROLE_OPTION
+@_SITE_OPTION
+@_ADDRESS_OPTION
+@_CA_OPTION
+@_OUT_OPTION
+@_SECRET_OPTION
 @context_option
 def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Path | None, secret: Path | None) -> None:
     """Add a member: tells the cluster, and prints the line to type on its machine.
@@ -135,14 +135,14 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
     Type it where 'hasys init' was typed: the authority's key is there. A voter or witness copies the log first, and
     votes once it has caught up. For a member that exists: changes its addresses.
     """
-    new = _newcomer(_member(name, role, site, address), ca, out, secret)
-    answer, made = asyncio.run(_add(new))
-    _show(answer)
-    if not made:
+    new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
+    response, created = asyncio.run(_add_member(new))
+    _print_membership(response)
+    if not created:
         return
-    new.say_how()
-    if new.member.votes:
-        tell("it votes once it has caught up: 'hasys member list' shows Joining until then")
+    new.print_instructions()
+    if new.member.is_voter:
+        echo("it votes once it has caught up: 'hasys member list' shows Joining until then")
 
 
 @member.command()
@@ -150,19 +150,19 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
 @context_option
 def remove(name: str) -> None:
     """Remove a member for good. Refused when the majority that lives would be lost, or while groups can run there."""
-    _show(asyncio.run(_remove(name)))
-    tell(f"{name} is no member any more: stop hasys there, and delete its folder")
+    _print_membership(asyncio.run(_remove_member(name)))
+    echo(f"{name} is no member any more: stop hasys there, and delete its folder")
 
 
 @member.command()
 @click.argument("old", type=NODE)
 @click.argument("name", metavar="NEW")
-@_ROLE
-@_SITE
-@_ADDRESS
-@_CA
-@_OUT
-@_SECRET
+@_ROLE_OPTION
+@_SITE_OPTION
+@_ADDRESS_OPTION
+@_CA_OPTION
+@_OUT_OPTION
+@_SECRET_OPTION
 @timeout_option("10m", "until NEW votes; the same command again goes on")
 @context_option
 def replace(
@@ -177,153 +177,157 @@ def replace(
     timeout: float,
 ) -> None:
     """Replace the (dead) member OLD by NEW: adds NEW, waits until it votes, then removes OLD."""
-    new = _newcomer(_member(name, role, site, address), ca, out, secret)
-    _show(asyncio.run(_replace(old, new, timeout)))
+    new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
+    _print_membership(asyncio.run(_replace_member(old, new, timeout)))
 
 
-def _member(name: str, role: str, site: str, address: str) -> Member:
+def _member_from_options(name: str, role: str, site: str, address: str) -> Member:
     return parse_member(f"{name}={address}", role, check_label("--site", site) if site else "")
 
 
-def _newcomer(new: Member, ca: Path | None, out: Path | None, secret: Path | None) -> Newcomer:
+def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: Path | None) -> NewMember:
     """With what the options left out: the home of the cluster that is spoken to. Raises :class:`Refused`."""
     if ca is None:
-        ca = home_in_use() / "ca"
+        ca = current_cluster_dir() / "ca"
         if not (ca / "ca.key").exists():
             raise Refused(f"{ca}: no authority here: type it where 'hasys init' was typed, or name it with --ca")
-    return Newcomer(new, ca, out or home_in_use(), secret or ca / "lease.secret", joins=out is None)
+    return NewMember(new, ca, out or current_cluster_dir(), secret or ca / "lease.secret", uses_token=out is None)
 
 
 # ---------------------------------------------------------------- conversations
-async def _ask() -> api.ListMembersResponse:
+async def _list_members() -> api.ListMembersResponse:
     async with session.connect() as client:
         return await client.members()
 
 
-async def _add(new: Newcomer) -> tuple[api.ChangeMemberResponse, bool]:
+async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
     """And whether a folder was made: not for one that was a member before."""
     async with session.connect() as client:
-        known = await client.members()
-        exists = any(view.name == new.member.name for view in known.members)
-        folder = None if exists else _write_folder(new, known)
+        membership = await client.members()
+        exists = any(view.name == new.member.name for view in membership.members)
+        directory = None if exists else _create_member_dir(new, membership)
         try:
-            return await client.add_member(new.member.name, pb.NodeSpec(**_places(new.member))), folder is not None
+            return await client.add_member(
+                new.member.name, pb.NodeSpec(**_member_fields(new.member))
+            ), directory is not None
         except (Refused, Unavailable):  # it is no member for sure
-            if folder is not None:
-                shutil.rmtree(folder, ignore_errors=True)
+            if directory is not None:
+                shutil.rmtree(directory, ignore_errors=True)
             raise
         except HasysError as error:
-            if folder is None:
+            if directory is None:
                 raise
-            raise Unknown(f"{error}; {_kept(new.member.name, folder)}") from None
+            raise Unknown(f"{error}; {_unknown_outcome_advice(new.member.name, directory)}") from None
         except BaseException:  # above all Ctrl-C, which ends the waiting and not the change
-            if folder is not None:
-                tell(_kept(new.member.name, folder), err=True)
+            if directory is not None:
+                echo(_unknown_outcome_advice(new.member.name, directory), err=True)
             raise
 
 
-def _kept(name: str, folder: Path) -> str:
+def _unknown_outcome_advice(name: str, directory: Path) -> str:
     """What to do with a newcomer's folder when nobody knows whether it is a member: its keys are nowhere else."""
     return (
-        f"{folder} is kept: if 'hasys member list' shows {name}, go on with it;"
+        f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
         " if not, remove the folder and repeat the command"
     )
 
 
-async def make_again(name: str) -> None:
+async def recreate_member_dir(name: str) -> None:
     """The folder of a member whose machine has lost it, with a new certificate. Raises :class:`Refused` while the
     member runs: two machines must not be one."""
     async with session.connect() as client:
         try:
-            known = await client.members()
+            membership = await client.members()
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
         except Unavailable:  # a new cluster cannot begin without this member
-            seed = member_here(home_in_use())
-            views = [api.MemberView(name=m.name, **_places(m)) for m in seed.members]
-            known = api.ListMembersResponse(cluster_id=seed.cluster_id, members=views)
-            alive = {m.name for m in seed.voters if m.name == name and not why_unreached(m)}
-    view = next((view for view in known.members if view.name == name), None)
+            local_config = load_local_member(current_cluster_dir())
+            views = [api.MemberView(name=m.name, **_member_fields(m)) for m in local_config.members]
+            membership = api.ListMembersResponse(cluster_id=local_config.cluster_id, members=views)
+            alive = {m.name for m in local_config.voters if m.name == name and not probe_raft_port(m)}
+    view = next((view for view in membership.members if view.name == name), None)
     if view is None:
         raise Refused(f"{name} is no member of this cluster: 'hasys member add {name} --address ADDR' adds it")
     if name in alive or view.state in ("Leader", "Follower"):
         raise Refused(f"{name} has joined and runs: a new token is for a machine that lost its keys")
-    _write_folder(_newcomer(member_from(view.name, view), None, None, None), known)
+    _create_member_dir(_prepare_new_member(member_from(view.name, view), None, None, None), membership)
 
 
-def _places(m: Member) -> dict[str, Any]:
+def _member_fields(m: Member) -> dict[str, Any]:
     return {
         "role": m.role, "addresses": m.addresses, "api_port": m.api_port, "raft_port": m.raft_port,
         "lease_port": m.lease_port, "site": m.site, "copies": m.copies,
     }  # fmt: skip
 
 
-async def _remove(name: str) -> api.ChangeMemberResponse:
+async def _remove_member(name: str) -> api.ChangeMemberResponse:
     async with session.connect() as client:
         return await client.remove_member(name)
 
 
-async def _replace(old: str, new: Newcomer, timeout: float) -> api.ChangeMemberResponse:
+async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:
     name = new.member.name
     async with session.connect() as client:
         added = not any(view.name == name for view in (await client.members()).members)
         if added:
-            await _add(new)
-        if added or (new.joins and (new.out / name).exists()):  # nobody came for it yet
-            new.say_how()
+            await _add_member(new)
+        if added or (new.uses_token and (new.out / name).exists()):  # nobody came for it yet
+            new.print_instructions()
         try:
-            if new.member.votes:
-                tell(f"waiting until {name} votes ...")
-                await _until_it_votes(client, name, timeout)
-            answer = await client.remove_member(old)
-        except Unavailable as silence:
+            if new.member.is_voter:
+                echo(f"waiting until {name} votes ...")
+                await _wait_until_voting(client, name, timeout)
+            response = await client.remove_member(old)
+        except Unavailable as error:
             if not added:
                 raise
-            again = "the same command again goes on"
-            raise TimedOut(f"{name} is added, {old} is not removed: {silence}; {again}") from None
-        tell(f"{old} is replaced by {name}")
-        return answer
+            hint = "the same command again goes on"
+            raise TimedOut(f"{name} is added, {old} is not removed: {error}; {hint}") from None
+        echo(f"{old} is replaced by {name}")
+        return response
 
 
-async def _until_it_votes(client: Cluster, name: str, timeout: float) -> None:
-    until = asyncio.get_running_loop().time() + timeout
+async def _wait_until_voting(client: ClusterClient, name: str, timeout: float) -> None:
+    deadline = asyncio.get_running_loop().time() + timeout
     while True:
         states = {view.name: view.state for view in (await client.members()).members}
         if states.get(name) in ("Follower", "Leader"):
             return
-        if asyncio.get_running_loop().time() >= until:
+        if asyncio.get_running_loop().time() >= deadline:
             raise TimedOut(f"{name} does not vote yet ({states.get(name, 'no member')}); nothing was removed")
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 # ---------------------------------------------------------------- the folder
-def _write_folder(new: Newcomer, known: api.ListMembersResponse) -> Path:
+def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
     """The new member's folder, completely or not at all. Raises ConfigRefused."""
-    authority = Authority.load(new.ca)
-    if authority.organization != f"hasys:{known.cluster_id}":
-        raise ConfigRefused(f"{new.ca} is the authority of another cluster")
+    authority = CertificateAuthority.load(new.ca_dir)
+    if authority.organization != f"hasys:{membership.cluster_id}":
+        raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
     target = new.out / new.member.name
     if target.exists():
         raise ConfigRefused(f"{target} exists: nothing is overwritten, choose another --out")
     try:
-        secret = parse_secret(new.secret.read_bytes())
+        secret = parse_secret(new.secret_file.read_bytes())
     except OSError as e:
-        raise ConfigRefused(f"{new.secret}: {e.strerror}: give a voter's file with --lease-secret") from None
-    others = [member_from(view.name, view) for view in known.members if view.name != new.member.name]
-    folders = sorted(home_in_use().glob("*/node.yaml"))
-    own = next(iter(members_here(folders)), None)
-    seed = Seed(_cluster_name(), known.cluster_id, (*others, new.member), "default")
-    if own is not None:
-        seed = dataclasses.replace(seed, profile=own.profile, policy=own.policy, arbiter=str(own.arbiter or ""))
-    etcd = next((config.etcd for config in map(load, folders) if config.etcd is not None), None)
+        raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
+    others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
+    config_files = sorted(current_cluster_dir().glob("*/node.yaml"))
+    local_config = next(iter(load_local_members(config_files)), None)
+    plan = ClusterPlan(_cluster_name(), membership.cluster_id, (*others, new.member), "default")
+    if local_config is not None:
+        plan = dataclasses.replace(
+            plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
+        )
+    etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
     if etcd is not None:
-        seed = dataclasses.replace(seed, profile=PROFILE, etcd=kept(etcd))
+        plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))
     new.out.mkdir(parents=True, exist_ok=True)
-    draft = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
+    staging_dir = Path(tempfile.mkdtemp(prefix=".member-", dir=new.out))
     try:
-        write_member(draft / new.member.name, new.member, authority, seed, secret)
-        (draft / new.member.name).rename(target)
+        write_member_dir(staging_dir / new.member.name, new.member, authority, plan, secret)
+        (staging_dir / new.member.name).rename(target)
     finally:
-        shutil.rmtree(draft, ignore_errors=True)
+        shutil.rmtree(staging_dir, ignore_errors=True)
     return target
 
 
@@ -334,18 +338,18 @@ def _cluster_name() -> str:
 
 
 # ---------------------------------------------------------------- output
-def _show(answer: api.ChangeMemberResponse) -> None:
-    if not answer.members:  # an earlier attempt did it, and its answer was lost with the leader that handed over
+def _print_membership(response: api.ChangeMemberResponse) -> None:
+    if not response.members:  # an earlier attempt did it, and its answer was lost with the leader that handed over
         return
-    names: Sequence[str] = [f"{view.name} ({view.state})" for view in answer.members]
-    tell(f"members: {', '.join(names)}")
-    for warning in answer.warnings:
-        tell(f"warning: {warning}", err=True)
+    names: Sequence[str] = [f"{view.name} ({view.state})" for view in response.members]
+    echo(f"members: {', '.join(names)}")
+    for warning in response.warnings:
+        echo(f"warning: {warning}", err=True)
 
 
-def _json(view: api.MemberView) -> dict[str, object]:
+def _member_json(view: api.MemberView) -> dict[str, object]:
     return {
-        **picked(view, "name", "role", "site", "state"),
+        **pick_fields(view, "name", "role", "site", "state"),
         "addresses": list(view.addresses),
-        **picked(view, "api_port", "raft_port", "lease_port"),
+        **pick_fields(view, "api_port", "raft_port", "lease_port"),
     }

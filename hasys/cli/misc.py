@@ -8,10 +8,10 @@ import textwrap
 import click
 
 from hasys import __version__
-from hasys.cli.extras import needs
+from hasys.cli.extras import requires_extra
 
-_WIDTH = 100
-_TOGETHER = "\xa0"
+_WRAP_COLUMNS = 100
+_NO_BREAK_SPACE = "\xa0"
 """A space at which no line is broken."""
 
 
@@ -26,16 +26,18 @@ def version(output: str) -> None:
     """
     from hasys.cli import surroundings
 
-    facts = dict(surroundings.facts())
-    libraries = {library.name: library.found for library in surroundings.libraries()}
+    facts = dict(surroundings.system_facts())
+    libraries = {library.name: library.installed_version for library in surroundings.list_libraries()}
     if output == "json":
         click.echo(json.dumps({"version": __version__, **facts, "libraries": libraries}, indent=2))
         return
     click.echo(f"hasys {__version__}")
-    facts["libraries"] = ", ".join(f"{name}{_TOGETHER}{found or 'missing'}" for name, found in libraries.items())
+    facts["libraries"] = ", ".join(
+        f"{name}{_NO_BREAK_SPACE}{installed or 'missing'}" for name, installed in libraries.items()
+    )
     for name, value in facts.items():
-        lines = textwrap.wrap(value, _WIDTH, break_long_words=False, break_on_hyphens=False)
-        click.echo(f"{name:<11}" + f"\n{'':11}".join(lines).replace(_TOGETHER, " "))
+        lines = textwrap.wrap(value, _WRAP_COLUMNS, break_long_words=False, break_on_hyphens=False)
+        click.echo(f"{name:<11}" + f"\n{'':11}".join(lines).replace(_NO_BREAK_SPACE, " "))
 
 
 _INSTALL_HINTS = {
@@ -59,10 +61,10 @@ def completion(shell: str) -> None:
 
     from hasys.cli.main import app
 
-    kind = get_completion_class(shell)
-    assert kind is not None, "click knows every shell of the choice"
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None, "click knows every shell of the choice"
     click.echo(f"# {_INSTALL_HINTS[shell]}")
-    click.echo(kind(app, {}, "hasys", "_HASYS_COMPLETE").source())
+    click.echo(completion_class(app, {}, "hasys", "_HASYS_COMPLETE").source())
 
 
 @click.command()
@@ -74,6 +76,6 @@ def demo(keep: bool, data: bool, manager: bool) -> int:
     from hasys.lab.demo import run
 
     if manager:
-        with needs("manager"):
+        with requires_extra("manager"):
             import hasys.manager.serving  # noqa: F401  # before the cluster is made
     return int(run(keep, data, manager))

@@ -14,25 +14,25 @@ from hasys.model.errors import HasysError
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
-PATIENCE = 2.0
+TIMEOUT_SECONDS = 2.0
 """Seconds that a shell waits for names, at most."""
 
 
-def known(ctx: click.Context, kinds: Iterable[str], group: str = "") -> list[str]:
+def fetch_object_names(ctx: click.Context, kinds: Iterable[str], group: str = "") -> list[str]:
     """The names of all objects of these kinds, as any server has them; none when no server answers soon."""
     from hasys.cli import session  # completion of other words needs no client
 
-    async def ask() -> list[str]:
-        async with asyncio.timeout(PATIENCE), session.connect() as cluster:
-            answers = [await cluster.list(kind, group, stale=True) for kind in kinds]
-            return [metadata(obj).name for answer in answers for obj in answer.objects]
+    async def fetch() -> list[str]:
+        async with asyncio.timeout(TIMEOUT_SECONDS), session.connect() as cluster:
+            responses = [await cluster.list(kind, group, stale=True) for kind in kinds]
+            return [metadata(obj).name for response in responses for obj in response.objects]
 
     with suppress(HasysError, TimeoutError, OSError), ctx.scope(cleanup=False):
-        return sorted(set(asyncio.run(ask())))
+        return sorted(set(asyncio.run(fetch())))
     return []
 
 
-class Name(click.ParamType[str]):
+class ObjectNameParam(click.ParamType[str]):
     """The name of an object of one kind: ``web``, or ``group/web``."""
 
     def __init__(self, kind: str) -> None:
@@ -41,10 +41,10 @@ class Name(click.ParamType[str]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """The bare name."""
-        spelling, slash, name = str(value).partition("/")
+        prefix, slash, name = str(value).partition("/")
         if not slash:
-            return spelling
-        kind = find_kind(spelling)
+            return prefix
+        kind = find_kind(prefix)
         if kind is None or kind.name != self.kind or not name:
             self.fail(f"{value!r} names no {self.name}: write the name of one", param, ctx)
         return name
@@ -55,27 +55,27 @@ class Name(click.ParamType[str]):
         """Every one that begins like this."""
         from click.shell_completion import CompletionItem
 
-        return [CompletionItem(name) for name in known(ctx, [self.kind]) if name.startswith(incomplete)]
+        return [CompletionItem(name) for name in fetch_object_names(ctx, [self.kind]) if name.startswith(incomplete)]
 
 
-GROUP, NODE = Name("Group"), Name("Node")
+GROUP, NODE = ObjectNameParam("Group"), ObjectNameParam("Node")
 
 
 def group_option(help_text: str) -> Callable[[_Command], _Command]:
     """``-g GROUP``; who thinks of namespaces may say ``-n``, and ``-A`` for what is so anyway."""
 
-    def add(command: _Command) -> _Command:
-        everywhere = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
-        return everywhere(
+    def decorate(command: _Command) -> _Command:
+        all_groups_option = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
+        return all_groups_option(
             click.option(
                 "-g", "--group", "-n", "--namespace", "group", type=GROUP, default="", metavar="GROUP", help=help_text
             )(command)
         )
 
-    return add
+    return decorate
 
 
-def either(argument: str, option: str) -> str:
+def argument_or_option(argument: str, option: str) -> str:
     """A name that may be given by its place or by an option. Raises ``UsageError`` for two different ones."""
     if argument and option and argument != option:
         raise click.UsageError(f"{argument} or {option}? name one")

@@ -9,21 +9,21 @@ import anyio
 from hasys.cli.machine import GOOD, WARN, Finding
 from hasys.config import NodeConfig
 from hasys.reconciler import lastknown
-from hasys.resources.dns_name import lacking
+from hasys.resources.dns_name import preflight_error
 
 
-def names(config: NodeConfig) -> Iterator[Finding]:
+def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
     """Of each, as the agent knew it last."""
-    known = lastknown.read(lastknown.path_of(config))
-    objects = [obj for obj, _ in known.changes] if known is not None else []
-    mine = {
+    cached = lastknown.read(lastknown.cache_path(config))
+    objects = [obj for obj, _ in cached.changes] if cached is not None else []
+    own_groups = {
         obj.group.metadata.name
         for obj in objects
         if obj.HasField("group") and any(node.name == config.name for node in obj.group.spec.nodes)
     }
     for obj in objects:
-        if obj.HasField("dns_name") and obj.dns_name.metadata.group in mine and obj.dns_name.spec.servers:
+        if obj.HasField("dns_name") and obj.dns_name.metadata.group in own_groups and obj.dns_name.spec.servers:
             spec = obj.dns_name.spec
-            why = anyio.run(lacking, spec)
-            mend = "mend it before this node has to lead clients here: 'hasys docs reference/names'" if why else ""
-            yield Finding(WARN if why else GOOD, f"name {spec.name}", why or "its server answers", mend)
+            problem = anyio.run(preflight_error, spec)
+            fix = "mend it before this node has to lead clients here: 'hasys docs reference/names'" if problem else ""
+            yield Finding(WARN if problem else GOOD, f"name {spec.name}", problem or "its server answers", fix)

@@ -11,17 +11,17 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import show_time
+from hasys.api.schema.convert import format_time
 from hasys.cli.context import context_option
-from hasys.cli.language import told
-from hasys.cli.output import exact_option, output_option, print_json, print_table, times
-from hasys.cli.session import talk
+from hasys.cli.language import translate
+from hasys.cli.output import exact_option, make_time_formatter, output_option, print_json, print_table
+from hasys.cli.session import run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 
-VOTES = ("Voter", "Witness")
+VOTING_ROLES = ("Voter", "Witness")
 """Roles of those who answer heartbeats; a witness sends none."""
-_SAID = {
+_STATE_DESCRIPTIONS = {
     "Well": "heartbeats pass",
     "Small": "only small packets pass: the MTU differs on the way",
     "Silent": "no heartbeat is answered",
@@ -30,7 +30,7 @@ _SAID = {
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class HeartbeatPath:
     """Between two nodes, over one network."""
 
     nodes: tuple[str, str]
@@ -46,53 +46,53 @@ class Way:
 @context_option
 def networks(output: str, exact: bool) -> None:
     """Which network carries heartbeats between whom, and since when one does not."""
-    status = talk(lambda cluster: cluster.status())
+    status = run_with_client(lambda cluster: cluster.status())
     if not status.cluster.quorum:
         raise Refused("there is no leader who could say it: 'hasys status' shows whom this server reaches")
-    found = list(ways(status))
+    paths = list(heartbeat_paths(status))
     if output == "json":
-        print_json([_json(way) for way in found])
+        print_json([_path_json(path) for path in paths])
         return
-    when = times(exact=exact)
+    time_formatter = make_time_formatter(exact=exact)
     print_table(
         ("NODES", "ADDRESSES", "HEARTBEATS", "SINCE"),
         [
             [
-                " - ".join(way.nodes), " - ".join(way.addresses), _cell(way.state),
-                when(way.since) if way.since is not None else "-",
+                " - ".join(path.nodes), " - ".join(path.addresses), _state_cell(path.state),
+                time_formatter(path.since) if path.since is not None else "-",
             ]
-            for way in found
+            for path in paths
         ],
     )  # fmt: skip
 
 
-def ways(status: api.StatusResponse) -> Iterator[Way]:
+def heartbeat_paths(status: api.StatusResponse) -> Iterator[HeartbeatPath]:
     """Of each pair that exchanges heartbeats, in the order of their names. web/src/state/networks.ts does the same."""
     for pair in combinations(sorted(status.nodes, key=lambda node: node.name), 2):
-        if all(node.role not in VOTES for node in pair) or all(node.role == "Witness" for node in pair):
+        if all(node.role not in VOTING_ROLES for node in pair) or all(node.role == "Witness" for node in pair):
             continue
-        one, other = pair
-        speak = any(_speaks(node, to) for node, to in (pair, (other, one)))
-        lost = [*((way, other.name) for way in one.lost), *((way, one.name) for way in other.lost)]
-        for network, addresses in enumerate(zip(one.addresses, other.addresses, strict=False)):
-            found = [way for way, to in lost if way.node == to and way.network == network]
-            state = "Well" if speak else "Unknown"
-            if found:
-                state = "Small" if all(way.large for way in found) else "Silent"
-            since = min((way.since for way in found), key=lambda time: time.seconds, default=None)
-            yield Way((one.name, other.name), addresses, state, since)
+        first, second = pair
+        is_observed = any(_can_observe(node, peer) for node, peer in (pair, (second, first)))
+        lost = [*((path, second.name) for path in first.lost), *((path, first.name) for path in second.lost)]
+        for network, addresses in enumerate(zip(first.addresses, second.addresses, strict=False)):
+            failures = [path for path, peer in lost if path.node == peer and path.network == network]
+            state = "Well" if is_observed else "Unknown"
+            if failures:
+                state = "Small" if all(path.large for path in failures) else "Silent"
+            since = min((path.since for path in failures), key=lambda time: time.seconds, default=None)
+            yield HeartbeatPath((first.name, second.name), addresses, state, since)
 
 
-def _speaks(node: api.NodeView, to: api.NodeView) -> bool:
+def _can_observe(node: api.NodeView, peer: api.NodeView) -> bool:
     """Does its guard say whether the other one answers?"""
-    return node.role != "Witness" and node.state != "Lost" and to.role in VOTES
+    return node.role != "Witness" and node.state != "Lost" and peer.role in VOTING_ROLES
 
 
-def _cell(state: str) -> Text:
-    return Text(told(_SAID[state]), style={"Well": "green", "Unknown": "dim"}.get(state, "red"))
+def _state_cell(state: str) -> Text:
+    return Text(translate(_STATE_DESCRIPTIONS[state]), style={"Well": "green", "Unknown": "dim"}.get(state, "red"))
 
 
-def _json(way: Way) -> dict[str, Any]:
+def _path_json(path: HeartbeatPath) -> dict[str, Any]:
     """For scripts: docs/reference/json.md."""
-    since = show_time(way.since) if way.since is not None else ""
-    return {"nodes": list(way.nodes), "addresses": list(way.addresses), "state": way.state, "since": since}
+    since = format_time(path.since) if path.since is not None else ""
+    return {"nodes": list(path.nodes), "addresses": list(path.addresses), "state": path.state, "since": since}

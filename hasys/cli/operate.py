@@ -15,109 +15,113 @@ import click
 from hasys.api.schema.convert import duration, nanoseconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
-from hasys.cli.codepage import typed
+from hasys.cli.codepage import decode_argument
 from hasys.cli.context import context_option
-from hasys.cli.language import told
-from hasys.cli.moments import Moment, stamp
-from hasys.cli.names import GROUP, NODE, Name, either, known
-from hasys.cli.output import say, taken
-from hasys.cli.session import Cluster, Seconds, talk, timeout_option
+from hasys.cli.language import translate
+from hasys.cli.moments import TimeParam, to_timestamp
+from hasys.cli.names import GROUP, NODE, ObjectNameParam, argument_or_option, fetch_object_names
+from hasys.cli.output import format_elapsed, print_message
+from hasys.cli.session import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_Type = pb.OperationSpec.Type
+_OperationType = pb.OperationSpec.Type
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
-_ENDED = ("Succeeded", "Failed")
-_LAST_LOOK = 2.0
+_FINAL_STATES = ("Succeeded", "Failed")
+_DIAGNOSIS_TIMEOUT_SECONDS = 2.0
 """Seconds for asking, after a timeout, what the group waits for."""
-_PATIENCE = "90s"
+_DEFAULT_TIMEOUT = "90s"
 """For the end of what somebody asked for."""
-_RESTART_TIMEOUT = 90.0
+_RESTART_TIMEOUT_SECONDS = 90.0
 """Seconds for the end of the restart of a process."""
-_YES = "Without a majority: do not ask."
-_DRY_RUN = "hasys.dry_run"
+_YES_HELP = "Without a majority: do not ask."
+_DRY_RUN_KEY = "hasys.dry_run"
 
 
-def _common(command: _Command, patience: str = _PATIENCE) -> _Command:
+def _operation_options(command: _Command, default_timeout: str = _DEFAULT_TIMEOUT) -> _Command:
     """Options of every operation."""
-    reason = click.option("--reason", default="", metavar="TEXT", callback=typed, help="Kept in the history.")
+    reason = click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
     dry_run = click.option(
         "--dry-run", is_flag=True, expose_value=False, callback=_remember_dry_run, help="Only say what it would do."
     )
-    return reason(dry_run(timeout_option(patience, "for the end")(context_option(command))))  # type: ignore[return-value]
+    return reason(dry_run(timeout_option(default_timeout, "for the end")(context_option(command))))  # type: ignore[return-value]
 
 
-def _remember_dry_run(ctx: click.Context, parameter: click.Parameter, wanted: bool) -> None:
-    ctx.meta[_DRY_RUN] = wanted
+def _remember_dry_run(ctx: click.Context, parameter: click.Parameter, requested: bool) -> None:
+    ctx.meta[_DRY_RUN_KEY] = requested
 
 
 def _is_dry_run() -> bool:
-    return bool(click.get_current_context().meta.get(_DRY_RUN))
+    return bool(click.get_current_context().meta.get(_DRY_RUN_KEY))
 
 
 @click.command()
 @click.argument("group", type=GROUP)
 @click.argument("target", metavar="[NODE]", type=NODE, required=False, default="")
 @click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where to; else the best other node.")
-@click.option("--at", type=Moment(ahead=True), metavar="TIME", help="Not now: 02:00, 30m, '2026-12-24 02:00'.")
-@_common
+@click.option("--at", type=TimeParam(future=True), metavar="TIME", help="Not now: 02:00, 30m, '2026-12-24 02:00'.")
+@_operation_options
 def switchover(group: str, target: str, node: str, at: datetime | None, reason: str, timeout: float) -> None:
     """Move GROUP in order: it stops on its node, then starts on the other. Waits for the result.
 
     With --at it begins by itself, at most ten minutes late; 'hasys cancel' takes it back until then.
     """
-    node = either(target, node)
-    spec = pb.OperationSpec(type=_Type.Switchover, group=group, node=node, reason=reason)
+    node = argument_or_option(target, node)
+    spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
     if at is None or _is_dry_run():
-        _operate(spec, timeout)
+        _execute(spec, timeout)
         return
-    spec.at.CopyFrom(stamp(at))
-    with telling(spec):
-        asked = talk(lambda cluster: cluster.create_operation(spec))
-    name = asked.metadata.name
-    say(f"{title(spec)} is planned for {at:%Y-%m-%d %H:%M:%S}: 'hasys cancel {name}' takes it back")
+    spec.at.CopyFrom(to_timestamp(at))
+    with operation_errors(spec):
+        scheduled = run_with_client(lambda cluster: cluster.create_operation(spec))
+    name = scheduled.metadata.name
+    print_message(
+        f"{describe_operation(spec)} is planned for {at:%Y-%m-%d %H:%M:%S}: 'hasys cancel {name}' takes it back"
+    )
 
 
 @click.command()
-@click.argument("operation", type=Name("Operation"))
-@_common
+@click.argument("operation", type=ObjectNameParam("Operation"))
+@_operation_options
 def cancel(operation: str, reason: str, timeout: float) -> None:
     """Take back an OPERATION that waits for its time, or spare what a restart has left; 'hasys status' or the restart
     names it."""
 
-    async def group_of(cluster: Cluster) -> str:
+    async def fetch_group_name(cluster: ClusterClient) -> str:
         return (await cluster.get("Operation", operation)).operation.spec.group
 
-    spec = pb.OperationSpec(type=_Type.Cancel, group=talk(group_of), cancels=operation, reason=reason)
-    _operate(spec, timeout)
+    spec = pb.OperationSpec(
+        type=_OperationType.Cancel, group=run_with_client(fetch_group_name), cancels=operation, reason=reason
+    )
+    _execute(spec, timeout)
 
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.option("--until", type=Moment(ahead=True), metavar="TIME", help="On again then: 06:00, '2026-12-24 06:00'.")
-@click.option("--for", "lasts", type=Seconds(), metavar="DURATION", help="On again after that: 2h.")
-@_common
+@click.option("--until", type=TimeParam(future=True), metavar="TIME", help="On again then: 06:00, '2026-12-24 06:00'.")
+@click.option("--for", "lasts", type=DurationParam(), metavar="DURATION", help="On again after that: 2h.")
+@_operation_options
 def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
     """Switch the automatic failover of GROUP off; what runs keeps running."""
     if until is not None and lasts is not None:
         raise click.UsageError("--until or --for? say one")
-    spec = pb.OperationSpec(type=_Type.Pause, group=group, reason=reason)
+    spec = pb.OperationSpec(type=_OperationType.Pause, group=group, reason=reason)
     if until is not None:
-        spec.until.CopyFrom(stamp(until))
+        spec.until.CopyFrom(to_timestamp(until))
     if lasts is not None:
         spec.lasts.CopyFrom(duration(lasts))
-    _operate(spec, timeout)
+    _execute(spec, timeout)
 
 
 @click.command()
 @click.argument("group", type=GROUP)
 @click.option("--to", "node", type=NODE, default="", metavar="NODE", help="Where; else on the best node.")
-@_common
+@_operation_options
 def start(group: str, node: str, reason: str, timeout: float) -> None:
     """Start GROUP, which 'hasys stop' or a monitor stopped. Waits for the result."""
-    _operate(pb.OperationSpec(type=_Type.Start, group=group, node=node, reason=reason), timeout)
+    _execute(pb.OperationSpec(type=_OperationType.Start, group=group, node=node, reason=reason), timeout)
 
 
 @click.command()
@@ -126,8 +130,8 @@ def start(group: str, node: str, reason: str, timeout: float) -> None:
 @click.option("--to", "node", type=NODE, required=True, metavar="NODE", help="Where to.")
 @click.option("--accept-loss", is_flag=True, help="Give up commits that NODE's copy of the database lacks.")
 @click.option("--accept-mixture", is_flag=True, help="Start from a copy in which old and new files are mixed.")
-@click.option("--yes", is_flag=True, help=_YES)
-@_common
+@click.option("--yes", is_flag=True, help=_YES_HELP)
+@_operation_options
 def failover(
     group: str, node: str, force: bool, accept_loss: bool, accept_mixture: bool, yes: bool, reason: str, timeout: float
 ) -> None:
@@ -140,22 +144,22 @@ def failover(
         raise click.UsageError(
             f"failover is the forced move: add --force, or use 'hasys switchover {group} --to {node}'"
         )
-    spec = pb.OperationSpec(type=_Type.Failover, group=group, node=node, force=True, reason=reason)
+    spec = pb.OperationSpec(type=_OperationType.Failover, group=group, node=node, force=True, reason=reason)
     spec.accept_loss, spec.accept_mixture = accept_loss, accept_mixture
-    if accept_loss and not accept_mixture and not _is_dry_run() and _is_answered():
-        spec.accept_mixture = _accepts_mixture(spec)
-    _operate_or_alone(spec, timeout, yes=yes)
+    if accept_loss and not accept_mixture and not _is_dry_run() and _is_interactive():
+        spec.accept_mixture = _confirm_inconsistent_replica(spec)
+    _execute_or_override(spec, timeout, yes=yes)
 
 
-def _is_answered() -> bool:
+def _is_interactive() -> bool:
     """Does somebody sit there?"""
     return sys.stdin.isatty()
 
 
-def _accepts_mixture(spec: pb.OperationSpec) -> bool:
+def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
     """Whoever sits there is asked a second time, if that is what the move needs."""
     with contextlib.suppress(HasysError):  # the move itself says it
-        if talk(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec))).needs == "acceptMixture":
+        if run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec))).needs == "acceptMixture":
             _confirm(f"In the copy on {spec.node} old and new files are mixed. Start {spec.group} from them")
             return True
     return False
@@ -165,21 +169,21 @@ def _accepts_mixture(spec: pb.OperationSpec) -> bool:
 @click.argument("group", type=GROUP)
 @click.option("--node", type=NODE, required=True, metavar="NODE", help="The node that the role is for.")
 @click.option("--role", type=click.Choice(["active", "standby"]), required=True, help="standby: another node serves.")
-@click.option("--yes", is_flag=True, help=_YES)
-@_common
+@click.option("--yes", is_flag=True, help=_YES_HELP)
+@_operation_options
 def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: float) -> None:
     """Say which NODE is Active (or steps back) for GROUP, after a partition.
 
     Without a majority it works on NODE itself, as root, on your word alone.
     """
-    spec = pb.OperationSpec(type=_Type.Resolve, group=group, node=node, role=role, reason=reason)
-    _operate_or_alone(spec, timeout, yes=yes)
+    spec = pb.OperationSpec(type=_OperationType.Resolve, group=group, node=node, role=role, reason=reason)
+    _execute_or_override(spec, timeout, yes=yes)
 
 
 @click.command("fence-confirm")
 @click.argument("node", type=NODE)
 @click.option("--yes", is_flag=True, help="Do not ask.")
-@_common
+@_operation_options
 def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     """Swear that NODE is off: its grants count as over at once.
 
@@ -187,17 +191,19 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     """
     if not (yes or _is_dry_run()):
         _confirm(f"Is {node} switched off, and does it stay off? A wrong yes can destroy data")
-    _operate(pb.OperationSpec(type=_Type.FenceConfirm, node=node, reason=reason), timeout)
+    _execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
 
 
-def _plain(kind: _Type.ValueType, subject: Name, what: str, patience: str = _PATIENCE) -> click.Command:
+def _make_simple_command(
+    kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str, default_timeout: str = _DEFAULT_TIMEOUT
+) -> click.Command:
     """A command that needs a name and nothing else."""
 
-    @click.command(_Type.Name(kind).lower(), help=what)
+    @click.command(_OperationType.Name(kind).lower(), help=help_text)
     @click.argument(subject.name, type=subject)
-    @partial(_common, patience=patience)
+    @partial(_operation_options, default_timeout=default_timeout)
     def command(reason: str, timeout: float, **named: str) -> None:
-        _operate(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]  # group or node
+        _execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]  # group or node
 
     return command
 
@@ -205,138 +211,145 @@ def _plain(kind: _Type.ValueType, subject: Name, what: str, patience: str = _PAT
 @click.command()
 @click.argument("group", type=GROUP)
 @click.option("--yes", is_flag=True, help="Do not ask, though other groups need it.")
-@_common
+@_operation_options
 def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     """Stop GROUP in order. It runs nowhere, whatever happens, until 'hasys start'; the copies of a PostgreSQL stand by.
 
     Groups that need it go on, but do not start without it.
     """
-    spec = pb.OperationSpec(type=_Type.Stop, group=group, reason=reason)
-    if not yes and not _is_dry_run() and _is_answered() and (others := _left_alone(spec)):
-        say(others)
+    spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
+    if not yes and not _is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
+        print_message(warning)
         _confirm(f"Stop {group} all the same")
-    _operate(spec, timeout)
+    _execute(spec, timeout)
 
 
-def _left_alone(spec: pb.OperationSpec) -> str:
+def _dependents_warning(spec: pb.OperationSpec) -> str:
     """What the leader says of groups that need this one."""
     with contextlib.suppress(HasysError):  # the stop itself says it
-        answer = talk(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
-        return "" if answer.refused else answer.message
+        response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
+        return "" if response.refused else response.message
     return ""
 
 
-restart = _plain(
-    _Type.Restart, GROUP,
+restart = _make_simple_command(
+    _OperationType.Restart, GROUP,
     "Restart a GROUP of mode Farm node by node; the others serve meanwhile. 'hasys cancel' spares who is left.",
-    patience="1h",
+    default_timeout="1h",
 )  # fmt: skip
-resume = _plain(_Type.Resume, GROUP, "Switch the automatic failover of GROUP on again.")
-drain = _plain(_Type.Drain, NODE, "Move everything away from NODE and give it nothing until 'hasys undrain'.")
-undrain = _plain(_Type.Undrain, NODE, "Let NODE be used again. Nothing moves back by itself.")
+resume = _make_simple_command(_OperationType.Resume, GROUP, "Switch the automatic failover of GROUP on again.")
+drain = _make_simple_command(
+    _OperationType.Drain, NODE, "Move everything away from NODE and give it nothing until 'hasys undrain'."
+)
+undrain = _make_simple_command(_OperationType.Undrain, NODE, "Let NODE be used again. Nothing moves back by itself.")
 
 
-def _steps(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Completion of STEP: the group's resources."""
-    return [name for name in known(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)]
+    return [
+        name for name in fetch_object_names(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)
+    ]
 
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.argument("step", required=False, default="", shell_complete=_steps)
-@_common
+@click.argument("step", required=False, default="", shell_complete=_complete_step)
+@_operation_options
 def retry(group: str, step: str, reason: str, timeout: float) -> None:
     """Run again what failed in GROUP (or only the resource STEP); what runs is not touched."""
-    _operate(pb.OperationSpec(type=_Type.Retry, group=group, step=step, reason=reason), timeout)
+    _execute(pb.OperationSpec(type=_OperationType.Retry, group=group, step=step, reason=reason), timeout)
 
 
 def restart_process(node: str, role: str, reason: str) -> None:
     """``hasys node restart-process``; that command is where nothing of the API is imported."""
-    _operate(pb.OperationSpec(type=_Type.RestartProcess, node=node, role=role, reason=reason), _RESTART_TIMEOUT)
+    _execute(
+        pb.OperationSpec(type=_OperationType.RestartProcess, node=node, role=role, reason=reason),
+        _RESTART_TIMEOUT_SECONDS,
+    )
 
 
 def _confirm(question: str) -> None:
     """Raises ``Abort`` on a no and on the end of input, which leaves the question without the end of its line."""
     try:
-        sure = click.confirm(told(question, err=True), err=True)
+        confirmed = click.confirm(translate(question, err=True), err=True)
     except click.Abort:
         click.echo(err=True)
         raise
-    if not sure:
+    if not confirmed:
         raise click.Abort
 
 
-def _operate_or_alone(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
+def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
     """With a majority an operation like any other; without one, on this node through its guard.
 
     Only an operation that was not stored ends in these two errors (:func:`run_operation`): none is done twice.
     """
     try:
-        _operate(spec, timeout)
-    except (NoMajority, Unreached) as silence:
+        _execute(spec, timeout)
+    except (NoMajority, Unreached) as error:
         if _is_dry_run():
             raise
-        from hasys.cli.alone import Wanted, act_alone
+        from hasys.cli.alone import OverrideRequest, override_quorum
 
         active = spec.role != "standby"
-        act_alone(Wanted(spec.group, spec.node, active, spec.reason, yes, timeout), silence)
+        override_quorum(OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout), error)
 
 
-def _operate(spec: pb.OperationSpec, timeout: float) -> None:
-    with telling(spec):
+def _execute(spec: pb.OperationSpec, timeout: float) -> None:
+    with operation_errors(spec):
         if _is_dry_run():
-            from hasys.cli.whatif import rehearse
+            from hasys.cli.whatif import print_dry_run
 
-            rehearse(spec, title(spec))
+            print_dry_run(spec, describe_operation(spec))
             return
-        ended = talk(lambda cluster: run_operation(cluster, spec, timeout))
-        say(outcome(spec, ended))
+        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout))
+        print_message(format_outcome(spec, operation))
 
 
 @contextlib.contextmanager
-def telling(spec: pb.OperationSpec) -> Iterator[None]:
+def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
     """What goes wrong inside is told as a line about this operation."""
-    what = title(spec)
+    description = describe_operation(spec)
     try:
         yield
-    except Invalid as refused:
-        why = "; ".join(fault.message for fault in refused.faults) or str(refused)
-        raise Refused(f"{what} is refused: {why}") from None
+    except Invalid as invalid:
+        reason = "; ".join(fault.message for fault in invalid.faults) or str(invalid)
+        raise Refused(f"{description} is refused: {reason}") from None
     except Unreached:
         raise
     except NoMajority as error:
-        raise NoMajority(f"no majority: {what} needs one: {str(error).removeprefix('no majority: ')}") from None
+        raise NoMajority(f"no majority: {description} needs one: {str(error).removeprefix('no majority: ')}") from None
     except Unavailable as error:
-        raise Unavailable(f"no majority: {what} needs one: {error}") from None
+        raise Unavailable(f"no majority: {description} needs one: {error}") from None
 
 
-def outcome(spec: pb.OperationSpec, ended: pb.Operation) -> str:
+def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:
     """``switchover of web done in 140ms``. Raises ``Refused`` when it failed."""
-    what = title(spec)
-    took = f" in {taken(ended.status.duration)}" if nanoseconds(ended.status.duration) else ""
-    if ended.status.state == "Failed":
-        raise Refused(f"{what} failed{took}: {ended.status.message}")
-    note = f": {ended.status.message}" if ended.status.message else ""
-    return f"{what} done{took}{note}"
+    description = describe_operation(spec)
+    elapsed = f" in {format_elapsed(operation.status.duration)}" if nanoseconds(operation.status.duration) else ""
+    if operation.status.state == "Failed":
+        raise Refused(f"{description} failed{elapsed}: {operation.status.message}")
+    note = f": {operation.status.message}" if operation.status.message else ""
+    return f"{description} done{elapsed}{note}"
 
 
-def title(spec: pb.OperationSpec) -> str:
+def describe_operation(spec: pb.OperationSpec) -> str:
     """``switchover of web to n2``: what an operation is about."""
-    words = {"FenceConfirm": "fence-confirm"}
-    name = _Type.Name(spec.type)
+    spellings = {"FenceConfirm": "fence-confirm"}
+    name = _OperationType.Name(spec.type)
     subject = f" of {spec.group}" if spec.group else ""
     if spec.cancels:
         return f"cancel of {spec.cancels}"
-    if spec.type == _Type.RestartProcess:
+    if spec.type == _OperationType.RestartProcess:
         return f"restart of the {spec.role} of {spec.node}"
     if spec.role:
         return f"{name.lower()}{subject} with {spec.node} as {spec.role}"
     target = (f" to {spec.node}" if spec.group else f" of {spec.node}") if spec.node else ""
     step = f" step {spec.step}" if spec.step else ""
-    return f"{words.get(name, name.lower())}{subject}{step}{target}"
+    return f"{spellings.get(name, name.lower())}{subject}{step}{target}"
 
 
-async def run_operation(cluster: Cluster, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+async def run_operation(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
     """Create the operation and follow it to its end.
 
     Once it is stored it will be carried out, whoever still looks: silence of the servers then no longer means that
@@ -347,40 +360,42 @@ async def run_operation(cluster: Cluster, spec: pb.OperationSpec, timeout: float
     async def follow() -> pb.Operation:
         nonlocal latest
         name = latest.metadata.name
-        if latest.status.state in _ENDED:
+        if latest.status.state in _FINAL_STATES:
             return latest
-        async for answer in cluster.watch(["Operation"], spec.group):
-            for change in answer.changes:
+        async for response in cluster.watch(["Operation"], spec.group):
+            for change in response.changes:
                 if change.object.operation.metadata.name == name:
-                    before, latest = latest.status.message, change.object.operation
-                    if latest.status.state in _ENDED:
+                    previous_message, latest = latest.status.message, change.object.operation
+                    if latest.status.state in _FINAL_STATES:
                         return latest
-                    if latest.status.message not in ("", before):  # how far a restart is
-                        say(f"{told(latest.status.message)}: 'hasys cancel {name}' spares the rest")
-        raise Refused(f"{title(spec)}: the watch ended before operation {name} did")
+                    if latest.status.message not in ("", previous_message):  # how far a restart is
+                        print_message(f"{translate(latest.status.message)}: 'hasys cancel {name}' spares the rest")
+        raise Refused(f"{describe_operation(spec)}: the watch ended before operation {name} did")
 
     try:
         async with asyncio.timeout(timeout):
             return await follow()
     except TimeoutError:
-        why = latest.status.message or await _blocker(cluster, spec.group)
-        state = f"{latest.status.state or 'Pending'}{f' ({why})' if why else ''}"
-        still = f"{title(spec)} is still {state}; operation {latest.metadata.name}"
-        raise TimedOut(f"timed out after {timeout:g}s: {still}") from None
-    except (Unavailable, Unknown) as silence:
+        reason = latest.status.message or await _describe_blocker(cluster, spec.group)
+        state = f"{latest.status.state or 'Pending'}{f' ({reason})' if reason else ''}"
+        pending = f"{describe_operation(spec)} is still {state}; operation {latest.metadata.name}"
+        raise TimedOut(f"timed out after {timeout:g}s: {pending}") from None
+    except (Unavailable, Unknown) as error:
         name, state = latest.metadata.name, latest.status.state or "Pending"
-        stored = f"{title(spec)} is stored as {name}, {state}"
-        raise TimedOut(f"{stored}; its end cannot be seen: {silence}; look with: hasys get operation {name}") from None
+        stored = f"{describe_operation(spec)} is stored as {name}, {state}"
+        raise TimedOut(f"{stored}; its end cannot be seen: {error}; look with: hasys get operation {name}") from None
 
 
-async def _blocker(cluster: Cluster, group: str) -> str:
+async def _describe_blocker(cluster: ClusterClient, group: str) -> str:
     """What the group waits for, with the resources that are on their way; empty when nobody can say it soon."""
     if not group:
         return ""
     with contextlib.suppress(HasysError, TimeoutError):
-        async with asyncio.timeout(_LAST_LOOK):
-            view = await cluster.status(group)
-        moving = (r for g in view.groups for r in g.resources if r.state not in ("Running", "Stopped"))
-        parts = [f"{r.kind}/{r.name} is {r.state} on {r.node}" + (r.message and f": {r.message}") for r in moving]
-        return "; ".join([*(g.reason for g in view.groups if g.reason), *parts])
+        async with asyncio.timeout(_DIAGNOSIS_TIMEOUT_SECONDS):
+            status = await cluster.status(group)
+        in_transition = (r for g in status.groups for r in g.resources if r.state not in ("Running", "Stopped"))
+        parts = [
+            f"{r.kind}/{r.name} is {r.state} on {r.node}" + (r.message and f": {r.message}") for r in in_transition
+        ]
+        return "; ".join([*(g.reason for g in status.groups if g.reason), *parts])
     return ""

@@ -11,30 +11,35 @@ from hasys.config import NodeConfig
 from hasys.reconciler import lastknown
 
 
-def owners(config: NodeConfig) -> Finding | None:
+def check_file_owners(config: NodeConfig) -> Finding | None:
     """Are they called here as on the other nodes? None: no other node has such files."""
-    there = dict(_elsewhere(config))
-    wrong = {owner: here for owner, name in there.items() if (here := _called(owner)) != name}
-    if not there:
+    remote_names = dict(_remote_owners(config))
+    mismatches = {
+        owner: local_name for owner, name in remote_names.items() if (local_name := _local_owner_name(owner)) != name
+    }
+    if not remote_names:
         return None
-    if not wrong:
+    if not mismatches:
         return Finding(
-            GOOD, "owners of files", f"{', '.join(sorted(set(there.values())))}: the same numbers as elsewhere"
+            GOOD, "owners of files", f"{', '.join(sorted(set(remote_names.values())))}: the same numbers as elsewhere"
         )
-    found = "; ".join(f"files of {there[owner]} ({owner}) would belong to {here}" for owner, here in wrong.items())
-    return Finding(BAD, "owners of files", found, "give them the same numbers on all nodes: usermod -u, groupmod -g")
+    detail = "; ".join(
+        f"files of {remote_names[owner]} ({owner}) would belong to {local_name}"
+        for owner, local_name in mismatches.items()
+    )
+    return Finding(BAD, "owners of files", detail, "give them the same numbers on all nodes: usermod -u, groupmod -g")
 
 
-def _elsewhere(config: NodeConfig) -> Iterator[tuple[str, str]]:
+def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:
     """Like ``user 112``, and the name of that there, as this node's agent last knew it."""
-    kept = lastknown.read(lastknown.path_of(config))
-    for obj, _ in kept.changes if kept else ():
-        for node, copy in obj.replicated_directory.status.copies.items():
+    cached = lastknown.read(lastknown.cache_path(config))
+    for obj, _ in cached.changes if cached else ():
+        for node, replica in obj.replicated_directory.status.copies.items():
             if node != config.name:
-                yield from ((owner, name) for owner, name in copy.directory.owners.items() if name != "nobody")
+                yield from ((owner, name) for owner, name in replica.directory.owners.items() if name != "nobody")
 
 
-def _called(owner: str) -> str:
+def _local_owner_name(owner: str) -> str:
     kind, _, number = owner.partition(" ")
     try:
         return pwd.getpwuid(int(number)).pw_name if kind == "user" else grp.getgrgid(int(number)).gr_name

@@ -18,14 +18,14 @@ from typing import Any, TypeVar
 import click
 from rich.text import Text
 
-from hasys.cli.language import tell
-from hasys.cli.localnode import local_node
-from hasys.cli.output import output_option, print_json, print_table, say
+from hasys.cli.language import echo
+from hasys.cli.localnode import load_local_config
+from hasys.cli.output import output_option, print_json, print_message, print_table
 from hasys.directories import exposure
 from hasys.drill import kernel
 from hasys.model.errors import Refused
-from hasys.model.rates import show_bytes
-from hasys.quarantine import Entry, Quarantine, copy_tree, disk_usage, has_space
+from hasys.model.rates import format_bytes
+from hasys.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
@@ -58,22 +58,28 @@ def quarantine() -> None:
 @_config_option
 def list_entries(output: str, config: Path | None) -> None:
     """List this node's entries, the oldest first."""
-    index = _open(config)
-    described = [_describe(entry) for entry in index.entries()]
+    index = _open_index(config)
+    described = [_entry_json(entry) for entry in index.entries()]
     for record in index.damaged():
-        tell(f"{record} is damaged; the data that it describes is still on the disk", err=True)
+        echo(f"{record} is damaged; the data that it describes is still on the disk", err=True)
     if output == "json":
         print_json(described)
     elif described:
         print_table(
             ("ID", "RESOURCE", "STATE", "SIZE", "WHY"),
             [
-                (one["id"], f"{one['group']}/{one['resource']}", one["state"], show_bytes(one["bytes"]), one["reason"])
-                for one in described
+                (
+                    info["id"],
+                    f"{info['group']}/{info['resource']}",
+                    info["state"],
+                    format_bytes(info["bytes"]),
+                    info["reason"],
+                )
+                for info in described
             ],
         )
     else:
-        say("this node has no quarantined data")
+        print_message("this node has no quarantined data")
 
 
 @quarantine.command()
@@ -83,28 +89,31 @@ def list_entries(output: str, config: Path | None) -> None:
 @_config_option
 def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None:
     """Show where an entry came from, why it was quarantined, and its files."""
-    entry = _open(config).get(entry_id)
-    described = _describe(entry)
-    with _accessible(entry) as data:
-        files = list(islice(_files(data), limit + 1)) if os.path.lexists(data) else []
+    entry = _open_index(config).get(entry_id)
+    described = _entry_json(entry)
+    with _access_data(entry) as data:
+        files = list(islice(_walk_files(data), limit + 1)) if os.path.lexists(data) else []
     if output == "json":
         print_json({**described, "files": files[:limit], "moreFiles": len(files) > limit})
         return
-    say(f"entry {entry.id}: {entry.origin.kind} {entry.origin.group}/{entry.origin.resource}")
-    say(f"quarantined at {described['time']}: {entry.origin.reason}")
-    say(f"original path: {entry.origin.path}")
-    say(f"stored in {entry.location} ({show_bytes(described['bytes'])})")
+    print_message(f"entry {entry.id}: {entry.origin.kind} {entry.origin.group}/{entry.origin.resource}")
+    print_message(f"quarantined at {described['time']}: {entry.origin.reason}")
+    print_message(f"original path: {entry.origin.path}")
+    print_message(f"stored in {entry.location} ({format_bytes(described['bytes'])})")
     if described["state"] == MISSING:
-        say("the data is missing; it was removed by hand, or its disk is not mounted")
+        print_message("the data is missing; it was removed by hand, or its disk is not mounted")
     elif described["state"] == INCOMPLETE:
-        say("the entry is incomplete; hasys is still writing it, or was interrupted")
+        print_message("the entry is incomplete; hasys is still writing it, or was interrupted")
     elif entry.covered_by:
-        say(f"a mount hides this path; to read the files, run 'hasys quarantine export {entry.id} DIRECTORY'")
+        print_message(f"a mount hides this path; to read the files, run 'hasys quarantine export {entry.id} DIRECTORY'")
     if files[:limit]:
-        rows = [(Text(_printable(one["path"])), show_bytes(one["bytes"]), one["modified"]) for one in files[:limit]]
+        rows = [
+            (Text(_escape_unprintable(file["path"])), format_bytes(file["bytes"]), file["modified"])
+            for file in files[:limit]
+        ]
         print_table(("FILE", "SIZE", "MODIFIED"), rows)
     if len(files) > limit:
-        say("more files follow; raise --limit to see them")
+        print_message("more files follow; raise --limit to see them")
 
 
 @quarantine.command()
@@ -113,19 +122,19 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
 @_config_option
 def export(entry_id: str, target: Path, config: Path | None) -> None:
     """Copy an entry to PATH, which must not exist, with owners and modes. The entry stays."""
-    entry, target = _open(config).get(entry_id), target.absolute()
+    entry, target = _open_index(config).get(entry_id), target.absolute()
     for path in (target, target.with_name(f"{target.name}.partial")):
         if os.path.lexists(path):
             raise Refused(f"{path} already exists; choose a path that does not")
     if not target.parent.is_dir():
         raise Refused(f"the directory {target.parent} does not exist; create it first")
-    with _accessible(entry) as data:
+    with _access_data(entry) as data:
         if not os.path.lexists(data):
             raise Refused(f"{entry.location} is missing; it was removed by hand, or its disk is not mounted")
         if not has_space(target.parent, disk_usage(data)):
-            raise Refused(f"{target.parent} has too little free space for {show_bytes(disk_usage(data))}")
+            raise Refused(f"{target.parent} has too little free space for {format_bytes(disk_usage(data))}")
         copy_tree(data, target)
-    say(f"entry {entry.id} was copied to {target}")
+    print_message(f"entry {entry.id} was copied to {target}")
 
 
 @quarantine.command()
@@ -134,19 +143,19 @@ def export(entry_id: str, target: Path, config: Path | None) -> None:
 @_config_option
 def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
     """Delete entries permanently. Their data may exist nowhere else."""
-    index = _open(config)
+    index = _open_index(config)
     for entry in [index.get(entry_id) for entry_id in dict.fromkeys(entry_ids)]:
         if not yes:
-            size = show_bytes(_describe(entry)["bytes"])
+            size = format_bytes(_entry_json(entry)["bytes"])
             question = f"Permanently delete entry {entry.id} ({size} from {entry.origin.path})"
             click.confirm(question, abort=True, err=True)
-        with _accessible(entry) as data:
+        with _access_data(entry) as data:
             index.delete(entry, data)
-        say(f"entry {entry.id} was deleted")
+        print_message(f"entry {entry.id} was deleted")
 
 
-def _open(config: Path | None) -> Quarantine:
-    index = local_node(config).quarantine_index
+def _open_index(config: Path | None) -> Quarantine:
+    index = load_local_config(config).quarantine_index
     try:
         os.listdir(index)
     except PermissionError:
@@ -156,20 +165,20 @@ def _open(config: Path | None) -> Quarantine:
     return Quarantine(index)
 
 
-def _describe(entry: Entry) -> dict[str, Any]:
+def _entry_json(entry: QuarantineEntry) -> dict[str, Any]:
     """Return an entry as ``-o json`` prints it."""
-    with _accessible(entry) as data:
+    with _access_data(entry) as data:
         state = MISSING if not os.path.lexists(data) else COMPLETE if entry.complete else INCOMPLETE
         size = disk_usage(data)
     origin = entry.origin
     return {
-        "id": entry.id, "time": _time(entry.created), "state": state, "bytes": size, "kind": origin.kind,
+        "id": entry.id, "time": _format_unix_time(entry.created), "state": state, "bytes": size, "kind": origin.kind,
         "group": origin.group, "resource": origin.resource, "path": origin.path, "reason": origin.reason,
         "location": str(entry.location),
     }  # fmt: skip
 
 
-def _files(data: Path) -> Iterator[dict[str, Any]]:
+def _walk_files(data: Path) -> Iterator[dict[str, Any]]:
     """Yield everything but directories, with paths relative to ``data``."""
     pending = [data]
     while pending:
@@ -179,11 +188,11 @@ def _files(data: Path) -> Iterator[dict[str, Any]]:
             pending.extend(sorted(path.iterdir(), reverse=True))
         else:
             name = path.name if path == data else str(path.relative_to(data))
-            yield {"path": name, "bytes": status.st_size, "modified": _time(status.st_mtime)}
+            yield {"path": name, "bytes": status.st_size, "modified": _format_unix_time(status.st_mtime)}
 
 
 @contextmanager
-def _accessible(entry: Entry) -> Iterator[Path]:
+def _access_data(entry: QuarantineEntry) -> Iterator[Path]:
     """Yield a path to the data of an entry that also works while a replicated directory is mounted over it.
 
     A child process unmounts the directory in a mount namespace of its own, and lives only until its working directory
@@ -194,25 +203,25 @@ def _accessible(entry: Entry) -> Iterator[Path]:
         return
 
     def uncover() -> None:
-        kernel.own_mounts()
-        exposure.lay_bare(entry.covered_by)
+        kernel.unshare_mounts()
+        exposure.unmount_in_namespace(entry.covered_by)
         os.chdir(entry.covered_by if os.path.isdir(entry.covered_by) else "/proc")
 
     try:
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=uncover) as child:
-            below = os.open(f"/proc/{child.pid}/cwd", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            cwd_fd = os.open(f"/proc/{child.pid}/cwd", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except subprocess.SubprocessError:
         raise Refused(f"cannot look below the mount at {entry.covered_by}; run this command as root") from None
     try:
-        yield Path(f"/proc/{os.getpid()}/fd/{below}") / entry.location.relative_to(entry.covered_by)
+        yield Path(f"/proc/{os.getpid()}/fd/{cwd_fd}") / entry.location.relative_to(entry.covered_by)
     finally:
-        os.close(below)
+        os.close(cwd_fd)
 
 
-def _time(seconds: float) -> str:
+def _format_unix_time(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _printable(name: str) -> str:
+def _escape_unprintable(name: str) -> str:
     """Escape control characters and undecodable bytes, which any application can put into a file name."""
     return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in name)

@@ -22,46 +22,48 @@ import click
 
 import hasys
 from hasys.cli import context, systemd, unitfiles
-from hasys.cli.home import present
-from hasys.cli.install import UNIT_DIR, node_unit, remove_service, units
+from hasys.cli.home import filter_local_addresses
+from hasys.cli.install import UNIT_DIR, node_unit_name, remove_service, render_units
 from hasys.cli.output import output_option, print_json
-from hasys.cli.run import roles_of
-from hasys.cli.serving import command_of
+from hasys.cli.run import member_roles
+from hasys.cli.serving import hasys_command
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.files import alone
+from hasys.files import exclusive_lock
 from hasys.guard.standin import BACK, READY
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
-from hasys.model.level import FIRST
+from hasys.model.level import BASE_LEVEL
 from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
 
-TURN = 15.0
+TURN_SECONDS = 15.0
 """Seconds in which one member of a cluster may begin to replace a process; then it is the next one's turn."""
-ROOM = 4.0
+TURN_MARGIN_SECONDS = 4.0
 """Seconds of its turn that must be left for that: all of its processes fit into one turn."""
-PATIENCE = 120.0
+HEALTH_TIMEOUT_SECONDS = 120.0
 """Seconds until the cluster must be well before each step."""
-_START = 0.3
+_MAX_START_FRACTION = 0.3
 """Part of a lease that the import of the guard may take where groups are held: systemd needs as long again, and the
 lease was renewed some time ago. Who is away longer loses them."""
-_TRIES = 3
-_LOOK = 1.0
-_TWICE = 2
+_START_SAMPLES = 3
+_POLL_SECONDS = 1.0
+_REQUIRED_HEALTHY_CHECKS = 2
 """Looks in a row at which all is well: the first one may come before anybody noticed the step before."""
-_ANSWER = 3.0
-_STARTS = "import hasys.api.server.main, hasys.guard.main, hasys.reconciler.main"
+_REQUEST_TIMEOUT_SECONDS = 3.0
+_IMPORT_CHECK_SCRIPT = "import hasys.api.server.main, hasys.guard.main, hasys.reconciler.main"
 """What a start needs: tried before anything is stopped, and then in the memory of the machine."""
-_LOADS = "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.cli.serving, hasys.guard.main"
+_GUARD_IMPORT_SCRIPT = (
+    "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.cli.serving, hasys.guard.main"
+)
 """What a guard does before it is there."""
 
 
 @dataclass(frozen=True, slots=True)
-class Installed:
+class InstalledMember:
     """A member of a cluster whose units run this installation."""
 
     config: NodeConfig
-    command_files: str = ""
+    command_files_unit: str = ""
     """The content of its unit for command files."""
 
 
@@ -81,285 +83,306 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     groups redundant again. What the groups run is not touched. The packages do this by themselves after an upgrade.
     """
     if remove:
-        remove_all(unit_dir)
+        remove_all_services(unit_dir)
         return
     if for_level is not None:
-        for one in installed(unit_dir):
-            _refuse_above(for_level, one.config)
+        for member in find_installed_members(unit_dir):
+            _check_level_supported(for_level, member.config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
-        replaced = {one.config.name: roles for one, roles in _replace(unit_dir, needed=needed, dry_run=dry_run)}
+        replaced = {member.config.name: roles for member, roles in _renew_all(unit_dir, needed=needed, dry_run=dry_run)}
     if output == "json":
         print_json({"replaced": replaced})
 
 
-def _replace(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple[Installed, Sequence[str]]]:
+def _renew_all(unit_dir: Path, *, needed: bool, dry_run: bool) -> Iterator[tuple[InstalledMember, Sequence[str]]]:
     """Every member here, with those of its processes that were replaced, or would be."""
-    found = installed(unit_dir)
-    if not found:
+    members = find_installed_members(unit_dir)
+    if not members:
         click.echo(f"no node here is a service of this installation ({sys.executable}): nothing to replace")
-        for path in _of_others(unit_dir):
+        for path in _configs_of_other_installations(unit_dir):
             click.echo(f"to change a node to it: hasys install --config {path} --apply && hasys renew")
-        for idle in _without_service(unit_dir):
-            click.echo(f"to start the node that was set up here before: hasys install --config {idle} --start")
-    for one in found:
-        under_way = f"another 'hasys renew' replaces {one.config.name} now, as after an installation: wait for it"
-        with alone(one.config.path, under_way):  # two restarts of a guard in a row would cost its lease
-            roles: Sequence[str] = _outdated(one.config) if needed else roles_of(one.config)
+        for idle_path in _configs_without_service(unit_dir):
+            click.echo(f"to start the node that was set up here before: hasys install --config {idle_path} --start")
+    for member in members:
+        busy_message = f"another 'hasys renew' replaces {member.config.name} now, as after an installation: wait for it"
+        with exclusive_lock(member.config.path, busy_message):  # two restarts of a guard in a row would cost its lease
+            roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
             if dry_run:
                 for role in roles:
-                    click.echo(f"{one.config.name}: {role} would be replaced")
+                    click.echo(f"{member.config.name}: {role} would be replaced")
             elif not roles:
-                click.echo(f"{one.config.name} runs the installed version")
+                click.echo(f"{member.config.name} runs the installed version")
             else:
-                roles = _renew(one, unit_dir, roles)
-        yield one, roles
+                roles = _renew_member(member, unit_dir, roles)
+        yield member, roles
 
 
-def _outdated(config: NodeConfig) -> Sequence[str]:
+def _outdated_roles(config: NodeConfig) -> Sequence[str]:
     """Processes that run, and are older than the program on the disk. A clock that was set since may deceive."""
-    changed = max(file.stat().st_ctime for file in Path(hasys.__file__).parent.rglob("*.py"))
-    installed = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - changed)
-    began = {role: RoleLock(config.run_dir, role).holder() for role in roles_of(config)}
-    ticks = os.sysconf("SC_CLK_TCK")
-    return [role for role, runs in began.items() if runs is not None and runs.start_time / ticks < installed]
+    changed_at = max(file.stat().st_ctime for file in Path(hasys.__file__).parent.rglob("*.py"))
+    installed_at = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - changed_at)
+    holders = {role: RoleLock(config.run_dir, role).holder() for role in member_roles(config)}
+    ticks_per_second = os.sysconf("SC_CLK_TCK")
+    return [
+        role
+        for role, holder in holders.items()
+        if holder is not None and holder.start_time / ticks_per_second < installed_at
+    ]
 
 
-def installed(unit_dir: Path) -> list[Installed]:
+def find_installed_members(unit_dir: Path) -> list[InstalledMember]:
     """Every member that 'hasys install' made a service of, with the program that runs now."""
-    found: dict[Path, Installed] = {}
+    members: dict[Path, InstalledMember] = {}
     for unit in sorted(unit_dir.glob("hasys-*.service")):
-        words = _command(unit.read_text("utf-8"))
-        if words[:1] == [sys.executable] and "--config" in words:
-            path = Path(words[words.index("--config") + 1])
-            if path not in found:
+        argv = _parse_exec_start(unit.read_text("utf-8"))
+        if argv[:1] == [sys.executable] and "--config" in argv:
+            path = Path(argv[argv.index("--config") + 1])
+            if path not in members:
                 try:
-                    found[path] = Installed(load(path))
-                except ConfigRefused as fault:
-                    click.echo(f"left as it is: {unit.name}: {fault}", err=True)
-    return [replace(one, command_files=_command_files(one.config, unit_dir)) for one in found.values()]
+                    members[path] = InstalledMember(load(path))
+                except ConfigRefused as error:
+                    click.echo(f"left as it is: {unit.name}: {error}", err=True)
+    return [
+        replace(member, command_files_unit=_read_command_files_unit(member.config, unit_dir))
+        for member in members.values()
+    ]
 
 
-def _of_others(unit_dir: Path) -> list[str]:
+def _configs_of_other_installations(unit_dir: Path) -> list[str]:
     """The node.yaml of every member that another installation runs."""
-    commands = [_command(unit.read_text("utf-8")) for unit in unit_dir.glob("hasys-*.service")]
-    return sorted({words[words.index("--config") + 1] for words in commands if "--config" in words[:-1]})
+    commands = [_parse_exec_start(unit.read_text("utf-8")) for unit in unit_dir.glob("hasys-*.service")]
+    return sorted({argv[argv.index("--config") + 1] for argv in commands if "--config" in argv[:-1]})
 
 
-def _without_service(unit_dir: Path) -> list[Path]:
+def _configs_without_service(unit_dir: Path) -> list[Path]:
     """The node.yaml of every member that this machine is, and that neither runs nor has units: the package was removed
     and is here again."""
-    found = []
-    for path in sorted(context.BASE.glob("*/*/node.yaml")):
+    paths = []
+    for path in sorted(context.CLUSTERS_DIR.glob("*/*/node.yaml")):
         with suppress(ConfigRefused):  # told where it is used
             config = load(path)
-            runs = any(RoleLock(config.run_dir, role).held() for role in roles_of(config))
-            if not runs and not (unit_dir / node_unit(config)).exists() and present(config.me.addresses):
-                found.append(path)
-    return found
+            is_running = any(RoleLock(config.run_dir, role).is_held() for role in member_roles(config))
+            if (
+                not is_running
+                and not (unit_dir / node_unit_name(config)).exists()
+                and filter_local_addresses(config.me.addresses)
+            ):
+                paths.append(path)
+    return paths
 
 
-def remove_all(unit_dir: Path) -> None:
+def remove_all_services(unit_dir: Path) -> None:
     """Stop every node that runs this installation, which hands its groups over, and remove its units: its program is
     about to go. Raises ``Refused``, ``TimedOut``; then what is left goes on."""
-    for one in installed(unit_dir):
-        remove_service(one.config, unit_dir)
+    for member in find_installed_members(unit_dir):
+        remove_service(member.config, unit_dir)
     for unit in sorted(unit_dir.glob("hasys-*.service"), key=lambda path: len(path.name)):  # the whole node first
         if f"={sys.executable} " in unit.read_text("utf-8"):  # its node.yaml is gone
-            if systemd.runs():
-                systemd.stop_and_disable(unit.name, [unit.name], systemd.PATIENCE)
+            if systemd.is_running():
+                systemd.stop_and_disable(unit.name, [unit.name], systemd.TIMEOUT_SECONDS)
             unit.unlink()
 
 
-def _command(unit: str) -> list[str]:
-    line = next((line for line in unit.splitlines() if line.startswith("ExecStart=")), "ExecStart=")
+def _parse_exec_start(unit_text: str) -> list[str]:
+    line = next((line for line in unit_text.splitlines() if line.startswith("ExecStart=")), "ExecStart=")
     return shlex.split(line.removeprefix("ExecStart=").replace("%%", "%"))
 
 
-def _command_files(config: NodeConfig, unit_dir: Path) -> str:
+def _read_command_files_unit(config: NodeConfig, unit_dir: Path) -> str:
     unit = unit_dir / f"hasys-{config.instance}-command-files.service"
     return unit.read_text("utf-8") if unit.exists() else ""
 
 
-def _renew(one: Installed, unit_dir: Path, roles: Sequence[str]) -> Sequence[str]:
+def _renew_member(member: InstalledMember, unit_dir: Path, roles: Sequence[str]) -> Sequence[str]:
     """Returns the processes that were replaced: none of a node that does not run."""
-    config, made = one.config, units(one.config, one.command_files)
-    unitfiles.write(made, unit_dir, config.path.parent)
-    if systemd.runs():
+    config, unit_texts = member.config, render_units(member.config, member.command_files_unit)
+    unitfiles.write_units(unit_texts, unit_dir, config.path.parent)
+    if systemd.is_running():
         systemd.reload()
-    if not systemd.is_active(node_unit(config)):
+    if not systemd.is_active(node_unit_name(config)):
         click.echo(f"{config.name} does not run: it starts with the installed version")
         return []
-    _try_to_start()
-    cluster = Watched(config)
+    _verify_installation()
+    preconditions = RestartPreconditions(config)
     for role in roles:
-        cluster.wait(role)
-        replace_process(config, role)
+        preconditions.wait(role)
+        restart_role(config, role)
         click.echo(f"{config.name}: {role} replaced")
-    if one.command_files:
+    if member.command_files_unit:
         systemd.restart(f"hasys-{config.instance}-command-files.service")
     return roles
 
 
-def replace_process(config: NodeConfig, role: str) -> None:
+def restart_role(config: NodeConfig, role: str) -> None:
     """Restart it; what the node runs never outlives its lease meanwhile. Of two nodes none takes over that soon."""
-    with _stand_in(config) if role == "guard" and not config.policy else nullcontext():
+    with _guard_stand_in(config) if role == "guard" and not config.policy else nullcontext():
         systemd.restart(f"hasys-{config.instance}-{role}.service")
 
 
 @contextmanager
-def _stand_in(config: NodeConfig) -> Iterator[None]:
+def _guard_stand_in(config: NodeConfig) -> Iterator[None]:
     """Somebody who ends what runs here if no guard is back before its lease is over: others may start it then."""
-    command = command_of(config, "guard", "stand-in")
-    standing = subprocess.Popen(
+    command = hasys_command(config, "guard", "stand-in")
+    process = subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True
     )
-    assert standing.stdout is not None
-    if standing.stdout.readline().strip() != READY:
+    assert process.stdout is not None
+    if process.stdout.readline().strip() != READY:
         raise Refused(f"{config.name}: guard is still that of the version before: nobody could stand in for it")
     yield
-    standing.communicate(BACK)  # else it goes on alone for a while
+    process.communicate(BACK)  # else it goes on alone for a while
 
 
-def _try_to_start() -> None:
-    tried = subprocess.run([sys.executable, "-P", "-c", _STARTS], capture_output=True, text=True, check=False)
-    if tried.returncode:
-        why = (tried.stderr.strip().splitlines() or ["no reason given"])[-1]
-        raise Refused(f"the installed version does not start, what runs goes on: {why}")
+def _verify_installation() -> None:
+    result = subprocess.run(
+        [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], capture_output=True, text=True, check=False
+    )
+    if result.returncode:
+        reason = (result.stderr.strip().splitlines() or ["no reason given"])[-1]
+        raise Refused(f"the installed version does not start, what runs goes on: {reason}")
 
 
-def _slowest_start() -> float:
+def _measure_guard_start() -> float:
     """Seconds that the guard's program takes to be there, as urgent as it is; at worst of a few times."""
-    took = []
-    for _ in range(_TRIES):
-        begun = time.monotonic()
-        subprocess.run([sys.executable, "-P", "-c", _LOADS], check=False)
-        took.append(time.monotonic() - begun)
-    return max(took)
+    durations = []
+    for _ in range(_START_SAMPLES):
+        started = time.monotonic()
+        subprocess.run([sys.executable, "-P", "-c", _GUARD_IMPORT_SCRIPT], check=False)
+        durations.append(time.monotonic() - started)
+    return max(durations)
 
 
-def _ask(config: NodeConfig) -> api.StatusResponse:
-    async def ask() -> api.StatusResponse:
+def _fetch_status(config: NodeConfig) -> api.StatusResponse:
+    async def fetch() -> api.StatusResponse:
         from hasys.api.client import Client, from_node_config
 
-        async with Client(replace(from_node_config(config), patience=_ANSWER)) as client:
+        async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
             return await client.status()
 
-    return asyncio.run(ask())
+    return asyncio.run(fetch())
 
 
-def _current_lease(config: NodeConfig, cluster: str) -> float:
+def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
     """Return the lease duration in the Cluster object; node.yaml has only the one with which the cluster began."""
 
-    async def ask() -> float:
+    async def fetch() -> float:
         from hasys.api.client import Client, from_node_config
         from hasys.api.schema.convert import timing_of
 
-        async with Client(replace(from_node_config(config), patience=_ANSWER)) as client:
+        async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
             return timing_of((await client.get("Cluster", cluster)).cluster.spec).ttl
 
-    return asyncio.run(ask())
+    return asyncio.run(fetch())
 
 
-class Watched:
+class RestartPreconditions:
     """The cluster of a member, as it is before each step."""
 
     def __init__(
         self,
         config: NodeConfig,
-        ask: Callable[[NodeConfig], api.StatusResponse] = _ask,
+        fetch_status: Callable[[NodeConfig], api.StatusResponse] = _fetch_status,
         sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.time,
-        start: Callable[[], float] = _slowest_start,
-        lease: Callable[[NodeConfig, str], float] = _current_lease,
+        measure_start: Callable[[], float] = _measure_guard_start,
+        fetch_ttl: Callable[[NodeConfig, str], float] = _fetch_lease_ttl,
     ) -> None:
-        self._config, self._ask, self._sleep, self._clock, self._start = config, ask, sleep, clock, start
-        self._lease = lease
+        self._config, self._fetch_status, self._sleep, self._clock, self._measure_start = (
+            config,
+            fetch_status,
+            sleep,
+            clock,
+            measure_start,
+        )
+        self._fetch_ttl = fetch_ttl
         self._redundant: frozenset[str] = frozenset()
         """Groups that were redundant when this began, or became it since."""
-        self._names: list[str] = []
+        self._member_names: list[str] = []
 
     def wait(self, role: str) -> None:
         """Return when this process may be replaced. Raises ``TimedOut`` with what is in the way, ``Refused`` where that
         would end groups."""
-        end, well, told = self._clock() + PATIENCE, 0, ""
+        deadline, healthy_checks, first_obstacle = self._clock() + HEALTH_TIMEOUT_SECONDS, 0, ""
         while True:
-            why = self._in_the_way(role)
-            well = 0 if why else well + 1
-            if well >= _TWICE and not until_turn(self._names, self._config.name, self._clock()):
+            obstacle = self._find_obstacle(role)
+            healthy_checks = 0 if obstacle else healthy_checks + 1
+            if healthy_checks >= _REQUIRED_HEALTHY_CHECKS and not seconds_until_turn(
+                self._member_names, self._config.name, self._clock()
+            ):
                 return
-            if self._clock() > end:
+            if self._clock() > deadline:
                 raise TimedOut(
                     f"{self._config.name}: {role} is still that of the version before: "
-                    f"{why or told or 'other members restart'}; "
+                    f"{obstacle or first_obstacle or 'other members restart'}; "
                     "type 'hasys renew' when all is well"
                 )
-            if why and not told:
-                click.echo(f"{self._config.name}: {role} waits: {why}")
-            told = told or why
-            self._sleep(_LOOK)
+            if obstacle and not first_obstacle:
+                click.echo(f"{self._config.name}: {role} waits: {obstacle}")
+            first_obstacle = first_obstacle or obstacle
+            self._sleep(_POLL_SECONDS)
 
-    def _in_the_way(self, role: str) -> str:
+    def _find_obstacle(self, role: str) -> str:
         """Why no process may be away now; empty: one may."""
         try:
-            now = self._ask(self._config)
-        except HasysError as fault:
-            return str(fault)
-        me, unit = self._config.name, node_unit(self._config)
-        serves = any(group.active == me for group in now.groups)
-        if now.cluster.voters == 1 and serves:
-            raise Refused(f"{me} is alone, a restart interrupts its groups: 'systemctl restart {unit}' when it suits")
-        self._names = [node.name for node in now.nodes]
-        why = trouble(now, self._redundant)
-        self._redundant |= {group.name for group in now.groups if group.redundant}
-        if why or not serves or role != "guard":
-            return why
+            status = self._fetch_status(self._config)
+        except HasysError as error:
+            return str(error)
+        name, unit = self._config.name, node_unit_name(self._config)
+        serves = any(group.active == name for group in status.groups)
+        if status.cluster.voters == 1 and serves:
+            raise Refused(f"{name} is alone, a restart interrupts its groups: 'systemctl restart {unit}' when it suits")
+        self._member_names = [node.name for node in status.nodes]
+        problem = describe_degradation(status, self._redundant)
+        self._redundant |= {group.name for group in status.groups if group.redundant}
+        if problem or not serves or role != "guard":
+            return problem
         try:
-            lease = self._lease(self._config, now.cluster.name)
-        except HasysError as fault:
-            return str(fault)
-        if (load_time := self._start()) > _START * lease:
+            ttl = self._fetch_ttl(self._config, status.cluster.name)
+        except HasysError as error:
+            return str(error)
+        if (load_time := self._measure_start()) > _MAX_START_FRACTION * ttl:
             return (
-                f"it needs {load_time:.2f} s to start, too long for the lease of {lease:g} s (apply a Cluster with "
-                f"'timing: {{ttl: {math.ceil(2 * load_time / _START)}s}}', or run 'systemctl restart {unit}', which "
+                f"it needs {load_time:.2f} s to start, too long for the lease of {ttl:g} s (apply a Cluster with "
+                f"'timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}', or run 'systemctl restart {unit}', which "
                 "moves the groups first)"
             )
         return ""
 
 
-def trouble(now: api.StatusResponse, redundant: Collection[str]) -> str:
+def describe_degradation(status: api.StatusResponse, redundant: Collection[str]) -> str:
     """What a cluster lacks: a majority, a member, or the second node of one of these groups."""
-    if not now.cluster.quorum:
+    if not status.cluster.quorum:
         return "no majority"
-    absent = [f"{node.name} is {node.state}" for node in now.nodes if node.state not in ("Ready", "Drained")]
-    alone = [
+    unready = [f"{node.name} is {node.state}" for node in status.nodes if node.state not in ("Ready", "Drained")]
+    not_redundant = [
         f"{group.name} is not redundant"
-        for group in now.groups
+        for group in status.groups
         if group.name in redundant and not (group.redundant or group.stopped)
     ]
-    return ", ".join(absent + alone)
+    return ", ".join(unready + not_redundant)
 
 
-def until_turn(names: Sequence[str], name: str, now: float) -> float:
+def seconds_until_turn(names: Sequence[str], name: str, now: float) -> float:
     """Seconds until this member may begin a step; 0: now. By the wall clock, so that nobody needs to be asked."""
-    period = TURN * len(names)
-    into = (now - TURN * sorted(names).index(name)) % period
-    return 0.0 if into <= TURN - ROOM else period - into
+    period = TURN_SECONDS * len(names)
+    offset = (now - TURN_SECONDS * sorted(names).index(name)) % period
+    return 0.0 if offset <= TURN_SECONDS - TURN_MARGIN_SECONDS else period - offset
 
 
-def _refuse_above(level: int, config: NodeConfig) -> None:
+def _check_level_supported(level: int, config: NodeConfig) -> None:
     """An older version must not be installed where the cluster uses what it does not know. A cluster that does not
     answer refuses nothing: the older store itself ends when it reads that."""
 
-    async def ask() -> int:
+    async def fetch() -> int:
         from hasys.api.client import Client, from_node_config
 
-        async with Client(replace(from_node_config(config), patience=_ANSWER)) as client:
-            (one,) = (await client.list("Cluster", stale=True)).objects
-            return one.cluster.status.level or FIRST
+        async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
+            (cluster_object,) = (await client.list("Cluster", stale=True)).objects
+            return cluster_object.cluster.status.level or BASE_LEVEL
 
     try:
-        needed = asyncio.run(ask())
+        needed = asyncio.run(fetch())
     except HasysError:
         return
     if needed > level:

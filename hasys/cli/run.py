@@ -10,14 +10,14 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.codepage import typed
+from hasys.cli.codepage import decode_argument
 from hasys.cli.context import context_option
-from hasys.cli.serving import command_of, serve, serve_guard
+from hasys.cli.serving import hasys_command, run_guard, run_role
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
 
-_CONFIG = click.option(
+_CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
     help="node.yaml, as 'hasys init' wrote it (or its folder).",
 )  # fmt: skip
@@ -59,7 +59,7 @@ def health() -> None:
 
 
 @node.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def node_run(path: Path) -> int:
     """Run the node in the foreground.
 
@@ -72,17 +72,17 @@ def node_run(path: Path) -> int:
     return _supervise(config)
 
 
-def _nodes(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Completion of NODE; nothing else here needs the API."""
-    from hasys.cli.names import known
+    from hasys.cli.names import fetch_object_names
 
-    return [name for name in known(ctx, ["Node"]) if name.startswith(incomplete)]
+    return [name for name in fetch_object_names(ctx, ["Node"]) if name.startswith(incomplete)]
 
 
 @node.command("restart-process")
-@click.argument("name", metavar="NODE", shell_complete=_nodes)
+@click.argument("name", metavar="NODE", shell_complete=_complete_node)
 @click.argument("role", type=click.Choice(["store", "guard", "agent"]))
-@click.option("--reason", default="", metavar="TEXT", callback=typed, help="Kept in the history.")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Kept in the history.")
 @context_option
 def node_restart_process(name: str, role: str, reason: str) -> None:
     """Restart one of hasys's own processes on NODE. Administrators only; 'hasys describe node NODE' lists them.
@@ -96,19 +96,19 @@ def node_restart_process(name: str, role: str, reason: str) -> None:
 
 
 @node.command("inventory")
-@click.argument("name", metavar="NODE", shell_complete=_nodes)
+@click.argument("name", metavar="NODE", shell_complete=_complete_node)
 @click.argument("paths", metavar="[PATH]...", nargs=-1)
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 @context_option
 def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
     """What NODE has: networks, disks, file systems, services, users; and what is at each PATH there."""
-    from hasys.cli.inventory import show
+    from hasys.cli.inventory import print_inventory
 
-    show(name, paths, output)
+    print_inventory(name, paths, output)
 
 
 @witness.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def witness_run(path: Path) -> int:
     """Run the witness in the foreground; SIGTERM or Ctrl-C stops it."""
     config = load(path)
@@ -118,7 +118,7 @@ def witness_run(path: Path) -> int:
 
 
 @node.command("hand-over", hidden=True)
-@_CONFIG
+@_CONFIG_OPTION
 def node_hand_over(path: Path) -> None:
     """Give this node's groups away before it stops. Run by 'node run' and by systemd."""
     from hasys.cli.handover import hand_over
@@ -131,13 +131,13 @@ def node_hand_over(path: Path) -> None:
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
     """One step of 'hasys volume' on this node: that command runs it, on each."""
-    from hasys.cli.volume.here import here
+    from hasys.cli.volume.here import run_step
 
-    here(step, arguments)
+    run_step(step, arguments)
 
 
 @store.command("hold")
-@_CONFIG
+@_CONFIG_OPTION
 @click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",
               help="Where the last state is written, for 'hasys restore'.")  # fmt: skip
 def store_hold(path: Path, file: Path) -> None:
@@ -145,41 +145,41 @@ def store_hold(path: Path, file: Path) -> None:
 
     With the stores of all members held, the state can move to an etcd, or back: 'hasys docs reference/etcd'.
     """
-    from hasys.cli.hold import hold
+    from hasys.cli.hold import hold_store
 
-    ended = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: ended.set())
-    hold(load(path), file, ended)
+    stop_event = threading.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, lambda *_: stop_event.set())
+    hold_store(load(path), file, stop_event)
 
 
 @store.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def store_run(path: Path) -> None:
     """Run the store process."""
     from hasys.api.server.main import run
 
-    serve("store", load(path), run)
+    run_role("store", load(path), run)
 
 
 @agent.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def agent_run(path: Path) -> None:
     """Run the agent process."""
     from hasys.reconciler.main import run
 
-    serve("agent", load(path), run)
+    run_role("agent", load(path), run)
 
 
 @guard.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def guard_run(path: Path) -> None:
     """Run the guard process."""
-    serve_guard(path)
+    run_guard(path)
 
 
 @guard.command("stand-in", hidden=True)
-@_CONFIG
+@_CONFIG_OPTION
 def guard_stand_in(path: Path) -> None:
     """Fence in the guard's place if it is not back before its lease ends. Run by 'hasys renew'."""
     from hasys.guard.standin import run
@@ -188,71 +188,71 @@ def guard_stand_in(path: Path) -> None:
 
 
 @telemetry.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def telemetry_run(path: Path) -> None:
     """Run the telemetry process."""
-    from hasys.cli.extras import needs
+    from hasys.cli.extras import requires_extra
 
-    with needs("telemetry"):
+    with requires_extra("telemetry"):
         from hasys.telemetry.main import run
 
-    serve("telemetry", load(path), run)
+    run_role("telemetry", load(path), run)
 
 
 @health.command("run")
-@_CONFIG
+@_CONFIG_OPTION
 def health_run(path: Path) -> None:
     """Run the health process."""
     from hasys.health.main import run
 
-    serve("health", load(path), run)
+    run_role("health", load(path), run)
 
 
-def roles_of(config: NodeConfig) -> tuple[str, ...]:
+def member_roles(config: NodeConfig) -> tuple[str, ...]:
     """The processes of this member, in start order: an observer at home has no store, a witness has nothing else."""
-    store = ("store",) if config.me.keeps_log else ()
+    store = ("store",) if config.me.has_store else ()
     telemetry = ("telemetry",) if config.telemetry is not None else ()
     health = ("health",) if config.health is not None else ()
     return (*store, "guard", "agent", *telemetry, *health) if config.me.runs_groups else (*store, *telemetry)
 
 
 def _supervise(config: NodeConfig) -> int:
-    from hasys.cli.supervisor import Plan, Role, Supervisor
+    from hasys.cli.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
-    names = roles_of(config)
-    plan = Plan(
+    names = member_roles(config)
+    plan = SupervisorConfig(
         roles=[
-            Role(
+            RoleSpec(
                 name,
-                command_of(config, name, "run"),
-                urgent=name == "guard",
+                hasys_command(config, name, "run"),
+                realtime=name == "guard",
                 vital=name == ("guard" if "guard" in names else "store"),
-                longest_wait=longest_wait(config, name),
+                max_restart_delay=max_restart_delay(config, name),
             )
             for name in names
         ],
         run_dir=config.run_dir,
         log=config.log,
-        hand_over=command_of(config, "node", "hand-over") if config.me.runs_groups else (),
-        after={"agent": lambda: _kill_what_is_left(config)},
+        hand_over_command=hasys_command(config, "node", "hand-over") if config.me.runs_groups else (),
+        on_stopped={"agent": lambda: _kill_remaining_groups(config)},
     )
     return Supervisor(plan).run()
 
 
-def longest_wait(config: NodeConfig, role: str) -> float:
+def max_restart_delay(config: NodeConfig, role: str) -> float:
     """Most seconds before a process that ended is started again. It must be back well before others draw conclusions:
     the guard fences when the agent stays away for the grace time, and an address falls silent when the guard does for
     a TTL. The start itself takes its time too, more on a busy machine."""
     timing = config.seed_timing()
-    waits = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
-    return waits[role]
+    delays = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
+    return delays[role]
 
 
-def _kill_what_is_left(config: NodeConfig) -> None:
+def _kill_remaining_groups(config: NodeConfig) -> None:
     """Processes of groups that nobody took over: the node stops, so they stop, while the guard still has the lease."""
     from hasys import cgroup
 
-    root = cgroup.mount()
+    root = cgroup.mount_point()
     if root is not None:
         with contextlib.suppress(OSError):  # the guard's plan stays: its next start fences what is left
-            cgroup.kill(cgroup.base(root, config.instance) / "groups")
+            cgroup.kill(cgroup.node_path(root, config.instance) / "groups")

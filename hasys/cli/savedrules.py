@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hasys.cli.machine import WARN, Finding
-from hasys.procfs import text
+from hasys.procfs import read_value
 
-_CONFIGURATIONS = ("nftables.conf", "nftables.d/*", "nftables/*", "nftables/rules/*", "sysconfig/nftables.conf")
+_RULESET_FILES = ("nftables.conf", "nftables.d/*", "nftables/*", "nftables/rules/*", "sysconfig/nftables.conf")
 """The files below /etc that the distributions' nftables.service loads or usually includes."""
 _OWN_TABLE = re.compile(r"^table \w+ hasys_", re.MULTILINE)
 REMOVE_OWN_TABLES = "/^table [a-z]* hasys_/,/^}/d"
@@ -23,7 +23,7 @@ def check_saved_rulesets(etc: Path = Path("/etc")) -> Iterator[Finding]:
     The tables name every interface. Most kernels refuse the whole file if one of them, such as a bond or a container's
     interface, does not exist yet.
     """
-    for path in sorted(path for pattern in _CONFIGURATIONS for path in etc.glob(pattern) if path.is_file()):
-        if _OWN_TABLE.search(text(path)):
-            found = f"{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing"
-            yield Finding(WARN, "firewall", found, shlex.join(["sed", "-i", REMOVE_OWN_TABLES, str(path)]))
+    for path in sorted(path for pattern in _RULESET_FILES for path in etc.glob(pattern) if path.is_file()):
+        if _OWN_TABLE.search(read_value(path)):
+            detail = f"{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing"
+            yield Finding(WARN, "firewall", detail, shlex.join(["sed", "-i", REMOVE_OWN_TABLES, str(path)]))

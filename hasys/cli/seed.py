@@ -9,16 +9,26 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.cli.etcdfiles import EtcdAccess
-from hasys.config import API_PORT, ARBITER, LABEL, LEASE_PORT, POLICIES, RAFT_PORT, SMALL_CLUSTER, Member, endpoint
+from hasys.config import (
+    API_PORT,
+    ARBITER,
+    DNS_LABEL,
+    LEASE_PORT,
+    POLICIES,
+    RAFT_PORT,
+    SMALL_CLUSTER_MEMBERS,
+    Member,
+    endpoint,
+)
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 
-RESERVED = ("ca", "client")
+RESERVED_NAMES = ("ca", "client")
 """Folders beside those of the nodes; a node cannot have such a name."""
 
 
 @dataclass(frozen=True, slots=True)
-class Seed:
+class ClusterPlan:
     """A checked, not yet written cluster."""
 
     cluster: str
@@ -34,17 +44,17 @@ class Seed:
 
     @property
     def voters(self) -> tuple[Member, ...]:
-        return tuple(m for m in self.members if m.votes)
+        return tuple(m for m in self.members if m.is_voter)
 
 
-def plan(
+def plan_cluster(
     cluster: str,
     members: Sequence[Member],
     profile: str,
     policy: str = "",
     arbiter: str = "",
     etcd: EtcdAccess | None = None,
-) -> Seed:
+) -> ClusterPlan:
     """A new cluster of these members; two that vote and no third get the policy ``safe`` unless another is named.
     Raises :class:`ConfigRefused`, one line with the mend."""
     check_label("--cluster", cluster)
@@ -52,10 +62,15 @@ def plan(
         raise ConfigRefused(f"--profile: {profile!r} is unknown: use one of {', '.join(PROFILES)}")
     check_members(members)
     if etcd is not None:  # which has the majority that counts
-        return Seed(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
+        return ClusterPlan(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
     _check_voters(members)
-    return Seed(
-        cluster, str(uuid.uuid4()), tuple(members), profile, _policy(members, policy), check_arbiter(policy, arbiter)
+    return ClusterPlan(
+        cluster,
+        str(uuid.uuid4()),
+        tuple(members),
+        profile,
+        _resolve_policy(members, policy),
+        check_arbiter(policy, arbiter),
     )
 
 
@@ -71,7 +86,7 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
     check_label(option, name)
     addresses, ports = [], set()
     for part in rest.split(","):
-        address, port = _address(f"{option} {name}", part.strip())
+        address, port = _parse_address(f"{option} {name}", part.strip())
         addresses.append(address)
         if port is not None:
             ports.add(port)
@@ -83,83 +98,88 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
         raise ConfigRefused(
             f"{option} {name}: two ports, {min(ports)} and {max(ports)}: a node has one, on every network"
         )
-    base = ports.pop() if ports else API_PORT
-    ports_of = base, base + RAFT_PORT - API_PORT, base + LEASE_PORT - API_PORT
-    return Member(name, role, tuple(addresses), *ports_of, site, copies=bool(site) and role == "Observer")
+    api_port = ports.pop() if ports else API_PORT
+    member_ports = api_port, api_port + RAFT_PORT - API_PORT, api_port + LEASE_PORT - API_PORT
+    return Member(name, role, tuple(addresses), *member_ports, site, copies=bool(site) and role == "Observer")
 
 
-def placed(members: Sequence[Member], sites: Sequence[str]) -> list[Member]:
+def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member]:
     """The members, with what ``--site NAME=SITE`` says of them. Raises :class:`ConfigRefused`."""
-    where = {}
+    site_by_name = {}
     for text in sites:
         name, equals, site = text.partition("=")
         if not equals or name not in {member.name for member in members}:
             raise ConfigRefused(f"--site: {text!r}: write NAME=SITE, with the NAME of a member, as in dr1=busan")
-        where[name] = check_label(f"--site {name}", site)
-    return [replace(m, site=where[m.name], copies=m.role == "Observer") if m.name in where else m for m in members]
+        site_by_name[name] = check_label(f"--site {name}", site)
+    return [
+        replace(m, site=site_by_name[m.name], copies=m.role == "Observer") if m.name in site_by_name else m
+        for m in members
+    ]
 
 
-def servers(members: Iterable[Member]) -> list[str]:
+def api_endpoints(members: Iterable[Member]) -> list[str]:
     """Where a client finds the API: the first network of each member with a store, then their other networks."""
-    members = sorted((m for m in members if m.keeps_log), key=lambda m: m.copies)
-    longest = max((len(m.addresses) for m in members), default=0)
-    return [m.api[i] for i in range(longest) for m in members if i < len(m.api)]
+    members = sorted((m for m in members if m.has_store), key=lambda m: m.copies)
+    network_count = max((len(m.addresses) for m in members), default=0)
+    return [m.api_endpoints[i] for i in range(network_count) for m in members if i < len(m.api_endpoints)]
 
 
-def _address(where: str, text: str) -> tuple[str, int | None]:
+def _parse_address(option: str, text: str) -> tuple[str, int | None]:
     host, port = text, None
     if text.startswith("["):
         host, bracket, tail = text[1:].partition("]")
         if not bracket or (tail and not tail.startswith(":")):
-            raise ConfigRefused(f"{where}: {text!r}: write [IPV6]:PORT")
-        port = _port(where, tail[1:]) if tail else None
+            raise ConfigRefused(f"{option}: {text!r}: write [IPV6]:PORT")
+        port = _parse_port(option, tail[1:]) if tail else None
     elif text.count(":") == 1:
         host, _, tail = text.partition(":")
-        port = _port(where, tail)
+        port = _parse_port(option, tail)
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
         raise ConfigRefused(
-            f"{where}: {host!r} is no IP address: names are not used, they need a working DNS"
+            f"{option}: {host!r} is no IP address: names are not used, they need a working DNS"
         ) from None
     if address.is_unspecified or address.is_multicast:
-        raise ConfigRefused(f"{where}: {host} is no address of a machine")
+        raise ConfigRefused(f"{option}: {host} is no address of a machine")
     return str(address), port
 
 
-def _port(where: str, text: str) -> int:
-    last = 65535 - (LEASE_PORT - API_PORT)
-    if not text.isascii() or not text.isdecimal() or not 1 <= int(text) <= last:
-        raise ConfigRefused(f"{where}: {text!r} is no port: use 1 to {last} (the next two are used as well)")
+def _parse_port(option: str, text: str) -> int:
+    highest = 65535 - (LEASE_PORT - API_PORT)
+    if not text.isascii() or not text.isdecimal() or not 1 <= int(text) <= highest:
+        raise ConfigRefused(f"{option}: {text!r} is no port: use 1 to {highest} (the next two are used as well)")
     return int(text)
 
 
 def check_label(option: str, name: str) -> str:
     """The name. Raises :class:`ConfigRefused` when it is none; ``option``: where it was given."""
-    if not LABEL.match(name):
+    if not DNS_LABEL.match(name):
         raise ConfigRefused(f"{option}: {name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
     return name
 
 
 def check_members(members: Sequence[Member]) -> None:
     """Names and sockets are each one's own, and no store refuses so many. Raises :class:`ConfigRefused`."""
-    if len(members) > SMALL_CLUSTER:
-        raise ConfigRefused(f"{len(members)} members: at most {SMALL_CLUSTER} at first; 'hasys member add' takes more")
+    if len(members) > SMALL_CLUSTER_MEMBERS:
+        raise ConfigRefused(
+            f"{len(members)} members: at most {SMALL_CLUSTER_MEMBERS} at first; 'hasys member add' takes more"
+        )
     _check_names(members)
-    _check_sockets(members)
+    _check_endpoints(members)
 
 
 def _check_names(members: Sequence[Member]) -> None:
     seen: set[str] = set()
     for member in members:
-        if member.name in RESERVED:
+        if member.name in RESERVED_NAMES:
             raise ConfigRefused(f"{member.name!r} cannot be a node's name: it is the folder of something else")
         if member.name in seen:
             raise ConfigRefused(f"two members are named {member.name!r}: names are unique")
         seen.add(member.name)
 
 
-def _check_sockets(members: Sequence[Member]) -> None:
+def _check_endpoints(members: Sequence[Member]) -> None:
     seen: dict[tuple[str, int], str] = {}
     for member in members:
         for address in member.addresses:
@@ -172,15 +192,15 @@ def _check_sockets(members: Sequence[Member]) -> None:
                     )
 
 
-def _policy(members: Sequence[Member], policy: str) -> str:
-    two = sum(m.votes for m in members) == 2
+def _resolve_policy(members: Sequence[Member], policy: str) -> str:
+    has_two_voters = sum(m.is_voter for m in members) == 2
     if policy and policy not in POLICIES:
         raise ConfigRefused(f"--policy: {policy!r} is unknown: use one of {', '.join(POLICIES)}")
-    if policy and not two:
+    if policy and not has_two_voters:
         raise ConfigRefused(f"--policy {policy}: it is for two nodes without a third voter: leave it out")
-    if two and len(members) != 2:
+    if has_two_voters and len(members) != 2:
         raise ConfigRefused("two voters and an observer: add --witness NAME=ADDR, two nodes alone take no observer")
-    return (policy or "safe") if two else ""
+    return (policy or "safe") if has_two_voters else ""
 
 
 def check_arbiter(policy: str, arbiter: str) -> str:
@@ -195,11 +215,11 @@ def check_arbiter(policy: str, arbiter: str) -> str:
 
 
 def _check_voters(members: Sequence[Member]) -> None:
-    voters = [m.name for m in members if m.votes]
-    away = Counter(m.site for m in members if m.votes and m.site)
-    if ruling := [site for site, count in away.items() if 2 * count > len(voters)]:
+    voters = [m.name for m in members if m.is_voter]
+    remote_votes = Counter(m.site for m in members if m.is_voter and m.site)
+    if majority_sites := [site for site, count in remote_votes.items() if 2 * count > len(voters)]:
         raise ConfigRefused(
-            f"most votes would stand at site {ruling[0]}: name the sites of the others, or make its members observers"
+            f"most votes would stand at site {majority_sites[0]}: name the sites of the others, or make its members observers"
         )
     if not any(m.runs_groups for m in members):
         raise ConfigRefused("no node: give at least one --node NAME=ADDR")

@@ -20,13 +20,13 @@ from hasys.api.schema.kinds import (
     metadata,
     ref_of,
 )
-from hasys.cli.names import known
-from hasys.cli.session import Cluster
+from hasys.cli.names import fetch_object_names
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
-from hasys.model.farms import is_seat
+from hasys.model.farms import is_instance
 from hasys.v1 import objects_pb2 as pb
 
-_SEVERAL = {
+_KIND_ALIASES = {
     **dict.fromkeys(("resources", "resource", "res"), RESOURCE_KINDS),
     "all": ("Group", *MEMBER_KINDS),
 }
@@ -59,7 +59,7 @@ class Selection:
         return tuple(dict.fromkeys(kind for target in self.targets for kind in target.kinds))
 
     @property
-    def named(self) -> bool:
+    def has_names(self) -> bool:
         """Single objects are meant, not lists."""
         return bool(self.targets[0].name)
 
@@ -67,131 +67,133 @@ class Selection:
         """Labels are looked at once more: a leader of an older version does not. What hasys made for a farm is meant
         when it is named alone, or its group is."""
         meta = metadata(obj)
-        named = self.group or any(target.name == meta.name for target in self.targets if is_seat(target.name))
-        if is_seat(meta.group or meta.name) and not named:
+        is_explicit = self.group or any(target.name == meta.name for target in self.targets if is_instance(target.name))
+        if is_instance(meta.group or meta.name) and not is_explicit:
             return False
         return has_labels(obj, self.labels or {}) and any(target.matches(obj) for target in self.targets)
 
-    def concerns(self, event: pb.Event) -> bool:
+    def matches_event(self, event: pb.Event) -> bool:
         """Does the event tell of it, though it be gone meanwhile?"""
-        about = event.regarding
-        if self.group not in ("", about.group):
+        subject = event.regarding
+        if self.group not in ("", subject.group):
             return False
         return any(
-            (about.kind in target.kinds and target.name in ("", about.name))
+            (subject.kind in target.kinds and target.name in ("", subject.name))
             or ("Node" in target.kinds and event.node and event.node == target.name)
-            or ("Group" in target.kinds and about.group and about.group == target.name)
+            or ("Group" in target.kinds and subject.group and subject.group == target.name)
             for target in self.targets
         )
 
-    async def fetch(self, cluster: Cluster) -> list[pb.Object]:
+    async def fetch(self, cluster: ClusterClient) -> list[pb.Object]:
         """The objects, in order of kind, group and name."""
-        answers = [await cluster.list(kind, self.group, stale=self.stale, labels=self.labels) for kind in self.kinds]
-        return [obj for answer in answers for obj in answer.objects if self.matches(obj)]
+        responses = [await cluster.list(kind, self.group, stale=self.stale, labels=self.labels) for kind in self.kinds]
+        return [obj for response in responses for obj in response.objects if self.matches(obj)]
 
-    async def fetch_named(self, cluster: Cluster) -> tuple[list[pb.Object], list[str]]:
+    async def fetch_named(self, cluster: ClusterClient) -> tuple[list[pb.Object], list[str]]:
         """The object of each name, and a line for each that is not there; without names all that is meant. Raises
         ``Refused`` when several groups have one."""
-        found = await self.fetch(cluster)
-        if not self.named:
-            return found, []
+        candidates = await self.fetch(cluster)
+        if not self.has_names:
+            return candidates, []
         objects: dict[Ref, pb.Object] = {}
-        absent = []
+        not_found = []
         for target in self.targets:
-            meant = [obj for obj in found if target.matches(obj)]
-            if not meant:
-                where = f" in group {self.group}" if self.group else ""
-                absent.append(f"{'/'.join(target.kinds)}/{target.name}: no such object{where}")
-            elif len(meant) > 1:
-                groups = ", ".join(sorted(metadata(obj).group for obj in meant))
+            matching = [obj for obj in candidates if target.matches(obj)]
+            if not matching:
+                scope = f" in group {self.group}" if self.group else ""
+                not_found.append(f"{'/'.join(target.kinds)}/{target.name}: no such object{scope}")
+            elif len(matching) > 1:
+                groups = ", ".join(sorted(metadata(obj).group for obj in matching))
                 raise Refused(f"{target.name} is in the groups {groups}: say which with -g GROUP")
             else:
-                objects[ref_of(meant[0])] = meant[0]
-        return list(objects.values()), absent
+                objects[ref_of(matching[0])] = matching[0]
+        return list(objects.values()), not_found
 
 
-def must_be_there(absent: Sequence[str]) -> None:
+def raise_if_not_found(errors: Sequence[str]) -> None:
     """Raises ``NotFound`` with a line for each."""
-    if absent:
-        raise NotFound("\n".join(absent))
+    if errors:
+        raise NotFound("\n".join(errors))
 
 
-def is_about(event: pb.Event, about: Ref) -> bool:
+def is_event_about(event: pb.Event, ref: Ref) -> bool:
     """Does the event belong to the object's story?"""
-    if about.kind == "Node":
-        return event.node == about.name or event.regarding == about.key()
-    if about.kind == "Group":
-        return about.name in (event.regarding.group, event.regarding.name)
-    return event.regarding == about.key()
+    if ref.kind == "Node":
+        return event.node == ref.name or event.regarding == ref.key()
+    if ref.kind == "Group":
+        return ref.name in (event.regarding.group, event.regarding.name)
+    return event.regarding == ref.key()
 
 
-def parse(words: Sequence[str]) -> tuple[Target, ...]:
+def parse_targets(args: Sequence[str]) -> tuple[Target, ...]:
     """What KIND, KIND NAME... or KIND/NAME... mean. Raises ``UsageError``."""
-    if not words:
-        raise click.UsageError(f"say which KIND: {_spellings()}")
-    if len(words) == 1 and "/" not in words[0] and not _known_kind(words[0].split(",")[0]):
-        close = get_close_matches(words[0].lower(), _spellings().split(", "), n=1)
-        hint = f"did you mean {close[0]}" if close else f"if that is a name, say of what: group {words[0]}"
-        raise click.UsageError(f"no kind {words[0]!r}; {hint}? Kinds are {_spellings()}")
-    slashed = [word for word in words if "/" in word]
-    if not slashed:
-        kinds = _kinds(words[0])
-        return tuple(Target(kinds, name) for name in words[1:]) or (Target(kinds),)
-    if len(slashed) != len(words) or not all(part for word in words for part in word.split("/", 1)):
+    if not args:
+        raise click.UsageError(f"say which KIND: {_format_kind_list()}")
+    if len(args) == 1 and "/" not in args[0] and not _is_known_kind(args[0].split(",")[0]):
+        suggestions = get_close_matches(args[0].lower(), _format_kind_list().split(", "), n=1)
+        hint = f"did you mean {suggestions[0]}" if suggestions else f"if that is a name, say of what: group {args[0]}"
+        raise click.UsageError(f"no kind {args[0]!r}; {hint}? Kinds are {_format_kind_list()}")
+    qualified = [arg for arg in args if "/" in arg]
+    if not qualified:
+        kinds = _parse_kinds(args[0])
+        return tuple(Target(kinds, name) for name in args[1:]) or (Target(kinds),)
+    if len(qualified) != len(args) or not all(part for arg in args for part in arg.split("/", 1)):
         raise click.UsageError("write KIND NAME... or KIND/NAME...")
-    return tuple(Target(_kinds(kind), name) for kind, _, name in (word.partition("/") for word in words))
+    return tuple(Target(_parse_kinds(kind), name) for kind, _, name in (arg.partition("/") for arg in args))
 
 
-def _kinds(spelling: str) -> tuple[str, ...]:
+def _parse_kinds(spelling: str) -> tuple[str, ...]:
     """``vip``; ``groups,nodes``; ``resources``; ``all``."""
-    found: dict[str, None] = {}
+    kinds: dict[str, None] = {}
     for word in spelling.split(","):
         kind = find_kind(word)
-        if kind is None and word.lower() not in _SEVERAL:
-            raise click.UsageError(f"no kind {word!r}: use one of {_spellings()}")
-        found |= dict.fromkeys((kind.name,) if kind is not None else _SEVERAL[word.lower()])
-    return tuple(found)
+        if kind is None and word.lower() not in _KIND_ALIASES:
+            raise click.UsageError(f"no kind {word!r}: use one of {_format_kind_list()}")
+        kinds |= dict.fromkeys((kind.name,) if kind is not None else _KIND_ALIASES[word.lower()])
+    return tuple(kinds)
 
 
-def _known_kind(word: str) -> bool:
-    return find_kind(word) is not None or word.lower() in _SEVERAL
+def _is_known_kind(word: str) -> bool:
+    return find_kind(word) is not None or word.lower() in _KIND_ALIASES
 
 
-def _spellings() -> str:
+def _format_kind_list() -> str:
     return ", ".join((*(kind.plural for kind in KINDS.values()), "resources", "all"))
 
 
-def complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_selection(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Completion of KIND, then of names; of KIND/NAME too."""
-    given: Sequence[str] = ctx.params.get(parameter.name or "") or ()
-    spelling, slash, begun = incomplete.partition("/")
-    if not slash and not given:
-        before, comma, begun = incomplete.rpartition(",")
-        return [before + comma + word for word in _spellings().split(", ") if word.startswith(begun.lower())]
+    previous_args: Sequence[str] = ctx.params.get(parameter.name or "") or ()
+    spelling, slash, prefix = incomplete.partition("/")
+    if not slash and not previous_args:
+        before, comma, prefix = incomplete.rpartition(",")
+        return [before + comma + word for word in _format_kind_list().split(", ") if word.startswith(prefix.lower())]
     try:
-        kinds_meant = _kinds(spelling if slash else given[0])
+        kinds = _parse_kinds(spelling if slash else previous_args[0])
     except click.UsageError:
         return []
-    names = known(ctx, kinds_meant, ctx.params.get("group") or "")
+    names = fetch_object_names(ctx, kinds, ctx.params.get("group") or "")
     head = f"{spelling}/" if slash else ""
-    return [head + name for name in names if name.startswith(begun if slash else incomplete) and name not in given]
+    return [
+        head + name for name in names if name.startswith(prefix if slash else incomplete) and name not in previous_args
+    ]
 
 
-def complete_about(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def complete_event_subject(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Completion of what has events: groups and nodes by their names, everything as KIND/NAME."""
     if "/" in incomplete or ctx.params.get(parameter.name or ""):
-        return complete(ctx, parameter, incomplete)
-    return [name for name in known(ctx, ("Group", "Node")) if name.startswith(incomplete)]
+        return complete_selection(ctx, parameter, incomplete)
+    return [name for name in fetch_object_names(ctx, ("Group", "Node")) if name.startswith(incomplete)]
 
 
-class Labels(click.ParamType[dict[str, str]]):
+class LabelsParam(click.ParamType[dict[str, str]]):
     """``KEY=VALUE,KEY=VALUE``."""
 
     name = "labels"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> dict[str, str]:
         """Raises ``BadParameter`` for anything else."""
-        pairs = [one.replace("==", "=").partition("=") for one in str(value).split(",")]
+        pairs = [term.replace("==", "=").partition("=") for term in str(value).split(",")]
         if not all(key and equals for key, equals, _ in pairs):
             self.fail(f"{value!r}: write KEY=VALUE,KEY=VALUE", param, ctx)
-        return {key: wanted for key, _, wanted in pairs}
+        return {key: label_value for key, _, label_value in pairs}

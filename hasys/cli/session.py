@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 import click
 
 from hasys.api.schema.convert import parse_duration, seconds
-from hasys.cli.context import chosen_context, context_path
+from hasys.cli.context import context_path, require_context_path
 from hasys.model.errors import TimedOut, Unreached
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # at run time only when it is needed: the import takes its time
 
 _Result = TypeVar("_Result")
-_POLLER = "PollerCompletionQueue"
-Cluster: TypeAlias = "Client"
+_GRPC_POLLER = "PollerCompletionQueue"
+ClusterClient: TypeAlias = "Client"
 """What a command speaks to."""
 
 
@@ -25,44 +25,44 @@ def connect() -> Client:
     """The cluster of the current context. Raises ``ConfigRefused`` naming the file when its settings are wrong."""
     from hasys.api.client import Client, load_context
 
-    return Client(load_context(chosen_context()))
+    return Client(load_context(require_context_path()))
 
 
-def talk(conversation: Callable[[Cluster], Coroutine[Any, Any, _Result]]) -> _Result:
+def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
     """Run one conversation with the cluster to its end."""
 
-    async def whole() -> _Result:
-        asyncio.get_running_loop().set_exception_handler(_hear)
+    async def connect_and_run() -> _Result:
+        asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
         async with connect() as cluster:
-            return await conversation(cluster)
+            return await task(cluster)
 
     try:
-        return asyncio.run(whole())
-    except Unreached as silence:
+        return asyncio.run(connect_and_run())
+    except Unreached as error:
         from hasys.api.client import load_context
-        from hasys.cli.reach import explain
+        from hasys.cli.reach import diagnose_unreachable
 
-        cause = explain(load_context(context_path()))
-        raise Unreached(f"{silence}: {cause}" if cause else str(silence)) from None
+        cause = diagnose_unreachable(load_context(context_path()))
+        raise Unreached(f"{error}: {cause}" if cause else str(error)) from None
 
 
-def _hear(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """What a callback raised. gRPC tells the loop of an earlier conversation, which is closed, how that one ended
     (https://github.com/grpc/grpc/issues/25364): nobody waits for it."""
-    if not (isinstance(context.get("exception"), RuntimeError) and _POLLER in str(context.get("message"))):
+    if not (isinstance(context.get("exception"), RuntimeError) and _GRPC_POLLER in str(context.get("message"))):
         loop.default_exception_handler(context)
 
 
-async def within(limit: float, work: Awaitable[_Result], still: Callable[[], str]) -> _Result:
-    """Await at most ``limit`` seconds. Raises :class:`TimedOut` with what ``still`` says is under way."""
+async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
+    """Await at most ``timeout`` seconds. Raises :class:`TimedOut` with what ``describe_pending`` says is under way."""
     try:
-        async with asyncio.timeout(limit):
+        async with asyncio.timeout(timeout):
             return await work
     except TimeoutError:
-        raise TimedOut(f"timed out after {limit:g}s: {still()}") from None
+        raise TimedOut(f"timed out after {timeout:g}s: {describe_pending()}") from None
 
 
-class Seconds(click.ParamType[float]):
+class DurationParam(click.ParamType[float]):
     """A duration as everywhere in hasys: ``500ms``, ``30s``, ``2m``."""
 
     name = "duration"
@@ -76,13 +76,13 @@ class Seconds(click.ParamType[float]):
             self.fail(str(error), param, ctx)
 
 
-def timeout_option(default: str, what: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def timeout_option(default: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """``--timeout DURATION``."""
     return click.option(
         "--timeout",
-        type=Seconds(),
+        type=DurationParam(),
         default=default,
         show_default=True,
         metavar="DURATION",
-        help=f"How long to wait {what}.",
+        help=f"How long to wait {purpose}.",
     )

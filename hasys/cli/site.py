@@ -16,31 +16,31 @@ from typing import TypeVar
 import click
 
 from hasys.api.schema.convert import seconds
-from hasys.cli.context import BASE, chosen_context, context_option
-from hasys.cli.home import members_here
-from hasys.cli.language import tell
-from hasys.cli.session import Cluster, talk, timeout_option, within
-from hasys.cli.sitemove import FIRST, go_ahead, move, start_again
+from hasys.cli.context import CLUSTERS_DIR, context_option, require_context_path
+from hasys.cli.home import load_local_members
+from hasys.cli.language import echo
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option, with_timeout
+from hasys.cli.sitemove import FIRST_SITE_LABEL, advance_generation, move, restart_groups
 from hasys.cli.sitepage import checklist
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.model.errors import HasysError, Refused
-from hasys.model.timing import show
+from hasys.model.timing import format_seconds
 from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_Answer = TypeVar("_Answer")
-_LOOK = 0.2
-_BEGINS = 10.0
+_Result = TypeVar("_Result")
+_POLL_SECONDS = 0.2
+_STORE_RESTART_SECONDS = 10.0
 """Seconds that a store needs at most to begin anew."""
-_ASK = 3.0
+_STATUS_TIMEOUT_SECONDS = 3.0
 """Seconds that another member gets to say whether there is a leader."""
-_KEEP_THEM_OFF = (
+_KEEP_OFF_WARNING = (
     "The other sites form a majority without this one. Keep them off until they can reach this site, "
     "or they will serve too."
 )
-_YES = click.option("--yes", is_flag=True, help="Do not ask.")
+_YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask.")
 
 
 @click.group()
@@ -52,7 +52,7 @@ def site() -> None:
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
               help="node.yaml of the member here, if it is not below /etc/hasys.")  # fmt: skip
 @click.option("--others-are-off", is_flag=True, help="You swear it: do not wait until they were silent for 10m.")
-@_YES
+@_YES_OPTION
 @timeout_option("1m", "until this site leads")
 @context_option
 def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) -> None:
@@ -61,51 +61,57 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     It begins with all that was copied here; what the others changed after that is lost. Refused while anybody who
     answers hears a leader, and until the others were silent for 10 minutes.
     """
-    from hasys.cli.siteloss import forecasts
-    from hasys.store.histories import order_takeover, replayed
-    from hasys.store.raft.disk import Folder
-    from hasys.store.raft.rivals import REMEMBERED, voting_sites
+    from hasys.cli.siteloss import forecast_takeover
+    from hasys.store.histories import replay_log, schedule_takeover
+    from hasys.store.raft.disk import LogDirectory
+    from hasys.store.raft.rivals import CHECK_VALID_SECONDS, voting_sites
 
-    config = _here(path)
-    known = asyncio.run(_look_around(config))
-    with _on_disk(config):
+    config = _load_recovering_member(path)
+    status = asyncio.run(_check_takeover_allowed(config))
+    with _refuse_on_os_error(config):
         # A store that began anew applies nothing by itself.
-        copied, _, members = replayed(Folder(config.data_dir), config)
-    heir = copied.heir
-    if heir and not others_are_off:
+        state, _, members = replay_log(LogDirectory(config.data_dir), config)
+    successor = state.successor
+    if successor and not others_are_off:
         raise Refused(
-            f"{heir} is to go on with everything, and may do so: if you know that it is off: --others-are-off"
+            f"{successor} is to go on with everything, and may do so: if you know that it is off: --others-are-off"
         )
-    if copied.home == config.me.site and not heir:
+    if state.primary_site == config.me.site and not successor:
         raise Refused(f"site {config.me.site or 'one'} leads already, when it has a majority: nothing to take over")
-    silent = seconds(known.cluster.silent)
-    if silent < REMEMBERED and not others_are_off:
+    unreachable_seconds = seconds(status.cluster.silent)
+    if unreachable_seconds < CHECK_VALID_SECONDS and not others_are_off:
         raise Refused(
-            f"the others were heard {show(round(silent))} ago: after {show(REMEMBERED)} of silence this site may take"
+            f"the others were heard {format_seconds(round(unreachable_seconds))} ago: after {format_seconds(CHECK_VALID_SECONDS)} of silence this site may take"
             " over; if you know that they are off: --others-are-off"
         )
-    groups = forecasts(copied, config)
-    for line in _warning(known, heir, config, silent):
-        tell(line, err=True)
+    group_forecasts = forecast_takeover(state, config)
+    for line in _takeover_warning(status, successor, config, unreachable_seconds):
+        echo(line, err=True)
     if config.me.site in voting_sites(members.current.members):
-        tell(_KEEP_THEM_OFF, err=True)
-    for group in groups:
+        echo(_KEEP_OFF_WARNING, err=True)
+    for group in group_forecasts:
         line = f"  {group.group} {group.text}"
-        tell(line, err=True)
+        echo(line, err=True)
     if not yes:
         click.confirm(f"Let {config.me.site or 'this site'} take over", abort=True, err=True)
-        asyncio.run(_look_around(config))  # somebody else may have said it meanwhile
-    with _on_disk(config):
-        order_takeover(Folder(config.data_dir), config, {group.group for group in groups if not group.local_is_usable})
+        asyncio.run(_check_takeover_allowed(config))  # somebody else may have said it meanwhile
+    with _refuse_on_os_error(config):
+        schedule_takeover(
+            LogDirectory(config.data_dir),
+            config,
+            {group.group for group in group_forecasts if not group.local_is_usable},
+        )
     holder = RoleLock(config.run_dir, "store").holder()
     if holder is not None:
         os.kill(holder.pid, signal.SIGTERM)  # what started it starts it again, and that one does it
-    asyncio.run(within(timeout, _until_it_leads(config), lambda: f"the store of {config.name} does not lead yet"))
-    tell(f"{config.me.site or 'this site'} has taken over: 'hasys status' shows the groups start")
+    asyncio.run(
+        with_timeout(timeout, _wait_for_quorum(config), lambda: f"the store of {config.name} does not lead yet")
+    )
+    echo(f"{config.me.site or 'this site'} has taken over: 'hasys status' shows the groups start")
 
 
 @site.command()
-@_YES
+@_YES_OPTION
 @context_option
 def confirm(yes: bool) -> None:
     """Swear that no other site has taken over while everybody at this one was off.
@@ -113,15 +119,15 @@ def confirm(yes: bool) -> None:
     Groups that could run there wait for its answer, or for this word.
     """
     if not yes:
-        tell("If another site serves, both will, and what one of them writes is lost.", err=True)
+        echo("If another site serves, both will, and what one of them writes is lost.", err=True)
         click.confirm("No other site serves", abort=True, err=True)
-    silent = talk(lambda cluster: cluster.confirm_site()).silent
-    tell(f"confirmed in place of {', '.join(silent)}" if silent else "nothing waited for it")
+    unreachable = run_with_client(lambda cluster: cluster.confirm_site()).silent
+    echo(f"confirmed in place of {', '.join(unreachable)}" if unreachable else "nothing waited for it")
 
 
 @site.command("yield")
 @click.argument("site", default="")
-@_YES
+@_YES_OPTION
 @timeout_option("5m", "until its groups have stopped")
 @context_option
 def yield_(site: str, yes: bool, timeout: float) -> None:
@@ -130,20 +136,20 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     Its groups stop; its members set their logs aside and copy the other one. What was written there since is set aside
     on its nodes. SITE is its name, or that of a node there; the first site may have none.
     """
-    servers, known = asyncio.run(_that_ends(site))
-    place, groups = known.cluster.home or FIRST, ", ".join(_serving(known)) or "no group"
-    if known.cluster.rival:
-        tell(f"{place} ends, where {groups} runs now; {known.cluster.rival} goes on at the other site.", err=True)
-        tell("What clients wrote there since both serve is set aside.", err=True)
-    others = asyncio.run(_behind(servers)) if known.cluster.rival else ()
-    if others:
-        tell(f"Then the groups at the other site stop and start once: else {place} could not follow it.", err=True)
+    servers, status = asyncio.run(_find_yielding_site(site))
+    site_name, groups = status.cluster.home or FIRST_SITE_LABEL, ", ".join(_serving_groups(status)) or "no group"
+    if status.cluster.rival:
+        echo(f"{site_name} ends, where {groups} runs now; {status.cluster.rival} goes on at the other site.", err=True)
+        echo("What clients wrote there since both serve is set aside.", err=True)
+    surviving_servers = asyncio.run(_surviving_servers_if_behind(servers)) if status.cluster.rival else ()
+    if surviving_servers:
+        echo(f"Then the groups at the other site stop and start once: else {site_name} could not follow it.", err=True)
     if not yes:
-        click.confirm(f"End {place}", abort=True, err=True)
-    to = asyncio.run(_at(servers, lambda cluster: _stop_and_yield(cluster, timeout))).to
-    tell(f"{place} makes room for {to}: in a minute 'hasys status' shows it from there too")
-    if others:
-        asyncio.run(_at(others, lambda cluster: go_ahead(cluster, timeout)))
+        click.confirm(f"End {site_name}", abort=True, err=True)
+    successor = asyncio.run(_run_on_servers(servers, lambda cluster: _stop_and_yield(cluster, timeout))).to
+    echo(f"{site_name} makes room for {successor}: in a minute 'hasys status' shows it from there too")
+    if surviving_servers:
+        asyncio.run(_run_on_servers(surviving_servers, lambda cluster: advance_generation(cluster, timeout)))
 
 
 site.add_command(move)
@@ -151,146 +157,150 @@ site.add_command(checklist)
 
 
 # ---------------------------------------------------------------- conversations
-async def _that_ends(site: str) -> tuple[tuple[str, ...], api.StatusResponse]:
+async def _find_yielding_site(site: str) -> tuple[tuple[str, ...], api.StatusResponse]:
     """The servers of the site that is meant, and what they know. Raises :class:`Refused`."""
     from hasys.api.client import Client, load_context
 
-    context = load_context(chosen_context())
-    async with Client(context) as anybody:
-        known = await anybody.status()
-    meant = next((node.site for node in known.nodes if node.name == site), site or known.cluster.home)
-    there = {address for node in known.nodes if node.site == meant for address in node.addresses}
-    servers = tuple(one for one in context.servers if one.rpartition(":")[0].strip("[]") in there)
-    if meant == known.cluster.home:
-        return servers or context.servers, known
+    context = load_context(require_context_path())
+    async with Client(context) as any_client:
+        status = await any_client.status()
+    site_name = next((node.site for node in status.nodes if node.name == site), site or status.cluster.home)
+    addresses = {address for node in status.nodes if node.site == site_name for address in node.addresses}
+    servers = tuple(server for server in context.servers if server.rpartition(":")[0].strip("[]") in addresses)
+    if site_name == status.cluster.home:
+        return servers or context.servers, status
     if not servers:
-        raise Refused(f"{chosen_context()} names no server of a site {site!r}")
-    async with Client(replace(context, servers=servers)) as its:
-        return servers, await its.status()
+        raise Refused(f"{require_context_path()} names no server of a site {site!r}")
+    async with Client(replace(context, servers=servers)) as site_client:
+        return servers, await site_client.status()
 
 
-async def _behind(ending: tuple[str, ...]) -> tuple[str, ...]:
+async def _surviving_servers_if_behind(yielding_servers: tuple[str, ...]) -> tuple[str, ...]:
     """The servers of the site that goes on, if it answers and its history is not the later one."""
     from hasys.api.client import load_context
 
-    others = tuple(one for one in load_context(chosen_context()).servers if one not in ending)
-    known = await _status_at(others) if others else None
-    return others if known is not None and known.cluster.behind else ()
+    others = tuple(server for server in load_context(require_context_path()).servers if server not in yielding_servers)
+    status = await _fetch_member_status(others) if others else None
+    return others if status is not None and status.cluster.behind else ()
 
 
-async def _at(servers: tuple[str, ...], ask: Callable[[Cluster], Awaitable[_Answer]]) -> _Answer:
+async def _run_on_servers(servers: tuple[str, ...], task: Callable[[ClusterClient], Awaitable[_Result]]) -> _Result:
     """A conversation with one site."""
     from hasys.api.client import Client, load_context
 
-    async with Client(replace(load_context(chosen_context()), servers=servers)) as cluster:
-        return await ask(cluster)
+    async with Client(replace(load_context(require_context_path()), servers=servers)) as cluster:
+        return await task(cluster)
 
 
-async def _stop_and_yield(cluster: Cluster, timeout: float) -> api.YieldSiteResponse:
+async def _stop_and_yield(cluster: ClusterClient, timeout: float) -> api.YieldSiteResponse:
     """Groups first, in order: what they write is whole then. If this site has made room by itself meanwhile, the other
     one answers: there they start again."""
-    known = await cluster.status()
-    asked = _serving(known) if known.cluster.rival else []
+    status = await cluster.status()
+    stopping = _serving_groups(status) if status.cluster.rival else []
 
-    async def stopped() -> None:
-        nonlocal known
-        while _serving(known := await cluster.status()):  # noqa: ASYNC110  # it is asked, nobody calls back
-            await asyncio.sleep(_LOOK)
+    async def wait_until_stopped() -> None:
+        nonlocal status
+        while _serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # it is asked, nobody calls back
+            await asyncio.sleep(_POLL_SECONDS)
 
     try:
-        for name in asked:
+        for name in stopping:
             spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="another site goes on")
             await cluster.create_operation(spec)
-        if asked:
-            await within(timeout, stopped(), lambda: f"{', '.join(_serving(known))} not stopped yet")
+        if stopping:
+            await with_timeout(
+                timeout, wait_until_stopped(), lambda: f"{', '.join(_serving_groups(status))} not stopped yet"
+            )
         return await cluster.yield_site()  # says why not
     except BaseException:
-        await start_again(cluster, asked)
+        await restart_groups(cluster, stopping)
         raise
 
 
-def _serving(known: api.StatusResponse) -> list[str]:
-    return [group.name for group in known.groups if group.phase not in ("Stopped", "Blocked")]
+def _serving_groups(status: api.StatusResponse) -> list[str]:
+    return [group.name for group in status.groups if group.phase not in ("Stopped", "Blocked")]
 
 
-def _here(path: Path | None) -> NodeConfig:
+def _load_recovering_member(path: Path | None) -> NodeConfig:
     """The member that this machine is. Raises :class:`Refused`."""
-    here = [load(path)] if path is not None else members_here(BASE.glob("*/*/node.yaml"))
-    if len(here) != 1:
+    members = [load(path)] if path is not None else load_local_members(CLUSTERS_DIR.glob("*/*/node.yaml"))
+    if len(members) != 1:
         raise Refused(
-            f"type it on a member of the site that is to take over: {len(here)} members are found in {BASE},"
+            f"type it on a member of the site that is to take over: {len(members)} members are found in {CLUSTERS_DIR},"
             " --config names another one"
         )
-    if not here[0].me.keeps_log:
-        raise Refused(f"{here[0].name} has no copy of the log: type it on a member that has ('hasys member list')")
+    if not members[0].me.has_store:
+        raise Refused(f"{members[0].name} has no copy of the log: type it on a member that has ('hasys member list')")
     if os.geteuid() != 0:
         raise Refused("only root may let a site take over")
-    return here[0]
+    return members[0]
 
 
-async def _look_around(config: NodeConfig) -> api.StatusResponse:
+async def _check_takeover_allowed(config: NodeConfig) -> api.StatusResponse:
     """What the own store knows. Raises :class:`Refused` when somebody hears a leader that decides, or when the site has
     to begin on another of its members: two that began at once would both serve."""
     others = [member for member in config.stores if member.name != config.name]
-    patient = [_BEGINS if member.site == config.me.site else 0.0 for member in others]
-    answers = await asyncio.gather(*map(_status_within, (member.api for member in others), patient))
-    for member, answer in zip(others, answers, strict=True):
-        if answer is not None and answer.cluster.quorum and not answer.cluster.heir:
+    timeouts = [_STORE_RESTART_SECONDS if member.site == config.me.site else 0.0 for member in others]
+    responses = await asyncio.gather(*map(_poll_member_status, (member.api_endpoints for member in others), timeouts))
+    for member, response in zip(others, responses, strict=True):
+        if response is not None and response.cluster.quorum and not response.cluster.heir:
             raise Refused(
-                f"{member.name} answers, and {answer.cluster.leader} leads: move groups with 'hasys switchover'"
+                f"{member.name} answers, and {response.cluster.leader} leads: move groups with 'hasys switchover'"
             )
-    own = await _status_at(config.me.api)
-    if own is None:
+    local_status = await _fetch_member_status(config.me.api_endpoints)
+    if local_status is None:
         raise Refused(f"the store of {config.name} does not answer: 'hasys doctor' says why")
-    if own.cluster.quorum and not own.cluster.heir:
-        raise Refused(f"{own.cluster.leader} leads: move groups with 'hasys switchover'")
-    here = [(-own.resource_version, config.name)]
-    here += [
-        (-answer.resource_version, member.name)
-        for member, answer in zip(others, answers, strict=True)
-        if answer is not None and member.site == config.me.site
+    if local_status.cluster.quorum and not local_status.cluster.heir:
+        raise Refused(f"{local_status.cluster.leader} leads: move groups with 'hasys switchover'")
+    candidates = [(-local_status.resource_version, config.name)]
+    candidates += [
+        (-response.resource_version, member.name)
+        for member, response in zip(others, responses, strict=True)
+        if response is not None and member.site == config.me.site
     ]
-    if (first := min(here)[1]) != config.name:
+    if (first := min(candidates)[1]) != config.name:
         raise Refused(f"{first} is at this site too, and the one to begin: type it there")
-    return own
+    return local_status
 
 
-async def _status_within(places: tuple[str, ...], patience: float) -> api.StatusResponse | None:
-    """See :func:`_status_at`. Its store may just begin anew, by the word of somebody else."""
-    end = time.monotonic() + patience
-    while (answer := await _status_at(places)) is None and time.monotonic() < end:  # noqa: ASYNC110
-        await asyncio.sleep(_LOOK)
-    return answer
+async def _poll_member_status(endpoints: tuple[str, ...], timeout: float) -> api.StatusResponse | None:
+    """See :func:`_fetch_member_status`. Its store may just begin anew, by the word of somebody else."""
+    deadline = time.monotonic() + timeout
+    while (response := await _fetch_member_status(endpoints)) is None and time.monotonic() < deadline:  # noqa: ASYNC110
+        await asyncio.sleep(_POLL_SECONDS)
+    return response
 
 
-async def _status_at(places: tuple[str, ...]) -> api.StatusResponse | None:
+async def _fetch_member_status(endpoints: tuple[str, ...]) -> api.StatusResponse | None:
     """What the member at these places says by itself; None: it does not answer."""
     from hasys.api.client import Client, load_context
 
-    async with Client(replace(load_context(chosen_context()), servers=places, follow_leader=False)) as client:
+    async with Client(replace(load_context(require_context_path()), servers=endpoints, follow_leader=False)) as client:
         try:
-            return await client.status(timeout=_ASK)
+            return await client.status(timeout=_STATUS_TIMEOUT_SECONDS)
         except HasysError:
             return None
 
 
-async def _until_it_leads(config: NodeConfig) -> None:
-    while (known := await _status_at(config.me.api)) is None or not known.cluster.quorum:  # noqa: ASYNC110
-        await asyncio.sleep(_LOOK)
+async def _wait_for_quorum(config: NodeConfig) -> None:
+    while (status := await _fetch_member_status(config.me.api_endpoints)) is None or not status.cluster.quorum:  # noqa: ASYNC110
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 @contextmanager
-def _on_disk(config: NodeConfig) -> Iterator[None]:
+def _refuse_on_os_error(config: NodeConfig) -> Iterator[None]:
     try:
         yield
     except OSError as e:
         raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None
 
 
-def _warning(known: api.StatusResponse, heir: str, config: NodeConfig, silent: float) -> Iterator[str]:
-    if heir:
-        yield f"Nothing was changed since all was to go on with {heir}. If it serves, both sites will."
+def _takeover_warning(
+    status: api.StatusResponse, successor: str, config: NodeConfig, unreachable_seconds: float
+) -> Iterator[str]:
+    if successor:
+        yield f"Nothing was changed since all was to go on with {successor}. If it serves, both sites will."
         return
-    heard = known.cluster.time.ToDatetime() - timedelta(seconds=silent)
-    yield f"{config.name} has not heard the others since {heard:%Y-%m-%d %H:%M:%S} UTC by its clock, or longer."
+    last_contact = status.cluster.time.ToDatetime() - timedelta(seconds=unreachable_seconds)
+    yield f"{config.name} has not heard the others since {last_contact:%Y-%m-%d %H:%M:%S} UTC by its clock, or longer."
     yield "Lost is whatever changed since: if they went on, all of it. If they still serve, both sites will."

@@ -9,18 +9,18 @@ from subprocess import SubprocessError
 
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
-from hasys.directories.holding import at_site
+from hasys.directories.holding import read_lag
 from hasys.model.errors import HasysError
 from hasys.model.view import Group
-from hasys.postgresql.cluster import find
+from hasys.postgresql.cluster import find_cluster
 from hasys.postgresql.recovery_point import is_usable, recovery_point
-from hasys.store.machine import Machine
-from hasys.store.recovery import has_no_directory_replica, is_in_sync, recovery_node
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.recovery import choose_recovery_node, has_no_directory_replica, is_in_sync
 from hasys.store.values import group_of
 
 
 @dataclass(frozen=True, slots=True)
-class LocalReplica:
+class LocalReplicaState:
     """The state of one replica on this node, read from the replica itself."""
 
     until: int = 0
@@ -32,7 +32,7 @@ class LocalReplica:
 
 
 @dataclass(frozen=True, slots=True)
-class Forecast:
+class TakeoverForecast:
     """The outcome of the takeover for one group."""
 
     group: str
@@ -40,26 +40,26 @@ class Forecast:
     local_is_usable: bool
 
 
-def forecasts(state: Machine, config: NodeConfig) -> list[Forecast]:
+def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[TakeoverForecast]:
     """Return the outcome for each group that has a node at this member's site."""
     site_nodes = {obj.node.metadata.name for obj in state.list("Node") if obj.node.spec.site == config.me.site}
-    found = []
+    forecasts = []
     for obj in state.list("Group"):
         name = obj.group.metadata.name
         group = group_of(obj.group, state.members_of(name))
         if group.owner or not any(candidate.node in site_nodes for candidate in group.candidates):
             continue
-        replicas = _local_replicas(group, state, config) if group.candidate(config.name) is not None else []
+        replicas = _inspect_local_replicas(group, state, config) if group.candidate(config.name) is not None else []
         usable = not any(replica.fault for replica in replicas)
-        if state.home == config.me.site:  # it had handed over: the replicas that were complete still are
-            found.append(Forecast(name, "starts here", usable))
+        if state.primary_site == config.me.site:  # it had handed over: the replicas that were complete still are
+            forecasts.append(TakeoverForecast(name, "starts here", usable))
             continue
-        node = recovery_node(group, site_nodes, config.name, local_is_usable=usable)
-        found.append(Forecast(name, describe(group, node, config.name, replicas), usable))
-    return sorted(found, key=lambda forecast: forecast.group)
+        node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
+        forecasts.append(TakeoverForecast(name, describe_start(group, node, config.name, replicas), usable))
+    return sorted(forecasts, key=lambda forecast: forecast.group)
 
 
-def describe(group: Group, node: str, local: str, replicas: list[LocalReplica]) -> str:
+def describe_start(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
     """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
     if not group.has_data:
         return "starts here"
@@ -76,34 +76,38 @@ def describe(group: Group, node: str, local: str, replicas: list[LocalReplica]) 
     return f"{starts}; its replicas were not in sync, and an unknown amount of data is lost"
 
 
-def _local_replicas(group: Group, state: Machine, config: NodeConfig) -> list[LocalReplica]:
+def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: NodeConfig) -> list[LocalReplicaState]:
     """Inspect the replicas on this node, except those that are complete by the record and have no time of their own."""
-    found = []
+    replicas = []
     for name, record in group.record.copies.items():
         database = state.get(Ref("PostgreSQL", group.name, name))
         if database is not None and record.system and record.primary != config.name:
-            found.append(_database(name, database.postgresql.spec.cluster, record.system, record.primary))
-        elif name not in group.forgotten and not record.may_serve(config.name):
-            found.append(LocalReplica())
+            replicas.append(_inspect_database(name, database.postgresql.spec.cluster, record.system, record.primary))
+        elif name not in group.forgotten and not record.can_serve(config.name):
+            replicas.append(LocalReplicaState())
     if not group.has_directories:
-        return found
+        return replicas
     members = group.record.directories.members
-    if (directories := at_site(config.data_dir, group.name)) is not None and not directories.mixed:
-        found.append(LocalReplica(directories.until, directories.clock))
+    if (directories := read_lag(config.data_dir, group.name)) is not None and not directories.mixed:
+        replicas.append(LocalReplicaState(directories.until, directories.clock))
     elif directories is not None and directories.modified:
-        found.append(LocalReplica(fault="its replica here was modified while hasys was not running"))
+        replicas.append(LocalReplicaState(fault="its replica here was modified while hasys was not running"))
     elif directories is not None or has_no_directory_replica(group, config.name):
-        found.append(LocalReplica(fault="its copy here never had a whole state, or was just being brought up to date"))
+        replicas.append(
+            LocalReplicaState(fault="its copy here never had a whole state, or was just being brought up to date")
+        )
     elif members and config.name not in members:
-        found.append(LocalReplica())
-    return found
+        replicas.append(LocalReplicaState())
+    return replicas
 
 
-def _database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplica:
+def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplicaState:
     try:
-        cluster = find(cluster_name)
+        cluster = find_cluster(cluster_name)
         if not is_usable(cluster, system):
-            return LocalReplica(fault=f"this node has no consistent replica of {name}")
-        return LocalReplica(asyncio.run(recovery_point(cluster)), primary)
+            return LocalReplicaState(fault=f"this node has no consistent replica of {name}")
+        return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
     except (HasysError, OSError, SubprocessError):
-        return LocalReplica()  # a failed inspection must not prevent the recovery; the loss is announced as unknown
+        return (
+            LocalReplicaState()
+        )  # a failed inspection must not prevent the recovery; the loss is announced as unknown

@@ -15,7 +15,7 @@ from hasys.model.errors import Refused
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _SUFFIXES = (".yaml", ".yml", ".json")
-LIMIT = 4 << 20
+MAX_INPUT_BYTES = 4 << 20
 """Bytes of one input: what a server accepts in one request."""
 
 
@@ -27,36 +27,36 @@ def file_option(*, required: bool) -> Callable[[_Command], _Command]:
     )  # fmt: skip
 
 
-def read_all(names: Sequence[str]) -> list[tuple[str, str]]:
+def read_manifest_files(names: Sequence[str]) -> list[tuple[str, str]]:
     """Name and text of every manifest. Raises :class:`Refused` naming what cannot be read."""
-    return [(name, _text(name, data)) for name, data in _inputs(names)]
+    return [(name, _decode_input(name, data)) for name, data in _read_inputs(names)]
 
 
-def _inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
+def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
     for name in names:
         if name == "-":
-            yield "standard input", sys.stdin.buffer.read(LIMIT + 1)
+            yield "standard input", sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
             continue
         path = Path(name)
         if not path.is_dir():
-            yield name, _bytes(path)
+            yield name, _read_bytes(path)
             continue
-        found = sorted(file for file in path.iterdir() if file.suffix.lower() in _SUFFIXES and file.is_file())
-        if not found:
+        files = sorted(file for file in path.iterdir() if file.suffix.lower() in _SUFFIXES and file.is_file())
+        if not files:
             raise Refused(f"{name}: no manifest in this folder ({', '.join('*' + suffix for suffix in _SUFFIXES)})")
-        for file in found:
-            yield str(file), _bytes(file)
+        for file in files:
+            yield str(file), _read_bytes(file)
 
 
-def _bytes(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
-            return file.read(LIMIT + 1)
+            return file.read(MAX_INPUT_BYTES + 1)
     except OSError as error:
         raise Refused(f"{path}: {error.strerror}") from None
 
 
-def _text(name: str, data: bytes) -> str:
-    if len(data) > LIMIT:
-        raise Refused(f"{name}: more than {LIMIT >> 20} MiB: split it")
+def _decode_input(name: str, data: bytes) -> str:
+    if len(data) > MAX_INPUT_BYTES:
+        raise Refused(f"{name}: more than {MAX_INPUT_BYTES >> 20} MiB: split it")
     return decode(name, data, lambda line: click.echo(line, err=True))

@@ -20,58 +20,58 @@ from pathlib import Path
 from typing import Any
 
 from hasys import syscalls
-from hasys.cli.ears import Ear
-from hasys.cli.tail import Tail, Terminal
-from hasys.config import Log
-from hasys.notify import ALIVE, FIRST_KEPT, READY, STOPPING, Notifier
-from hasys.processes import AlreadyRuns, Identity, RoleLock
+from hasys.cli.ears import NotifyListener
+from hasys.cli.tail import LogTail, NonBlockingOutput
+from hasys.config import LogConfig
+from hasys.notify import ALIVE, LISTEN_FDS_START, READY, STOPPING, Notifier
+from hasys.processes import AlreadyRunning, ProcessIdentity, RoleLock
 
-_LOOK, _REST = 0.25, 1.0
+_POLL_SECONDS, _IDLE_POLL_SECONDS = 0.25, 1.0
 """Seconds between looks at the children's output and signs of life; when all is well and nobody sits before it."""
 
-HEALTHY = 10.0
+HEALTHY_UPTIME_SECONDS = 10.0
 """A child that lived this long is restarted at once when it ends."""
 
-BACKOFF = (0.0, 0.2, 0.5, 1.0, 2.0, 5.0)
+BACKOFF_SECONDS = (0.0, 0.2, 0.5, 1.0, 2.0, 5.0)
 """Seconds before the first, second ... restart in a row."""
 
-_URGENT = 40
+_REALTIME_PRIORITY = 40
 """SCHED_FIFO priority of an urgent role: above ordinary work, below the kernel's own threads."""
 
-_AT_ONCE = 1.0
+_FORCED_STOP_SECONDS = 1.0
 """Seconds that a child gets when there is no time: after the second Ctrl-C, and after SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
-class Role:
+class RoleSpec:
     """One process of a node."""
 
     name: str
     command: Sequence[str]
     stop_grace: float = 5.0
     """Seconds between SIGTERM and SIGKILL."""
-    urgent: bool = False
+    realtime: bool = False
     """It must be back before others even notice: real-time priority from its first instruction, where allowed."""
     vital: bool = False
     """Its signs of life are passed on to whoever started the supervisor."""
-    longest_wait: float = 5.0
+    max_restart_delay: float = 5.0
     """Most seconds before it is started again, however often it ended: below what the others forgive its absence."""
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class SupervisorConfig:
     """What to run, and what to do before it stops."""
 
-    roles: Sequence[Role]
+    roles: Sequence[RoleSpec]
     """In start order; they are stopped in reverse."""
     run_dir: Path
-    hand_over: Sequence[str] = ()
+    hand_over_command: Sequence[str] = ()
     """A command that gives this node's groups away; empty: nothing to give."""
-    hand_over_limit: float = 3700.0
+    hand_over_timeout: float = 3700.0
     """Seconds; the command has its own, shorter bound."""
-    log: Log = field(default_factory=Log)
+    log: LogConfig = field(default_factory=LogConfig)
     """How much of what they print is kept in the run directory."""
-    after: dict[str, Callable[[], None]] = field(default_factory=dict)
+    on_stopped: dict[str, Callable[[], None]] = field(default_factory=dict)
     """To do once the role of that name has stopped, before the next one is asked to."""
 
 
@@ -85,62 +85,62 @@ class _Phase(Enum):
 class _Child:
     """One role: the process that has it now, ours or adopted, and when it is started again."""
 
-    def __init__(self, role: Role, run_dir: Path, terminal: Terminal, log: Log) -> None:
+    def __init__(self, role: RoleSpec, run_dir: Path, terminal: NonBlockingOutput, log: LogConfig) -> None:
         self.role = role
         self.lock = RoleLock(run_dir, role.name)
-        self.tail = Tail(run_dir / f"{role.name}.log", f"{role.name:5} | ", terminal, log)
-        self.ear = Ear(run_dir / f"{role.name}.notify")
-        self.process: Identity | None = None
+        self.tail = LogTail(run_dir / f"{role.name}.log", f"{role.name:5} | ", terminal, log)
+        self.listener = NotifyListener(run_dir / f"{role.name}.notify")
+        self.process: ProcessIdentity | None = None
         self.pidfd = -1
         self.start_at = 0.0
-        self._started = 0.0
+        self._started_at = 0.0
         self._failures = 0
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self.process is not None
 
     @property
-    def over(self) -> bool:
+    def has_exited(self) -> bool:
         """Has the process ended? Its descriptor says so for one system call: this is asked several times a second."""
         return bool(select.select([self.pidfd], [], [], 0)[0])
 
-    def begin(self, now: float) -> str:
+    def start(self, now: float) -> str:
         """Adopt the process that has the role, or start one. Returns what was done."""
-        self._started = now
+        self._started_at = now
         holder = self.lock.holder()
-        if holder and self._watch(holder):
+        if holder and self._adopt(holder):
             return f"adopted pid {holder.pid}"
         output = self.tail.open_for_child()
         try:
-            kept, environment = tuple(self.ear.kept.values()), self.ear.environment
-            urgent = self.role.urgent
-            if urgent and not self.lock.starts():  # since the boot: no lease runs, and everything else starts too
-                urgent, environment = False, {**environment, "HASYS_FIRST": "1"}
-            pid = _spawn(self.role.command, output, environment, kept, urgent=urgent)
+            stored_fds, environment = tuple(self.listener.stored_fds.values()), self.listener.environment
+            realtime = self.role.realtime
+            if realtime and not self.lock.starts():  # since the boot: no lease runs, and everything else starts too
+                realtime, environment = False, {**environment, "HASYS_FIRST": "1"}
+            pid = _spawn(self.role.command, output, environment, stored_fds, realtime=realtime)
         finally:
             os.close(output)
-        self.process, self.pidfd = Identity.of_child(pid), syscalls.pidfd_open(pid)
+        self.process, self.pidfd = ProcessIdentity.of_child(pid), syscalls.pidfd_open(pid)
         return f"started pid {pid}"
 
-    def ended(self, now: float) -> float:
+    def on_exit(self, now: float) -> float:
         """The process is gone. Returns the seconds until the next start."""
         if self.pidfd >= 0:
             os.close(self.pidfd)
         self.pidfd, self.process = -1, None
-        self.ear.ended()
-        self._failures = 0 if now - self._started >= HEALTHY else self._failures + 1
-        backoff = BACKOFF[min(max(self._failures - 1, 0), len(BACKOFF) - 1)]
-        wait = min(backoff, self.role.longest_wait)
-        self.start_at = now + wait
-        return wait
+        self.listener.on_exit()
+        self._failures = 0 if now - self._started_at >= HEALTHY_UPTIME_SECONDS else self._failures + 1
+        backoff = BACKOFF_SECONDS[min(max(self._failures - 1, 0), len(BACKOFF_SECONDS) - 1)]
+        delay = min(backoff, self.role.max_restart_delay)
+        self.start_at = now + delay
+        return delay
 
-    def signal(self, number: signal.Signals) -> None:
+    def send_signal(self, signum: signal.Signals) -> None:
         if self.pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
-                syscalls.pidfd_send_signal(self.pidfd, number)
+                syscalls.pidfd_send_signal(self.pidfd, signum)
 
-    def _watch(self, process: Identity) -> bool:
+    def _adopt(self, process: ProcessIdentity) -> bool:
         try:
             pidfd = syscalls.pidfd_open(process.pid)
         except ProcessLookupError:
@@ -155,177 +155,185 @@ class _Child:
 class Supervisor:
     """Runs a plan until it is told to stop. Use once, from the main thread."""
 
-    def __init__(self, plan: Plan) -> None:
-        self._plan = plan
-        self._lock = RoleLock(plan.run_dir, "supervisor")
-        self._terminal = Terminal(sys.stderr.fileno())
+    def __init__(self, config: SupervisorConfig) -> None:
+        self._config = config
+        self._lock = RoleLock(config.run_dir, "supervisor")
+        self._terminal = NonBlockingOutput(sys.stderr.fileno())
         self._children: list[_Child] = []
         self._phase = _Phase.RUNNING
-        self._helper: Identity | None = None
+        self._hand_over_process: ProcessIdentity | None = None
         self._deadline = 0.0
-        self._wake, self._signalled = socket.socketpair()
+        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         self._interrupts = 0
-        self._above = Notifier.from_environment()
+        self._service_manager = Notifier.from_environment()
         self._ready = False
-        self._next_sign = 0.0
+        self._next_keepalive = 0.0
 
     def run(self) -> int:
-        """Serve until every child has stopped on request. Raises :class:`AlreadyRuns`."""
-        self._lock.take()
-        self._catch_signals()
-        self._children = [_Child(role, self._plan.run_dir, self._terminal, self._plan.log) for role in self._plan.roles]
+        """Serve until every child has stopped on request. Raises :class:`AlreadyRunning`."""
+        self._lock.acquire()
+        self._install_signal_handlers()
+        self._children = [
+            _Child(role, self._config.run_dir, self._terminal, self._config.log) for role in self._config.roles
+        ]
         while self._step(time.monotonic()):
             pass
-        self._say("stopped")
+        self._log("stopped")
         return 0
 
     def _step(self, now: float) -> bool:
         """Do what is due, then wait for the next event. False when all is done."""
         self._reap(now)
-        self._start_due(now)
-        self._advance(now)
-        self._tell(now)
+        self._start_due_children(now)
+        self._advance_shutdown(now)
+        self._forward_notifications(now)
         for child in self._children:
             child.tail.follow()
         if self._phase is _Phase.STOPPED:
             return False
-        self._wait(now)
+        self._wait_for_event(now)
         return True
 
     # -- signals and waiting
 
-    def _catch_signals(self) -> None:
-        for end in (self._wake, self._signalled):
-            end.setblocking(False)
-        signal.set_wakeup_fd(self._signalled.fileno(), warn_on_full_buffer=False)
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
-            signal.signal(number, lambda *_: None)
+    def _install_signal_handlers(self) -> None:
+        for sock in (self._wakeup_reader, self._wakeup_writer):
+            sock.setblocking(False)
+        signal.set_wakeup_fd(self._wakeup_writer.fileno(), warn_on_full_buffer=False)
+        for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
+            signal.signal(signum, lambda *_: None)
 
-    def _wait(self, now: float) -> None:
+    def _wait_for_event(self, now: float) -> None:
         poll = select.poll()
-        poll.register(self._wake, select.POLLIN)
+        poll.register(self._wakeup_reader, select.POLLIN)
         for child in self._children:
-            if child.runs:
+            if child.is_running:
                 poll.register(child.pidfd, select.POLLIN)
-        due = [c.start_at - now for c in self._children if not c.runs and self._keeps_running]
-        due += [max(self._next_sign - now, _LOOK)] if self._above.period else []
-        poll.poll(max(0.0, min([_REST if self._rests else _LOOK, *due])) * 1000 + 1)
+        timeouts = [c.start_at - now for c in self._children if not c.is_running and self._should_restart]
+        timeouts += [max(self._next_keepalive - now, _POLL_SECONDS)] if self._service_manager.period else []
+        poll.poll(max(0.0, min([_IDLE_POLL_SECONDS if self._is_idle else _POLL_SECONDS, *timeouts])) * 1000 + 1)
         with contextlib.suppress(BlockingIOError):
-            for number in self._wake.recv(256):
-                self._on_signal(number)
+            for signum in self._wakeup_reader.recv(256):
+                self._on_signal(signum)
 
     @property
-    def _rests(self) -> bool:
-        well = self._ready and all(child.runs for child in self._children)
-        return well and self._phase is _Phase.RUNNING and not self._terminal.watched
+    def _is_idle(self) -> bool:
+        healthy = self._ready and all(child.is_running for child in self._children)
+        return healthy and self._phase is _Phase.RUNNING and not self._terminal.is_terminal
 
-    def _on_signal(self, number: int) -> None:
-        if number == signal.SIGINT:
+    def _on_signal(self, signum: int) -> None:
+        if signum == signal.SIGINT:
             self._interrupts += 1
             if self._interrupts == 2:
-                self._stop_at_once()
+                self._force_stop()
                 return
-        if number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP) and self._phase is _Phase.RUNNING:
-            self._begin_to_stop()
+        if signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP) and self._phase is _Phase.RUNNING:
+            self._begin_shutdown()
 
-    def _tell(self, now: float) -> None:
+    def _forward_notifications(self, now: float) -> None:
         """Pass on to whoever started us what the children say: see :mod:`hasys.cli.ears`."""
         for child in self._children:
-            child.ear.listen(now, runs=child.runs)
-        if not self._ready and self._children and all(child.ear.ready for child in self._children):
+            child.listener.receive(now, is_running=child.is_running)
+        if not self._ready and self._children and all(child.listener.ready for child in self._children):
             self._ready = True
-            self._above.say(READY)
+            self._service_manager.send(READY)
         vital = [child for child in self._children if child.role.vital]
-        if self._above.period and now >= self._next_sign and all(child.ear.alive(now) for child in vital):
-            self._next_sign = now + self._above.period
-            self._above.say(ALIVE)
+        if (
+            self._service_manager.period
+            and now >= self._next_keepalive
+            and all(child.listener.is_alive(now) for child in vital)
+        ):
+            self._next_keepalive = now + self._service_manager.period
+            self._service_manager.send(ALIVE)
 
     # -- children
 
     @property
-    def _keeps_running(self) -> bool:
+    def _should_restart(self) -> bool:
         return self._phase in (_Phase.RUNNING, _Phase.HANDING_OVER)
 
-    def _start_due(self, now: float) -> None:
-        if not self._keeps_running:
+    def _start_due_children(self, now: float) -> None:
+        if not self._should_restart:
             return
         for child in self._children:
-            if not child.runs and now >= child.start_at:
-                self._say(f"{child.role.name}: {child.begin(now)}")
+            if not child.is_running and now >= child.start_at:
+                self._log(f"{child.role.name}: {child.start(now)}")
 
     def _reap(self, now: float) -> None:
         """Collect every ended process: as PID 1 of a container, orphans of others too."""
-        how = {}
+        exit_codes = {}
         with contextlib.suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                how[ended[0]] = os.waitstatus_to_exitcode(ended[1])
-        if self._helper and not self._helper.alive:
-            self._helper = None
+            while (waited := os.waitpid(-1, os.WNOHANG))[0]:
+                exit_codes[waited[0]] = os.waitstatus_to_exitcode(waited[1])
+        if self._hand_over_process and not self._hand_over_process.alive:
+            self._hand_over_process = None
         for child in self._children:
-            if child.process and child.over:
+            if child.process and child.has_exited:
                 pid = child.process.pid
-                wait = child.ended(now)
-                again = f"; again in {wait:g} s" if wait else ""
-                self._say(f"{child.role.name}: pid {pid} ended{_in_words(how.get(pid))}{again * self._keeps_running}")
+                delay = child.on_exit(now)
+                restart_note = f"; again in {delay:g} s" if delay else ""
+                self._log(
+                    f"{child.role.name}: pid {pid} ended{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
+                )
 
     # -- stopping
 
     @property
-    def _at_once(self) -> bool:
+    def _is_forced_stop(self) -> bool:
         return self._interrupts >= 2
 
-    def _begin_to_stop(self) -> None:
-        self._above.say(STOPPING)
-        if not self._plan.hand_over:
+    def _begin_shutdown(self) -> None:
+        self._service_manager.send(STOPPING)
+        if not self._config.hand_over_command:
             self._phase = _Phase.STOPPING
             return
-        self._say("stopping: handing the groups over (Ctrl-C again: stop at once)")
+        self._log("stopping: handing the groups over (Ctrl-C again: stop at once)")
         self._phase = _Phase.HANDING_OVER
-        self._deadline = time.monotonic() + self._plan.hand_over_limit
-        pid = _spawn(self._plan.hand_over, sys.stderr.fileno(), os.environ)
-        self._helper = Identity.of_child(pid)
+        self._deadline = time.monotonic() + self._config.hand_over_timeout
+        pid = _spawn(self._config.hand_over_command, sys.stderr.fileno(), os.environ)
+        self._hand_over_process = ProcessIdentity.of_child(pid)
 
-    def _stop_at_once(self) -> None:
-        self._say("stopping at once")
-        if self._helper:
-            _kill(self._helper)
+    def _force_stop(self) -> None:
+        self._log("stopping at once")
+        if self._hand_over_process:
+            _kill(self._hand_over_process)
         self._phase = _Phase.STOPPING
         for child in self._children:
-            child.signal(signal.SIGTERM)
-        self._deadline = time.monotonic() + _AT_ONCE
+            child.send_signal(signal.SIGTERM)
+        self._deadline = time.monotonic() + _FORCED_STOP_SECONDS
 
-    def _advance(self, now: float) -> None:
+    def _advance_shutdown(self, now: float) -> None:
         """One step towards the end: hand over, then one role after the other, the last started first."""
         if self._phase is _Phase.HANDING_OVER:
-            if self._helper and now >= self._deadline:
-                _kill(self._helper)
-            if not self._helper:
+            if self._hand_over_process and now >= self._deadline:
+                _kill(self._hand_over_process)
+            if not self._hand_over_process:
                 self._phase = _Phase.STOPPING
                 self._deadline = 0.0
         if self._phase is _Phase.STOPPING:
-            self._stop_next(now)
+            self._stop_next_child(now)
 
-    def _stop_next(self, now: float) -> None:
+    def _stop_next_child(self, now: float) -> None:
         while self._children:
             child = self._children[-1]
-            if child.runs:
+            if child.is_running:
                 if not self._deadline:
-                    child.signal(signal.SIGTERM)
+                    child.send_signal(signal.SIGTERM)
                     self._deadline = now + child.role.stop_grace
                 elif now >= self._deadline:
-                    self._say(f"{child.role.name}: did not stop in time, killed")
-                    child.signal(signal.SIGKILL)
-                    self._deadline = now + _AT_ONCE
+                    self._log(f"{child.role.name}: did not stop in time, killed")
+                    child.send_signal(signal.SIGKILL)
+                    self._deadline = now + _FORCED_STOP_SECONDS
                 return
             child.tail.follow()
-            child.ear.close()
+            child.listener.close()
             self._children.pop()
-            self._plan.after.get(child.role.name, lambda: None)()
-            self._deadline = self._deadline if self._at_once else 0.0
+            self._config.on_stopped.get(child.role.name, lambda: None)()
+            self._deadline = self._deadline if self._is_forced_stop else 0.0
         self._phase = _Phase.STOPPED
 
-    def _say(self, text: str) -> None:
-        if self._terminal.ready:
+    def _log(self, text: str) -> None:
+        if self._terminal.is_writable:
             self._terminal.print(f"node  | {text}\n".encode())
 
 
@@ -333,9 +341,9 @@ def _spawn(
     command: Sequence[str],
     output: int,
     environment: Mapping[str, str],
-    kept: Sequence[int] = (),
+    stored_fds: Sequence[int] = (),
     *,
-    urgent: bool = False,
+    realtime: bool = False,
 ) -> int:
     """Start a process in its own session (a terminal's Ctrl-C is for the supervisor alone) with this output, and with
     the descriptors that were kept for it, lowest first."""
@@ -343,29 +351,29 @@ def _spawn(
         (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
         (os.POSIX_SPAWN_DUP2, output, 1),
         (os.POSIX_SPAWN_DUP2, output, 2),
-        *((os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(kept, FIRST_KEPT)),
+        *((os.POSIX_SPAWN_DUP2, fd, target_fd) for target_fd, fd in enumerate(stored_fds, LISTEN_FDS_START)),
     ]
 
-    def start(**more: Any) -> int:
+    def start(**options: Any) -> int:
         return syscalls.spawn(
-            command[0], command, environment, file_actions=actions, setsigdef=[signal.SIGPIPE], **more
+            command[0], command, environment, file_actions=actions, setsigdef=[signal.SIGPIPE], **options
         )
 
-    if urgent:
+    if realtime:
         with contextlib.suppress(PermissionError):
-            return start(scheduler=(os.SCHED_FIFO, os.sched_param(_URGENT)))
+            return start(scheduler=(os.SCHED_FIFO, os.sched_param(_REALTIME_PRIORITY)))
     return start()
 
 
-def _kill(process: Identity) -> None:
+def _kill(process: ProcessIdentity) -> None:
     if process.alive:
         os.kill(process.pid, signal.SIGKILL)
 
 
-def _in_words(status: int | None) -> str:
+def _describe_exit(status: int | None) -> str:
     if status is None:
         return ""
     return f" by {signal.Signals(-status).name}" if status < 0 else f" with status {status}"
 
 
-__all__ = ["AlreadyRuns", "Plan", "Role", "Supervisor"]
+__all__ = ["AlreadyRunning", "RoleSpec", "Supervisor", "SupervisorConfig"]

@@ -17,34 +17,34 @@ import click
 
 from hasys import __version__
 from hasys.api.schema.kinds import kind_of
-from hasys.api.schema.render import dump, message_to_json, to_json
+from hasys.api.schema.render import dump_yaml, message_to_json, to_json
 from hasys.cli.context import context_option
 from hasys.cli.events import event_json
-from hasys.cli.inventory import as_json, size_of
-from hasys.cli.language import told
-from hasys.cli.output import say
-from hasys.cli.session import Cluster, talk
+from hasys.cli.inventory import format_size, inventory_json
+from hasys.cli.language import translate
+from hasys.cli.output import print_message
+from hasys.cli.session import ClusterClient, run_with_client
 from hasys.cli.statusview import status_json
 from hasys.files import write_new
 from hasys.model.errors import HasysError, Refused
 from hasys.v1 import objects_pb2 as pb
 
-LINES = 20_000
+LOG_LINES = 20_000
 """Of each node's log."""
-PATIENCE = 30.0
+FETCH_TIMEOUT_SECONDS = 30.0
 """Seconds for the log of one node."""
-AT_ONCE = 8
+MAX_CONCURRENT_NODES = 8
 """Nodes that are asked side by side."""
-HIDDEN = "(hidden)"
+REDACTED = "(hidden)"
 _SECRET_FIELDS = frozenset({"env", "options"})
 """Whose values people fill with passwords: of programs, and of fence agents."""
-_SECRET = re.compile(
+_SECRET_ASSIGNMENT = re.compile(
     r"(?i)((?:pass(?:word|wd|phrase)?|secret|token|api_?key|authorization)\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
     r"[^\s\"',;&]+"
 )
-_LOGIN = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")
 
-Files = dict[str, str | bytes]
+ArchiveFiles = dict[str, str | bytes]
 
 
 @click.command()
@@ -59,106 +59,110 @@ def support(file: Path | None) -> None:
     file = file or Path(f"hasys-support-{now:%Y%m%d-%H%M%S}.tar.gz")
     if file.exists():
         raise Refused(f"{file}: is there already: name another one")
-    found, silent = talk(collect)
+    files, failures = run_with_client(collect_files)
     try:
-        write_new(file, packed(found, file.name.partition(".")[0]))
+        write_new(file, pack_archive(files, file.name.partition(".")[0]))
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
-    say(f"{file}: {size_of(file.stat().st_size)}; look into it before you send it")
-    for line in silent:
-        click.echo(told(line), err=True)
+    print_message(f"{file}: {format_size(file.stat().st_size)}; look into it before you send it")
+    for line in failures:
+        click.echo(translate(line), err=True)
 
 
-async def collect(cluster: Cluster) -> tuple[Files, list[str]]:
+async def collect_files(cluster: ClusterClient) -> tuple[ArchiveFiles, list[str]]:
     """The files by their names, and a line for each part that nobody gave: the cluster may be ill."""
-    found: Files = {"version.txt": f"hasys {__version__}\n"}
+    files: ArchiveFiles = {"version.txt": f"hasys {__version__}\n"}
     status = await cluster.status()
-    found["status.json"] = _json(status_json(status))
+    files["status.json"] = _dump_redacted(status_json(status))
 
-    silent: list[str] = []
+    failures: list[str] = []
 
-    async def part(name: str, read: Callable[[], Awaitable[str | bytes]]) -> bool:
+    async def collect_part(name: str, read: Callable[[], Awaitable[str | bytes]]) -> bool:
         try:
-            async with asyncio.timeout(PATIENCE):
-                found[name] = await read()
+            async with asyncio.timeout(FETCH_TIMEOUT_SECONDS):
+                files[name] = await read()
         except (HasysError, TimeoutError) as e:
-            silent.append(f"{name}: {str(e) or f'no answer within {PATIENCE:g} s'}")
+            failures.append(f"{name}: {str(e) or f'no answer within {FETCH_TIMEOUT_SECONDS:g} s'}")
             return False
         return True
 
-    async def objects() -> str:
-        listed = (await cluster.list(stale=not status.cluster.quorum)).objects
-        found["events.json"] = _json([event_json(obj.event) for obj in listed if obj.HasField("event")])
-        found["operations.json"] = _json([_operation(o.operation) for o in listed if o.HasField("operation")])
-        rest = [obj for obj in listed if kind_of(obj) and not (obj.HasField("event") or obj.HasField("operation"))]
-        return "---\n".join(dump(without_secrets(to_json(obj))) for obj in rest)
+    async def fetch_objects() -> str:
+        all_objects = (await cluster.list(stale=not status.cluster.quorum)).objects
+        files["events.json"] = _dump_redacted([event_json(obj.event) for obj in all_objects if obj.HasField("event")])
+        files["operations.json"] = _dump_redacted(
+            [_operation_json(o.operation) for o in all_objects if o.HasField("operation")]
+        )
+        other_objects = [
+            obj for obj in all_objects if kind_of(obj) and not (obj.HasField("event") or obj.HasField("operation"))
+        ]
+        return "---\n".join(dump_yaml(redact_secrets(to_json(obj))) for obj in other_objects)
 
-    await part("objects.yaml", objects)
-    room = asyncio.Semaphore(AT_ONCE)
+    await collect_part("objects.yaml", fetch_objects)
+    semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
 
-    async def node(name: str) -> None:
-        async with room:
-            if await part(f"{name}/inventory.json", lambda: _inventory(cluster, name)):
-                await part(f"{name}/log.txt", lambda: _log(cluster, name))
+    async def collect_node(name: str) -> None:
+        async with semaphore:
+            if await collect_part(f"{name}/inventory.json", lambda: _fetch_inventory(cluster, name)):
+                await collect_part(f"{name}/log.txt", lambda: _fetch_log(cluster, name))
 
-    await asyncio.gather(*(node(one.name) for one in status.nodes))
-    found["missing.txt"] = "".join(f"{line}\n" for line in silent)
-    return found, silent
-
-
-async def _inventory(cluster: Cluster, node: str) -> str:
-    return _json(as_json(await cluster.inventory(node)))
-
-
-async def _log(cluster: Cluster, node: str) -> str:
-    said = b"".join([answer.text async for answer in cluster.logs(node, lines=LINES)])
-    return _plain(said.decode("utf-8", "replace"))
+    await asyncio.gather(*(collect_node(view.name) for view in status.nodes))
+    files["missing.txt"] = "".join(f"{line}\n" for line in failures)
+    return files, failures
 
 
-def _operation(operation: pb.Operation) -> Any:
+async def _fetch_inventory(cluster: ClusterClient, node: str) -> str:
+    return _dump_redacted(inventory_json(await cluster.inventory(node)))
+
+
+async def _fetch_log(cluster: ClusterClient, node: str) -> str:
+    data = b"".join([response.text async for response in cluster.logs(node, lines=LOG_LINES)])
+    return _redact_text(data.decode("utf-8", "replace"))
+
+
+def _operation_json(operation: pb.Operation) -> Any:
     """Without what commands printed."""
-    kept = pb.Operation()
-    kept.CopyFrom(operation)
-    kept.status.run.ClearField("output")
-    return message_to_json(kept)
+    stripped = pb.Operation()
+    stripped.CopyFrom(operation)
+    stripped.status.run.ClearField("output")
+    return message_to_json(stripped)
 
 
-def _json(value: Any) -> str:
-    return json.dumps(without_secrets(value), indent=1, ensure_ascii=False) + "\n"
+def _dump_redacted(value: Any) -> str:
+    return json.dumps(redact_secrets(value), indent=1, ensure_ascii=False) + "\n"
 
 
-def without_secrets(value: Any) -> Any:
+def redact_secrets(value: Any) -> Any:
     """The same with each secret hidden, as far as its place or its spelling tells."""
     match value:
         case dict():
             return {
-                name: dict.fromkeys(item, HIDDEN)
+                name: dict.fromkeys(item, REDACTED)
                 if name in _SECRET_FIELDS and isinstance(item, dict)
-                else without_secrets(item)
+                else redact_secrets(item)
                 for name, item in value.items()
             }
         case list():
-            return [without_secrets(item) for item in value]
+            return [redact_secrets(item) for item in value]
         case str():
-            return _plain(value)
+            return _redact_text(value)
     return value
 
 
-def _plain(text: str) -> str:
-    return _LOGIN.sub(HIDDEN, _SECRET.sub(rf"\1{HIDDEN}", text))
+def _redact_text(text: str) -> str:
+    return _URL_CREDENTIALS.sub(REDACTED, _SECRET_ASSIGNMENT.sub(rf"\1{REDACTED}", text))
 
 
-def packed(files: Files, folder: str) -> bytes:
+def pack_archive(files: ArchiveFiles, directory: str) -> bytes:
     """A compressed archive with one folder."""
-    whole = io.BytesIO()
-    with tarfile.open(fileobj=whole, mode="w:gz") as archive:
-        for name, content in _in_order(files):
-            entry = tarfile.TarInfo(f"{folder}/{name}")
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
+        for name, content in _sorted_entries(files):
+            entry = tarfile.TarInfo(f"{directory}/{name}")
             entry.size, entry.mtime, entry.mode = len(content), int(time.time()), 0o600
             archive.addfile(entry, io.BytesIO(content))
-    return whole.getvalue()
+    return buffer.getvalue()
 
 
-def _in_order(files: Files) -> Iterator[tuple[str, bytes]]:
+def _sorted_entries(files: ArchiveFiles) -> Iterator[tuple[str, bytes]]:
     for name, content in sorted(files.items()):
         yield name, content.encode() if isinstance(content, str) else content

@@ -8,23 +8,23 @@ from pathlib import Path
 
 from hasys.model.errors import Refused, TimedOut
 
-BOOTED = Path("/run/systemd/system")
+RUNTIME_DIR = Path("/run/systemd/system")
 """There while systemd is the init of this machine: sd_booted(3)."""
-PATIENCE = 90.0
+TIMEOUT_SECONDS = 90.0
 """Seconds until a started node must serve."""
 
 
-SHUTDOWNS = ("reboot", "poweroff", "halt", "kexec")
+SHUTDOWN_TARGETS = ("reboot", "poweroff", "halt", "kexec")
 """Targets that a shutdown starts. Each forces the end after ``JobTimeoutSec=``, 30 minutes by default."""
-USUAL = 25 * 60.0
+DEFAULT_HAND_OVER_SECONDS = 25 * 60.0
 """Seconds that a shutdown has for the hand-over, with what comes after it."""
-AFTER = 300.0
+SHUTDOWN_MARGIN_SECONDS = 300.0
 """Seconds for what comes after a hand-over that takes longer."""
 
 
-def runs() -> bool:
+def is_running() -> bool:
     """Does systemd run this machine?"""
-    return BOOTED.is_dir()
+    return RUNTIME_DIR.is_dir()
 
 
 def enable_and_start(unit: str) -> None:
@@ -35,10 +35,10 @@ def enable_and_start(unit: str) -> None:
     _systemctl("is-active", "--quiet", unit)
 
 
-def stop_and_disable(unit: str, parts: Sequence[str], patience: float) -> None:
-    """Stop it in order, within ``patience`` seconds, and start it at no boot any more; its parts have ended too when
+def stop_and_disable(unit: str, parts: Sequence[str], timeout: float) -> None:
+    """Stop it in order, within ``timeout`` seconds, and start it at no boot any more; its parts have ended too when
     this returns. Raises as :func:`enable_and_start`."""
-    _systemctl("disable", "--now", unit, patience=patience)
+    _systemctl("disable", "--now", unit, timeout=timeout)
     _systemctl("stop", *parts)
 
 
@@ -49,7 +49,7 @@ def reload() -> None:
 
 def is_active(unit: str) -> bool:
     """Does it run? False too where systemd does not."""
-    return runs() and not subprocess.run(["systemctl", "is-active", "--quiet", unit], check=False).returncode
+    return is_running() and not subprocess.run(["systemctl", "is-active", "--quiet", unit], check=False).returncode
 
 
 def restart(unit: str) -> None:
@@ -57,30 +57,30 @@ def restart(unit: str) -> None:
     _systemctl("restart", unit)
 
 
-def allow(seconds: float) -> None:
+def extend_shutdown_timeout(seconds: float) -> None:
     """Let a shutdown of the machine wait so long, until the next boot; one that has begun, too: a reload sets the time
     anew (job_coldplug in systemd's job.c). Raises ``HasysError`` when systemd refuses."""
-    if seconds <= USUAL or not runs():
+    if seconds <= DEFAULT_HAND_OVER_SECONDS or not is_running():
         return
-    text = f"# Made by hasys: its groups need longer to stop.\n[Unit]\nJobTimeoutSec={seconds + AFTER:g}s\n"
+    text = f"# Made by hasys: its groups need longer to stop.\n[Unit]\nJobTimeoutSec={seconds + SHUTDOWN_MARGIN_SECONDS:g}s\n"
     try:
-        for name in SHUTDOWNS:
-            folder = BOOTED / f"{name}.target.d"
-            folder.mkdir(exist_ok=True)
-            (folder / "zzz-hasys.conf").write_text(text)
+        for name in SHUTDOWN_TARGETS:
+            drop_in_dir = RUNTIME_DIR / f"{name}.target.d"
+            drop_in_dir.mkdir(exist_ok=True)
+            (drop_in_dir / "zzz-hasys.conf").write_text(text)
     except OSError as e:
         raise Refused(f"{e.filename}: {e.strerror}") from None
     _systemctl("daemon-reload")
 
 
-def _systemctl(*words: str, patience: float = PATIENCE) -> None:
-    look = f"look at: systemctl status {words[-1]}; journalctl -b -u {words[-1]}"
+def _systemctl(*args: str, timeout: float = TIMEOUT_SECONDS) -> None:
+    advice = f"look at: systemctl status {args[-1]}; journalctl -b -u {args[-1]}"
     try:
-        done = subprocess.run(["systemctl", *words], capture_output=True, text=True, timeout=patience, check=False)
+        result = subprocess.run(["systemctl", *args], capture_output=True, text=True, timeout=timeout, check=False)
     except subprocess.TimeoutExpired:
-        raise TimedOut(f"systemctl {' '.join(words)} is still under way after {patience:g} s; {look}") from None
+        raise TimedOut(f"systemctl {' '.join(args)} is still under way after {timeout:g} s; {advice}") from None
     except OSError as e:
         raise Refused(f"systemctl: {e.strerror}") from None
-    if done.returncode:
-        said = " ".join(done.stderr.split()) or f"exit status {done.returncode}"
-        raise Refused(f"systemctl {' '.join(words)} failed: {said}; {look}")
+    if result.returncode:
+        message = " ".join(result.stderr.split()) or f"exit status {result.returncode}"
+        raise Refused(f"systemctl {' '.join(args)} failed: {message}; {advice}")

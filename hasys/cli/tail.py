@@ -12,25 +12,25 @@ import select
 import shutil
 from pathlib import Path
 
-from hasys.config import Log
+from hasys.config import LogConfig
 
-_CHUNK = 4096
+_CHUNK_BYTES = 4096
 """PIPE_BUF: a pipe that polls writable takes this much without blocking."""
 
 
-class Terminal:
+class NonBlockingOutput:
     """Where the supervisor prints. Never blocks: what cannot be printed now is read from the file later."""
 
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
         self._poll = select.poll()
-        self._poll.register(descriptor, select.POLLOUT)
+        self._poll.register(fd, select.POLLOUT)
         self._broken = False
-        self.watched = os.isatty(descriptor)
+        self.is_terminal = os.isatty(fd)
         """Somebody may sit before it."""
 
     @property
-    def ready(self) -> bool:
+    def is_writable(self) -> bool:
         """May one chunk be printed now?"""
         if self._broken:
             return False
@@ -44,19 +44,19 @@ class Terminal:
     def print(self, data: bytes) -> None:
         """Print whole lines, at most a chunk. A reader that went away is forgotten, not an error."""
         try:
-            os.write(self._descriptor, data)
+            os.write(self._fd, data)
         except OSError:
             self._broken = True
 
 
-class Tail:
+class LogTail:
     """Repeats what a child appends to its file."""
 
-    def __init__(self, path: Path, prefix: str, terminal: Terminal, log: Log = Log()) -> None:  # noqa: B008  frozen
+    def __init__(self, path: Path, prefix: str, output: NonBlockingOutput, log: LogConfig = LogConfig()) -> None:  # noqa: B008  frozen
         self.path = path
-        self._log = log
+        self._log_settings = log
         self._prefix = prefix.encode()
-        self._terminal = terminal
+        self._output = output
         self._offset = path.stat().st_size if path.exists() else 0
 
     def open_for_child(self) -> int:
@@ -72,44 +72,44 @@ class Tail:
         if size < self._offset:
             self._offset = 0
         if size > self._offset:
-            self._print_new()
-        if size > self._log.size and (self._offset >= size or size > 4 * self._log.size):
-            self._keep_aside()
+            self._print_new_lines()
+        if size > self._log_settings.max_bytes and (self._offset >= size or size > 4 * self._log_settings.max_bytes):
+            self._rotate()
 
-    def _keep_aside(self) -> None:
+    def _rotate(self) -> None:
         """The full file becomes ``.1``, the one before ``.2``; the child goes on to write where it did."""
-        for number in range(self._log.keep - 1, 0, -1):
+        for number in range(self._log_settings.keep - 1, 0, -1):
             with contextlib.suppress(FileNotFoundError):
-                self._kept(number).replace(self._kept(number + 1))
-        shutil.copyfile(self.path, self._kept(1))
+                self._rotated_path(number).replace(self._rotated_path(number + 1))
+        shutil.copyfile(self.path, self._rotated_path(1))
         os.truncate(self.path, 0)
         self._offset = 0
 
-    def _kept(self, number: int) -> Path:
+    def _rotated_path(self, number: int) -> Path:
         return self.path.with_name(f"{self.path.name}.{number}")
 
-    def _print_new(self) -> None:
+    def _print_new_lines(self) -> None:
         with self.path.open("rb") as file:
-            while self._terminal.ready:
+            while self._output.is_writable:
                 file.seek(self._offset)
-                taken, text = _next_chunk(file.read(_CHUNK), self._prefix)
-                if not taken:
+                consumed, text = _next_chunk(file.read(_CHUNK_BYTES), self._prefix)
+                if not consumed:
                     return
-                self._terminal.print(text)
-                self._offset += taken
+                self._output.print(text)
+                self._offset += consumed
 
 
 def _next_chunk(block: bytes, prefix: bytes) -> tuple[int, bytes]:
     """How much of the block to take, and its whole lines with the prefix: at most a chunk. An endless line is cut."""
-    taken, text = 0, b""
+    consumed, text = 0, b""
     for line in block.splitlines(keepends=True):
         if not line.endswith(b"\n"):
             break
-        if len(text) + len(prefix) + len(line) > _CHUNK:
+        if len(text) + len(prefix) + len(line) > _CHUNK_BYTES:
             break
-        taken += len(line)
+        consumed += len(line)
         text += prefix + line
-    if not taken and len(block) > _CHUNK // 2:
-        taken = _CHUNK // 2
-        text = prefix + block[:taken].rstrip(b"\n") + b"\n"
-    return taken, text
+    if not consumed and len(block) > _CHUNK_BYTES // 2:
+        consumed = _CHUNK_BYTES // 2
+        text = prefix + block[:consumed].rstrip(b"\n") + b"\n"
+    return consumed, text

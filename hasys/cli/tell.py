@@ -18,14 +18,14 @@ from hasys.config import NodeConfig
 from hasys.config.reading import load
 from hasys.processes import RoleLock
 
-LOOK = 0.25
+POLL_SECONDS = 0.25
 """Seconds between two looks for new lines."""
-TAIL = 4 << 20
+TAIL_BYTES = 4 << 20
 """Bytes of each file that are read for the newest lines."""
-NICE = 10
+NICENESS = 10
 """What is running counts more."""
 _ROLES = ("store", "guard", "agent", "telemetry", "health")
-_TIME = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
+_TIMESTAMP = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
 
 
 @click.group()
@@ -38,12 +38,12 @@ def tell() -> None:
 @click.argument("paths", nargs=-1)
 def tell_inventory(config: Path, paths: Sequence[str]) -> None:
     """What this machine has, as a message of the API."""
-    from hasys.monitors.inventory import inventory
+    from hasys.monitors.inventory import collect_inventory
 
-    os.setpriority(os.PRIO_PROCESS, 0, NICE)
-    found = inventory(load(config).name, paths)
-    found.settings = config.read_text("utf-8", "replace")
-    sys.stdout.buffer.write(found.SerializeToString())
+    os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
+    response = collect_inventory(load(config).name, paths)
+    response.settings = config.read_text("utf-8", "replace")
+    sys.stdout.buffer.write(response.SerializeToString())
     sys.stdout.buffer.flush()
     os._exit(0)  # a thread may still wait for a file system that hangs
 
@@ -57,9 +57,9 @@ def tell_monitor(config: Path) -> None:
     from hasys.monitors.trying import try_monitor
     from hasys.v1 import api_pb2 as api
 
-    monitor, *known = api.ListResponse.FromString(sys.stdin.buffer.read()).objects
-    found = anyio.run(try_monitor, monitor.monitor, known, load(config))
-    sys.stdout.buffer.write(found.SerializeToString())
+    monitor, *related = api.ListResponse.FromString(sys.stdin.buffer.read()).objects
+    response = anyio.run(try_monitor, monitor.monitor, related, load(config))
+    sys.stdout.buffer.write(response.SerializeToString())
     sys.stdout.buffer.flush()
     os._exit(0)  # a thread may still wait for a file system that hangs
 
@@ -70,10 +70,10 @@ def tell_monitor(config: Path) -> None:
 @click.option("--follow", is_flag=True)
 def tell_log(config: Path, lines: int, follow: bool) -> None:
     """The newest lines of hasys's own processes here; with --follow every new one, until killed."""
-    os.setpriority(os.PRIO_PROCESS, 0, NICE)
+    os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
     node = load(config)
-    if RoleLock(node.run_dir, "supervisor").recorded() is None:
-        words = [
+    if RoleLock(node.run_dir, "supervisor").recorded_holder() is None:
+        argv = [
             "journalctl",
             "--no-pager",
             "--quiet",
@@ -82,21 +82,21 @@ def tell_log(config: Path, lines: int, follow: bool) -> None:
             f"--unit=hasys-{node.instance}*",
             f"-n{lines}",
         ]
-        os.execvp(words[0], [*words, *(["--follow"] if follow else [])])  # noqa: S606
-    files = [_File(node, role) for role in _ROLES]
-    _write([line for _, line in sorted(one for file in files for one in file.newest(lines))][-lines:])
+        os.execvp(argv[0], [*argv, *(["--follow"] if follow else [])])  # noqa: S606
+    files = [_RoleLog(node, role) for role in _ROLES]
+    _write_lines([line for _, line in sorted(entry for file in files for entry in file.read_last(lines))][-lines:])
     while follow:
-        time.sleep(LOOK)
-        _write(line for file in files for line in file.new())
+        time.sleep(POLL_SECONDS)
+        _write_lines(line for file in files for line in file.read_new())
 
 
-def _write(lines: Iterable[bytes]) -> None:
+def _write_lines(lines: Iterable[bytes]) -> None:
     for line in lines:
         sys.stdout.buffer.write(line)
     sys.stdout.buffer.flush()
 
 
-class _File:
+class _RoleLog:
     """The log of one process under ``hasys node run``."""
 
     def __init__(self, node: NodeConfig, role: str) -> None:
@@ -104,22 +104,22 @@ class _File:
         self._prefix = f"{role:5} | ".encode()
         self._offset = 0
 
-    def newest(self, count: int) -> list[tuple[bytes, bytes]]:
+    def read_last(self, count: int) -> list[tuple[bytes, bytes]]:
         """The last lines, each with its time, also of the file before this one."""
-        before = self._path.with_name(f"{self._path.name}.1")
-        text = _end(before) if _size(self._path) < TAIL else b""
-        text += _end(self._path)
-        self._offset = _size(self._path)
-        found, at = [], b""
+        rotated = self._path.with_name(f"{self._path.name}.1")
+        text = _read_tail(rotated) if _file_size(self._path) < TAIL_BYTES else b""
+        text += _read_tail(self._path)
+        self._offset = _file_size(self._path)
+        entries, timestamp = [], b""
         for line in text.splitlines(keepends=True)[-count:]:
-            if told := _TIME.search(line, 0, 60):
-                at = told[0]
-            found.append((at, self._prefix + line))
-        return found
+            if matched := _TIMESTAMP.search(line, 0, 60):
+                timestamp = matched[0]
+            entries.append((timestamp, self._prefix + line))
+        return entries
 
-    def new(self) -> Iterable[bytes]:
+    def read_new(self) -> Iterable[bytes]:
         """Whole lines that came since the last look."""
-        size = _size(self._path)
+        size = _file_size(self._path)
         if size < self._offset:  # it was full, and is another one now
             self._offset = 0
         if size == self._offset:
@@ -133,21 +133,21 @@ class _File:
                 yield self._prefix + line
 
 
-def _size(path: Path) -> int:
+def _file_size(path: Path) -> int:
     try:
         return path.stat().st_size
     except FileNotFoundError:
         return 0
 
 
-def _end(path: Path) -> bytes:
+def _read_tail(path: Path) -> bytes:
     """The end of a file, from the beginning of a line on."""
-    size = _size(path)
+    size = _file_size(path)
     if not size:
         return b""
     with path.open("rb") as file:
-        file.seek(max(0, size - TAIL))
-        return file.read() if size <= TAIL else file.read().partition(b"\n")[2]
+        file.seek(max(0, size - TAIL_BYTES))
+        return file.read() if size <= TAIL_BYTES else file.read().partition(b"\n")[2]
 
 
 if __name__ == "__main__":

@@ -9,75 +9,91 @@ from xml.sax.saxutils import escape
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import duration, show_duration, show_time
-from hasys.api.schema.timeline import Mark, Timeline
-from hasys.cli.language import told
+from hasys.api.schema.convert import duration, format_duration, format_time
+from hasys.api.schema.timeline import Timeline, TimelineMark
+from hasys.cli.language import translate
 from hasys.model.lines import one_line
 
 TIMELINE_COLUMNS = ("  OFFSET", "LASTED", "NODE", "WHAT")
 
 
-def title(line: Timeline, when: Callable[[Timestamp], str] = show_time) -> str:
+def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str] = format_time) -> str:
     """What the timeline tells, in one line."""
-    route = f"from {line.previous} to {line.node}" if line.previous not in ("", line.node) else f"on {line.node}"
-    end = "not finished" if line.ended is None else f"{'done' if line.well else 'not served'} after {_ms(line.ended)}"
-    split = f"; the leader changed in between: clocks of {_clocks(line)}" if len(line.clocks) > 1 else ""
-    return f"{line.group}: {line.what} {route}, epoch {line.epoch}, {when(_begun(line))}: {end}{split}"
+    route = (
+        f"from {timeline.previous} to {timeline.node}"
+        if timeline.previous not in ("", timeline.node)
+        else f"on {timeline.node}"
+    )
+    outcome = (
+        "not finished"
+        if timeline.ended is None
+        else f"{'done' if timeline.succeeded else 'not served'} after {_format_seconds(timeline.ended)}"
+    )
+    clock_note = (
+        f"; the leader changed in between: clocks of {_format_clocks(timeline)}" if len(timeline.clocks) > 1 else ""
+    )
+    return f"{timeline.group}: {timeline.kind} {route}, epoch {timeline.epoch}, {time_formatter(_start_time(timeline))}: {outcome}{clock_note}"
 
 
-def timeline_rows(line: Timeline) -> Iterator[list[str | Text]]:
+def timeline_rows(timeline: Timeline) -> Iterator[list[str | Text]]:
     """One row per mark, for a table."""
-    for mark in line.marks:
-        lasted = _ms(mark.lasted) if mark.lasted else ""
+    for mark in timeline.marks:
+        lasted = _format_seconds(mark.duration) if mark.duration else ""
         yield [
-            Text(f"{'+' + _ms(mark.begin):>10}"),
+            Text(f"{'+' + _format_seconds(mark.begin):>10}"),
             Text(f"{lasted:>9}"),
             Text(mark.node or "-"),
-            Text(told(mark.what)),
+            Text(translate(mark.label)),
         ]
 
 
-def timeline_json(line: Timeline) -> dict[str, Any]:
+def timeline_json(timeline: Timeline) -> dict[str, Any]:
     """For scripts."""
     return {
-        "group": line.group,
-        "epoch": line.epoch,
-        "what": line.what,
-        "from": line.previous,
-        "to": line.node,
-        "cause": line.cause,
-        "actor": line.actor,
-        "begun": show_time(_begun(line)),
-        "decided": _ms(line.decided),
-        "ended": "" if line.ended is None else _ms(line.ended),
-        "served": line.well,
-        "clocks": list(line.clocks),
+        "group": timeline.group,
+        "epoch": timeline.epoch,
+        "what": timeline.kind,
+        "from": timeline.previous,
+        "to": timeline.node,
+        "cause": timeline.cause,
+        "actor": timeline.actor,
+        "begun": format_time(_start_time(timeline)),
+        "decided": _format_seconds(timeline.decided),
+        "ended": "" if timeline.ended is None else _format_seconds(timeline.ended),
+        "served": timeline.succeeded,
+        "clocks": list(timeline.clocks),
         "marks": [
-            {"offset": _ms(m.begin), "end": _ms(m.end), "node": m.node, "reason": m.reason, "what": m.what}
-            for m in line.marks
+            {
+                "offset": _format_seconds(m.begin),
+                "end": _format_seconds(m.end),
+                "node": m.node,
+                "reason": m.reason,
+                "what": m.label,
+            }
+            for m in timeline.marks
         ],
     }
 
 
-def _ms(seconds: float) -> str:
+def _format_seconds(seconds: float) -> str:
     """To the tenth of a millisecond below ten of them, else to the millisecond."""
-    return show_duration(duration(round(max(0.0, seconds), 4 if abs(seconds) < 0.01 else 3)))
+    return format_duration(duration(round(max(0.0, seconds), 4 if abs(seconds) < 0.01 else 3)))
 
 
-def _begun(line: Timeline) -> Timestamp:
-    stamp = Timestamp()
-    stamp.FromNanoseconds(line.begun)
-    return stamp
+def _start_time(timeline: Timeline) -> Timestamp:
+    result = Timestamp()
+    result.FromNanoseconds(timeline.start_ns)
+    return result
 
 
-def _clocks(line: Timeline) -> str:
-    return ", ".join(clock or "the node itself" for clock in line.clocks)
+def _format_clocks(timeline: Timeline) -> str:
+    return ", ".join(clock or "the node itself" for clock in timeline.clocks)
 
 
 # ---------------------------------------------------------------- the picture
-WIDTH, LEFT, RIGHT, ROW = 1000, 430, 90, 22
+IMAGE_WIDTH, LEFT_MARGIN, RIGHT_MARGIN, ROW_HEIGHT = 1000, 430, 90, 22
 """Pixels: whole width, the text's part, room for the last figure, height of a row."""
-LATE = 2.0
+OUTLIER_FACTOR = 2.0
 """What comes later than this many times the end stands at the edge, so that the rest keeps its room."""
 _STYLE = """\
 svg { color-scheme: light dark; font: 13px ui-sans-serif, system-ui, sans-serif }
@@ -90,58 +106,66 @@ svg { color-scheme: light dark; font: 13px ui-sans-serif, system-ui, sans-serif 
   .noticing { fill: #f0883e } .step { fill: #4493f8 } .moment { fill: #e6edf3 }
   .end { fill: #3fb950 } .bad { fill: #f85149 }
 }"""
-_KINDS = {"Detected": "noticing", "GroupRunning": "end", "GroupDegraded": "end", "FirstAnswer": "end"}
-_BAD = ("GroupFailed", "GroupBlocked", "ResourceFailed", "MonitorFailed", "Fenced")
+_CSS_CLASSES = {"Detected": "noticing", "GroupRunning": "end", "GroupDegraded": "end", "FirstAnswer": "end"}
+_FAILURE_REASONS = ("GroupFailed", "GroupBlocked", "ResourceFailed", "MonitorFailed", "Fenced")
 
 
-def picture(lines: Sequence[Timeline]) -> str:
+def render_svg(timelines: Sequence[Timeline]) -> str:
     """All timelines below one another, each with its own scale. Nothing in it comes from elsewhere; it runs nothing."""
     parts, top = [], 0
-    for line in lines:
-        height = ROW * (len(line.marks) + 2) + 14
-        parts.append(f'<g transform="translate(0 {top})">\n{_drawn(line, height)}</g>')
+    for timeline in timelines:
+        height = ROW_HEIGHT * (len(timeline.marks) + 2) + 14
+        parts.append(f'<g transform="translate(0 {top})">\n{_svg_timeline(timeline, height)}</g>')
         top += height
-    if not lines:
-        top, parts = 2 * ROW, [_text(12, ROW, "ink", "no change of its node is recorded")]
+    if not timelines:
+        top, parts = 2 * ROW_HEIGHT, [_svg_text(12, ROW_HEIGHT, "ink", "no change of its node is recorded")]
     return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {top}" '
-        f'width="{WIDTH}" height="{top}" role="img">\n'
-        f"<title>{_safe('; '.join(map(title, lines)) or 'no timeline')}</title>\n<style>\n{_STYLE}\n</style>\n"
-        f'<rect class="paper" width="{WIDTH}" height="{top}"/>\n' + "\n".join(parts) + "\n</svg>\n"
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {IMAGE_WIDTH} {top}" '
+        f'width="{IMAGE_WIDTH}" height="{top}" role="img">\n'
+        f"<title>{_escape_xml('; '.join(map(timeline_title, timelines)) or 'no timeline')}</title>\n<style>\n{_STYLE}\n</style>\n"
+        f'<rect class="paper" width="{IMAGE_WIDTH}" height="{top}"/>\n' + "\n".join(parts) + "\n</svg>\n"
     )
 
 
-def _drawn(line: Timeline, height: int) -> str:
-    near = LATE * (line.ended or line.marks[-1].end)
-    longest = max(mark.end for mark in line.marks if mark.end <= near) or 0.001
-    scale = (WIDTH - LEFT - RIGHT) / longest
-    parts = [_text(12, ROW - 4, "ink head", title(line), 130)]
-    for tick in _ticks(longest):
-        x = LEFT + tick * scale
-        parts.append(f'<line class="grid" x1="{x:.1f}" x2="{x:.1f}" y1="{2 * ROW - 4}" y2="{height - 14}"/>')
-        parts.append(_text(x, 2 * ROW - 8, "faint", _ms(tick) if tick else "0", anchor="middle"))
-    for number, mark in enumerate(line.marks):
-        parts.append(_bar(mark, (number + 2) * ROW, scale))
+def _svg_timeline(timeline: Timeline, height: int) -> str:
+    cutoff = OUTLIER_FACTOR * (timeline.ended or timeline.marks[-1].end)
+    longest = max(mark.end for mark in timeline.marks if mark.end <= cutoff) or 0.001
+    scale = (IMAGE_WIDTH - LEFT_MARGIN - RIGHT_MARGIN) / longest
+    parts = [_svg_text(12, ROW_HEIGHT - 4, "ink head", timeline_title(timeline), 130)]
+    for tick in _axis_ticks(longest):
+        x = LEFT_MARGIN + tick * scale
+        parts.append(f'<line class="grid" x1="{x:.1f}" x2="{x:.1f}" y1="{2 * ROW_HEIGHT - 4}" y2="{height - 14}"/>')
+        parts.append(_svg_text(x, 2 * ROW_HEIGHT - 8, "faint", _format_seconds(tick) if tick else "0", anchor="middle"))
+    for index, mark in enumerate(timeline.marks):
+        parts.append(_svg_bar(mark, (index + 2) * ROW_HEIGHT, scale))
     return "\n".join(parts) + "\n"
 
 
-def _bar(mark: Mark, y: int, scale: float) -> str:
-    width = max(3.0, mark.lasted * scale)
-    x = min(LEFT + mark.begin * scale, WIDTH - RIGHT - width)
-    kind = "bad" if mark.reason in _BAD else _KINDS.get(mark.reason, "step" if mark.lasted else "moment")
-    figure = f"{_ms(mark.begin)}, {_ms(mark.lasted)} long" if mark.lasted else _ms(mark.begin)
-    beside = x + width + 5
+def _svg_bar(mark: TimelineMark, y: int, scale: float) -> str:
+    width = max(3.0, mark.duration * scale)
+    x = min(LEFT_MARGIN + mark.begin * scale, IMAGE_WIDTH - RIGHT_MARGIN - width)
+    css_class = (
+        "bad"
+        if mark.reason in _FAILURE_REASONS
+        else _CSS_CLASSES.get(mark.reason, "step" if mark.duration else "moment")
+    )
+    timing = (
+        f"{_format_seconds(mark.begin)}, {_format_seconds(mark.duration)} long"
+        if mark.duration
+        else _format_seconds(mark.begin)
+    )
+    label_x = x + width + 5
     return "\n".join((
-        _text(12, y + 15, "faint", mark.node, 10),
-        _text(80, y + 15, "ink", mark.what, 54),
-        f'<rect class="{kind}" x="{x:.1f}" y="{y + 4}" width="{width:.1f}" height="{ROW - 8}" rx="2">'
-        f"<title>{_safe(f'{mark.what}: {figure}')}</title></rect>",
-        _text(beside, y + 15, "faint", _ms(mark.lasted) if mark.lasted else _ms(mark.begin))
-        if beside < WIDTH - RIGHT else _text(x - 5, y + 15, "faint", _ms(mark.begin), anchor="end"),
+        _svg_text(12, y + 15, "faint", mark.node, 10),
+        _svg_text(80, y + 15, "ink", mark.label, 54),
+        f'<rect class="{css_class}" x="{x:.1f}" y="{y + 4}" width="{width:.1f}" height="{ROW_HEIGHT - 8}" rx="2">'
+        f"<title>{_escape_xml(f'{mark.label}: {timing}')}</title></rect>",
+        _svg_text(label_x, y + 15, "faint", _format_seconds(mark.duration) if mark.duration else _format_seconds(mark.begin))
+        if label_x < IMAGE_WIDTH - RIGHT_MARGIN else _svg_text(x - 5, y + 15, "faint", _format_seconds(mark.begin), anchor="end"),
     ))  # fmt: skip
 
 
-def _ticks(longest: float) -> Iterator[float]:
+def _axis_ticks(longest: float) -> Iterator[float]:
     """Round times: four to ten of them."""
     step = 0.0001
     for factor in (2, 2.5, 2) * 12:
@@ -152,12 +176,12 @@ def _ticks(longest: float) -> Iterator[float]:
     yield from (number * step for number in range(count))
 
 
-def _text(x: float, y: float, kind: str, text: str, longest: int = 0, anchor: str = "") -> str:
-    shown = text if not longest or len(text) <= longest else text[: longest - 1] + "…"
-    where = f' text-anchor="{anchor}"' if anchor else ""
-    more = f"<title>{_safe(text)}</title>" if shown != text else ""
-    return f'<text class="{kind}" x="{x:.1f}" y="{y:.1f}"{where}>{_safe(shown)}{more}</text>'
+def _svg_text(x: float, y: float, css_class: str, text: str, max_length: int = 0, anchor: str = "") -> str:
+    shown = text if not max_length or len(text) <= max_length else text[: max_length - 1] + "…"
+    anchor_attribute = f' text-anchor="{anchor}"' if anchor else ""
+    tooltip = f"<title>{_escape_xml(text)}</title>" if shown != text else ""
+    return f'<text class="{css_class}" x="{x:.1f}" y="{y:.1f}"{anchor_attribute}>{_escape_xml(shown)}{tooltip}</text>'
 
 
-def _safe(text: str) -> str:
+def _escape_xml(text: str) -> str:
     return escape(one_line(text))

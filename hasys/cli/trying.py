@@ -9,24 +9,24 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.api.schema.convert import show_duration
+from hasys.api.schema.convert import format_duration
 from hasys.api.schema.manifest import load
-from hasys.api.schema.monitors import looks_on
+from hasys.api.schema.monitors import monitored_nodes
 from hasys.cli import exits
 from hasys.cli.context import context_option
-from hasys.cli.language import told
-from hasys.cli.names import NODE, Name, group_option
-from hasys.cli.output import output_option, picked, print_json, print_table, taken
-from hasys.cli.selection import Selection, must_be_there, parse
-from hasys.cli.session import Cluster, talk
-from hasys.cli.sources import file_option, read_all
+from hasys.cli.language import translate
+from hasys.cli.names import NODE, ObjectNameParam, group_option
+from hasys.cli.output import format_elapsed, output_option, pick_fields, print_json, print_table
+from hasys.cli.selection import Selection, parse_targets, raise_if_not_found
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.sources import file_option, read_manifest_files
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 
 @click.command("try")
-@click.argument("monitors", metavar="[MONITOR]...", nargs=-1, type=Name("Monitor"))
+@click.argument("monitors", metavar="[MONITOR]...", nargs=-1, type=ObjectNameParam("Monitor"))
 @file_option(required=False)
 @group_option("The group it belongs to, when several have the name.")
 @click.option("--node", type=NODE, default="", metavar="NODE", help="Where to look. Default: where it would look now.")
@@ -39,50 +39,63 @@ def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, o
     """
     if bool(monitors) == bool(names):
         raise click.UsageError("give MONITOR..., or -f FILE")
-    return talk(lambda cluster: _try(cluster, monitors, names, group, node, output))
+    return run_with_client(lambda cluster: _try_monitors(cluster, monitors, names, group, node, output))
 
 
-async def _try(cluster: Cluster, names: Sequence[str], files: Sequence[str], group: str, node: str, output: str) -> int:
+async def _try_monitors(
+    cluster: ClusterClient, names: Sequence[str], files: Sequence[str], group: str, node: str, output: str
+) -> int:
     if files:
-        monitors = [obj.monitor for obj in load(read_all(files)).objects if obj.HasField("monitor")]
+        monitors = [obj.monitor for obj in load(read_manifest_files(files)).objects if obj.HasField("monitor")]
         if not monitors:
             raise Refused("there is no monitor in this input")
     else:
-        found, absent = await Selection(parse(["monitor", *names]), group).fetch_named(cluster)
-        must_be_there(absent)
-        monitors = [obj.monitor for obj in found]
-    looks = [(one, place) for one in monitors for place in ([node] if node else await _places(cluster, one))]
-    seen = await asyncio.gather(
+        objects, not_found = await Selection(parse_targets(["monitor", *names]), group).fetch_named(cluster)
+        raise_if_not_found(not_found)
+        monitors = [obj.monitor for obj in objects]
+    checks = [
+        (checked, target_node)
+        for checked in monitors
+        for target_node in ([node] if node else await _monitor_nodes(cluster, checked))
+    ]
+    responses = await asyncio.gather(
         *(
-            cluster.try_monitor(place, one.metadata.group, one.metadata.name, one.spec if files else None)
-            for one, place in looks
+            cluster.try_monitor(
+                target_node, checked.metadata.group, checked.metadata.name, checked.spec if files else None
+            )
+            for checked, target_node in checks
         )
     )
-    answers = [(one, answer) for (one, _), answer in zip(looks, seen, strict=True)]
+    results = [(checked, response) for (checked, _), response in zip(checks, responses, strict=True)]
     if output == "json":
-        print_json([_json(monitor, answer) for monitor, answer in answers])
+        print_json([_result_json(monitor, response) for monitor, response in results])
     else:
         rows: list[list[str | Text]] = [
-            [monitor.metadata.name, answer.node, _verdict(answer), taken(answer.took)] for monitor, answer in answers
+            [monitor.metadata.name, response.node, _result_cell(response), format_elapsed(response.took)]
+            for monitor, response in results
         ]
         print_table(("MONITOR", "NODE", "RESULT", "TOOK"), rows)
-    return exits.REFUSED if any(answer.trouble for _, answer in answers) else 0
+    return exits.REFUSED if any(response.trouble for _, response in results) else 0
 
 
-async def _places(cluster: Cluster, monitor: pb.Monitor) -> list[str]:
+async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[str]:
     group = (await cluster.get("Group", monitor.metadata.group)).group
-    return looks_on(monitor.spec, [one.name for one in group.spec.nodes], group.status.assignment.node)
+    return monitored_nodes(
+        monitor.spec, [candidate.name for candidate in group.spec.nodes], group.status.assignment.node
+    )
 
 
-def _verdict(answer: api.TryMonitorResponse) -> Text:
-    said = told(answer.trouble) if answer.trouble else told("all is well")
-    return Text(f"{said} ({answer.detail})" if answer.detail else said, style="red" if answer.trouble else "green")
+def _result_cell(response: api.TryMonitorResponse) -> Text:
+    message = translate(response.trouble) if response.trouble else translate("all is well")
+    return Text(
+        f"{message} ({response.detail})" if response.detail else message, style="red" if response.trouble else "green"
+    )
 
 
-def _json(monitor: pb.Monitor, answer: api.TryMonitorResponse) -> dict[str, Any]:
+def _result_json(monitor: pb.Monitor, response: api.TryMonitorResponse) -> dict[str, Any]:
     """For scripts: docs/reference/json.md."""
     return {
-        **picked(monitor.metadata, "group", "name"),
-        **picked(answer, "node", "trouble", "detail"),
-        "took": show_duration(answer.took),
+        **pick_fields(monitor.metadata, "group", "name"),
+        **pick_fields(response, "node", "trouble", "detail"),
+        "took": format_duration(response.took),
     }

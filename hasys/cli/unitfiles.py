@@ -7,40 +7,40 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from hasys.cli.language import tell
-from hasys.files import PUBLIC, replace_together
+from hasys.cli.language import echo
+from hasys.files import PUBLIC_MODE, replace_files
 
-_MARK = re.compile(r"# Written by hasys \((\w+)\).*\n")
+_HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
 
 
-def marked(name: str, text: str) -> str:
+def with_header(name: str, text: str) -> str:
     """The content as it goes to disk: the first line says how to change it, and shows whether somebody did."""
-    text = _MARK.sub("", text, count=1)
-    return f"# Written by hasys ({_sum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
+    text = _HEADER.sub("", text, count=1)
+    return f"# Written by hasys ({_checksum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
 
 
-def write(made: Mapping[str, str], unit_dir: Path, keep: Path) -> None:
-    """Replace these units, by file name; what somebody changed by hand goes to the folder ``keep``. Raises
+def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path) -> None:
+    """Replace these units, by file name; what somebody changed by hand goes to the folder ``backup_dir``. Raises
     ``OSError``."""
-    files = {unit_dir / name: (text.encode(), PUBLIC) for name, text in made.items()}
-    for name, text in made.items():
-        before = (unit_dir / name).read_text("utf-8") if (unit_dir / name).exists() else ""
-        if before != text and _is_changed(before):
-            files[keep / f"{name}.changed"] = before.encode(), PUBLIC
-    replace_together(files)
+    files = {unit_dir / name: (text.encode(), PUBLIC_MODE) for name, text in units.items()}
+    for name, text in units.items():
+        existing = (unit_dir / name).read_text("utf-8") if (unit_dir / name).exists() else ""
+        if existing != text and _was_edited(existing):
+            files[backup_dir / f"{name}.changed"] = existing.encode(), PUBLIC_MODE
+    replace_files(files)
     for path in files:
-        if path.parent == keep:
+        if path.parent == backup_dir:
             name = path.name.removesuffix(".changed")
-            tell(
+            echo(
                 f"{name} is written anew; what was changed by hand is in {path}: 'systemctl edit {name}' keeps it",
                 err=True,
             )
 
 
-def _is_changed(text: str) -> bool:
-    mark = _MARK.match(text)
-    return mark is not None and mark[1] != _sum(text[mark.end() :])
+def _was_edited(text: str) -> bool:
+    header = _HEADER.match(text)
+    return header is not None and header[1] != _checksum(text[header.end() :])
 
 
-def _sum(text: str) -> str:
+def _checksum(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:12]

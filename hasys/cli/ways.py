@@ -16,100 +16,105 @@ from dataclasses import replace
 
 from hasys.cli.machine import GOOD, WARN, Finding
 from hasys.config import Member, NodeConfig
-from hasys.guard.loop import Loop
-from hasys.guard.network import Network
-from hasys.lease.probing import Echo, Question, Way, decode, encode
+from hasys.guard.loop import EventLoop
+from hasys.guard.network import LeaseSockets
+from hasys.lease.probing import NetworkPath, ProbeReply, ProbeRequest, decode, encode
 from hasys.lease.wire import DatagramRefused, parse_secret
 from hasys.model.errors import HasysError
 from hasys.processes import RoleLock
 
-_PATIENCE = 0.7
+_TIMEOUT_SECONDS = 0.7
 """Seconds for an answer."""
-_CHECK = "ways to others"
+_CHECK_NAME = "ways to others"
 
 
-def ways(config: NodeConfig) -> Iterable[Finding]:
+def check_connectivity(config: NodeConfig) -> Iterable[Finding]:
     """Nothing about members that do not run."""
-    there = _by_tcp(config)
-    if config.me.runs_groups and there:
-        yield from _judged(config, there, _answered(config))
-    if RoleLock(config.run_dir, "store").held():
-        yield from (Finding(WARN, _CHECK, f"status: {line}", "mend what it names") for line in _told(config))
+    tcp_paths = _probe_tcp(config)
+    if config.me.runs_groups and tcp_paths:
+        yield from _evaluate_paths(config, tcp_paths, _probe_udp(config))
+    if RoleLock(config.run_dir, "store").is_held():
+        yield from (
+            Finding(WARN, _CHECK_NAME, f"status: {line}", "mend what it names")
+            for line in _reported_path_problems(config)
+        )
 
 
-def _by_tcp(config: NodeConfig) -> set[tuple[str, int]]:
+def _probe_tcp(config: NodeConfig) -> set[tuple[str, int]]:
     """Members and networks whose consensus port takes connections."""
 
-    def listens(member: Member, network: int) -> bool:
+    def is_listening(member: Member, network: int) -> bool:
         try:
-            with socket.create_connection((member.addresses[network], member.raft_port), timeout=_PATIENCE):
+            with socket.create_connection((member.addresses[network], member.raft_port), timeout=_TIMEOUT_SECONDS):
                 return True
         except OSError:
             return False
 
     others = [m for m in config.voters if m.name != config.name]
-    all_ways = [(m, n) for m in others for n in range(min(len(m.addresses), len(config.me.addresses)))]
-    with ThreadPoolExecutor(max(1, len(all_ways))) as threads:
-        found = threads.map(lambda way: listens(*way), all_ways)
-    return {(member.name, network) for (member, network), there in zip(all_ways, found, strict=True) if there}
+    paths = [(m, n) for m in others for n in range(min(len(m.addresses), len(config.me.addresses)))]
+    with ThreadPoolExecutor(max(1, len(paths))) as threads:
+        results = threads.map(lambda path: is_listening(*path), paths)
+    return {(member.name, network) for (member, network), reachable in zip(paths, results, strict=True) if reachable}
 
 
-def _answered(config: NodeConfig) -> set[Way]:
+def _probe_udp(config: NodeConfig) -> set[NetworkPath]:
     """The ways on which a question came back."""
-    key, found = parse_secret(config.node_secret.read_bytes()), set[Way]()
+    key, answered = parse_secret(config.node_secret.read_bytes()), set[NetworkPath]()
 
-    def heard(data: bytes, _: bool) -> bool:
+    def on_datagram(data: bytes, _: bool) -> bool:
         try:
             message = decode(data, config.cluster_id, lambda node: key if node == config.name else None)
         except DatagramRefused:
             return False
-        if isinstance(message, Echo):
-            found.add(message.way)
+        if isinstance(message, ProbeReply):
+            answered.add(message.path)
         return False
 
-    loop = Loop(time.monotonic)
-    network = Network(config, loop, heard)
+    loop = EventLoop(time.monotonic)
+    network = LeaseSockets(config, loop, on_datagram)
     try:
         network.open(loop.now())
-        numbers = itertools.count(time.time_ns())
-        for (store, number), large in itertools.product(network.ways(), (False, True)):
-            question = Question(config.name, next(numbers), Way(store, number, large))
-            length = network.longest(store, number) if large else 0
-            network.ask(store, number, encode(question, config.cluster_id, key, length))
-        end = loop.at(loop.now() + _PATIENCE, loop.stop)
+        sequence = itertools.count(time.time_ns())
+        for (store, network_index), large in itertools.product(network.paths(), (False, True)):
+            probe = ProbeRequest(config.name, next(sequence), NetworkPath(store, network_index, large))
+            length = network.max_payload(store, network_index) if large else 0
+            network.send_on_path(store, network_index, encode(probe, config.cluster_id, key, length))
+        timer = loop.call_at(loop.now() + _TIMEOUT_SECONDS, loop.stop)
         loop.run()
-        end.cancel()
+        timer.cancel()
     finally:
         network.close()
-    return found
+    return answered
 
 
-def _judged(config: NodeConfig, there: set[tuple[str, int]], answered: set[Way]) -> Iterator[Finding]:
-    members, well = {m.name: m for m in config.voters}, True
-    for name, network in sorted(there):
+def _evaluate_paths(
+    config: NodeConfig, tcp_paths: set[tuple[str, int]], answered: set[NetworkPath]
+) -> Iterator[Finding]:
+    members, healthy = {m.name: m for m in config.voters}, True
+    for name, network in sorted(tcp_paths):
         member = members[name]
-        where = f"{name} at {member.addresses[network]}"
-        if Way(name, network) not in answered:
-            found = f"{where}: TCP port {member.raft_port} answers, UDP port {member.lease_port} does not"
-            mend, well = f"open UDP port {member.lease_port} in the firewalls of {name} and of this machine", False
-            yield Finding(WARN, _CHECK, found, mend)
-        elif Way(name, network, large=True) not in answered:
-            mend, well = "give every interface, switch and tunnel on the way the same MTU", False
-            yield Finding(WARN, _CHECK, f"{where}: small packets arrive, large ones are lost", mend)
-    if well:
-        yield Finding(GOOD, _CHECK, f"{', '.join(sorted({name for name, _ in there}))} answer by TCP and UDP")
+        peer = f"{name} at {member.addresses[network]}"
+        if NetworkPath(name, network) not in answered:
+            detail = f"{peer}: TCP port {member.raft_port} answers, UDP port {member.lease_port} does not"
+            fix, healthy = f"open UDP port {member.lease_port} in the firewalls of {name} and of this machine", False
+            yield Finding(WARN, _CHECK_NAME, detail, fix)
+        elif NetworkPath(name, network, large=True) not in answered:
+            fix, healthy = "give every interface, switch and tunnel on the way the same MTU", False
+            yield Finding(WARN, _CHECK_NAME, f"{peer}: small packets arrive, large ones are lost", fix)
+    if healthy:
+        yield Finding(GOOD, _CHECK_NAME, f"{', '.join(sorted({name for name, _ in tcp_paths}))} answer by TCP and UDP")
 
 
-def _told(config: NodeConfig) -> list[str]:
+def _reported_path_problems(config: NodeConfig) -> list[str]:
     """What the cluster says of members that are not reached everywhere."""
     from hasys.api.client import Client, from_node_config
 
-    async def ask() -> list[str]:
-        async with Client(replace(from_node_config(config), patience=_PATIENCE)) as client:
+    async def fetch() -> list[str]:
+        async with Client(replace(from_node_config(config), patience=_TIMEOUT_SECONDS)) as client:
             status = await client.status()
         return [f"{n.name}: {n.message}" for n in status.nodes if n.message.startswith("not reached at")]
 
     try:
-        return asyncio.run(ask())
+        return asyncio.run(fetch())
     except HasysError:
         return []

@@ -8,13 +8,13 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.api.schema.convert import show_duration
+from hasys.api.schema.convert import format_duration
 from hasys.cli.context import context_option
-from hasys.cli.language import told
+from hasys.cli.language import translate
 from hasys.cli.names import NODE
-from hasys.cli.output import output_option, picked, print_json, print_table, say, taken
-from hasys.cli.session import Cluster, talk
-from hasys.cli.sitemove import FIRST
+from hasys.cli.output import format_elapsed, output_option, pick_fields, print_json, print_message, print_table
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.sitemove import FIRST_SITE_LABEL
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -39,29 +39,29 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
         raise click.UsageError("--interface needs the NODE that has it")
     if site and (interface or not node):
         raise click.UsageError("--site needs a NODE that stands there, and no --interface")
-    answers = talk(lambda cluster: _lost(cluster, node, interface, site=site))
+    responses = run_with_client(lambda cluster: _forecast_failures(cluster, node, interface, site=site))
     if output == "json":
-        told = [(name, [_json(group) for group in answer.groups]) for name, answer in answers]
-        print_json([{"lost": name, "interface": interface, "groups": groups} for name, groups in told])
+        forecasts = [(name, [_forecast_json(group) for group in response.groups]) for name, response in responses]
+        print_json([{"lost": name, "interface": interface, "groups": groups} for name, groups in forecasts])
         return
-    rows = [row for name, answer in answers for row in _rows_of(f"{name} {interface}".rstrip(), answer)]
+    rows = [row for name, response in responses for row in _failure_rows(f"{name} {interface}".rstrip(), response)]
     print_table(("LOST", *_COLUMNS), rows)
 
 
-def rehearse(spec: pb.OperationSpec, title: str) -> None:
+def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
     """Say what an operation would do. Raises ``Refused`` when it would be refused."""
-    answer = talk(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
-    if answer.refused:
-        raise Refused(f"{title} is refused: {answer.message}")
-    say(f"dry run, nothing was changed: {title}" + (f": {answer.message}" if answer.message else ""))
-    if answer.groups:
-        print_table(_COLUMNS, [_row(group) for group in answer.groups])
-        moving = {group.name for group in answer.groups if group.target and group.target != group.node}
-        for note in talk(lambda cluster: _database_notes(cluster, moving)) if moving else ():
-            say(note)
+    response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
+    if response.refused:
+        raise Refused(f"{title} is refused: {response.message}")
+    print_message(f"dry run, nothing was changed: {title}" + (f": {response.message}" if response.message else ""))
+    if response.groups:
+        print_table(_COLUMNS, [_forecast_row(group) for group in response.groups])
+        moving = {group.name for group in response.groups if group.target and group.target != group.node}
+        for note in run_with_client(lambda cluster: _database_notes(cluster, moving)) if moving else ():
+            print_message(note)
 
 
-async def _database_notes(cluster: Cluster, groups: Collection[str]) -> list[str]:
+async def _database_notes(cluster: ClusterClient, groups: Collection[str]) -> list[str]:
     """Return the status messages of the groups' databases, which name what a move loses, such as replication slots."""
     return [
         f"{resource.name}: {resource.message}"
@@ -71,41 +71,43 @@ async def _database_notes(cluster: Cluster, groups: Collection[str]) -> list[str
     ]
 
 
-async def _lost(cluster: Cluster, node: str, interface: str, *, site: bool) -> list[tuple[str, api.WhatIfResponse]]:
+async def _forecast_failures(
+    cluster: ClusterClient, node: str, interface: str, *, site: bool
+) -> list[tuple[str, api.WhatIfResponse]]:
     if site:
-        known = {one.name: one.site or FIRST for one in (await cluster.status()).nodes}
-        return [(known.get(node, node), await cluster.what_if(api.WhatIfRequest(site_of=node)))]
+        site_by_node = {view.name: view.site or FIRST_SITE_LABEL for view in (await cluster.status()).nodes}
+        return [(site_by_node.get(node, node), await cluster.what_if(api.WhatIfRequest(site_of=node)))]
     if interface:
-        place = api.NodeInterface(node=node, interface=interface)
-        return [(node, await cluster.what_if(api.WhatIfRequest(unplugged=place)))]
-    names = [node] if node else [one.name for one in (await cluster.status()).nodes]
+        unplugged = api.NodeInterface(node=node, interface=interface)
+        return [(node, await cluster.what_if(api.WhatIfRequest(unplugged=unplugged)))]
+    names = [node] if node else [view.name for view in (await cluster.status()).nodes]
     return [(name, await cluster.what_if(api.WhatIfRequest(lost=name))) for name in names]
 
 
-def _rows_of(node: str, answer: api.WhatIfResponse) -> Iterator[list[str | Text]]:
-    if not answer.groups:
-        yield [Text(node), *["-"] * (len(_COLUMNS) - 1), Text(told("nothing would change"))]
-    for group in answer.groups:
-        yield [Text(node), *_row(group)]
+def _failure_rows(node: str, response: api.WhatIfResponse) -> Iterator[list[str | Text]]:
+    if not response.groups:
+        yield [Text(node), *["-"] * (len(_COLUMNS) - 1), Text(translate("nothing would change"))]
+    for group in response.groups:
+        yield [Text(node), *_forecast_row(group)]
 
 
-def _row(group: api.GroupForecast) -> list[str | Text]:
-    obstacles = [f"{node}: {why}" for node, why in sorted(group.obstacles.items())]
-    words = [group.reason] if group.reason else obstacles
+def _forecast_row(group: api.GroupForecast) -> list[str | Text]:
+    obstacles = [f"{node}: {obstacle}" for node, obstacle in sorted(group.obstacles.items())]
+    reasons = [group.reason] if group.reason else obstacles
     if group.alone:
-        words.append(f"not redundant then: {group.alone}")
+        reasons.append(f"not redundant then: {group.alone}")
     return [
-        Text(group.name), Text(group.node or "-"), Text(group.target or "-"), taken(group.expected) or "-",
-        taken(group.longest) or "-", Text(told("; ".join(words))),
+        Text(group.name), Text(group.node or "-"), Text(group.target or "-"), format_elapsed(group.expected) or "-",
+        format_elapsed(group.longest) or "-", Text(translate("; ".join(reasons))),
     ]  # fmt: skip
 
 
-def _json(group: api.GroupForecast) -> dict[str, Any]:
+def _forecast_json(group: api.GroupForecast) -> dict[str, Any]:
     """For scripts: docs/reference/json.md."""
     return {
-        **picked(group, "name", "node", "target", "reason", "alone"),
+        **pick_fields(group, "name", "node", "target", "reason", "alone"),
         "obstacles": dict(sorted(group.obstacles.items())),
         "gates": dict(sorted(group.gates.items())),
-        "expected": show_duration(group.expected) if group.HasField("expected") else "",
-        "longest": show_duration(group.longest) if group.HasField("longest") else "",
+        "expected": format_duration(group.expected) if group.HasField("expected") else "",
+        "longest": format_duration(group.longest) if group.HasField("longest") else "",
     }

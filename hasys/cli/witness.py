@@ -30,9 +30,9 @@ def main() -> int:
         from hasys.api.server.main import run  # after the checks: a refusal answers at once
         from hasys.cli import certkeeping, home
 
-        home.wait_until_home(config)
+        home.wait_for_own_address(config)
         command = [sys.executable, "-P", "-m", "hasys", "cert", "keep", "--config", str(config.path)]
-        certkeeping.watch(config, command)
+        certkeeping.start_watcher(config, command)
         run(config)
     except HasysError as e:
         sys.stderr.write(f"hasys-witness: {e}\n")

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model.errors import Refused
-from hasys.model.telemetry import Telemetry
-from hasys.model.timing import BY_NAME, Timing
+from hasys.model.telemetry import TelemetryConfig
+from hasys.model.timing import LEGACY_PROFILES, Timing
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
 """Default ports: gRPC API, consensus, lease datagrams (UDP). ``ADDR:PORT`` at init sets API; the others follow."""
@@ -21,17 +21,17 @@ HEALTH_PORT = 7415
 SAFE, ARBITER, ALONE_ALLOWED = "safe", "arbiter", "alone-allowed"
 POLICIES = (SAFE, ARBITER, ALONE_ALLOWED)
 """What two nodes without a third voter do when one does not hear the other: docs/two-nodes.md."""
-TAKING_OVER = (ARBITER, ALONE_ALLOWED)
+TAKEOVER_POLICIES = (ARBITER, ALONE_ALLOWED)
 """Policies under which a node may take a group over without its peer."""
-WATCHDOGS = ("off", "auto", "required")
+WATCHDOG_MODES = ("off", "auto", "required")
 """How a node uses the watchdog of its machine: not at all; if there is one; or never without (docs/fencing.md)."""
 ROLES = ("Voter", "Witness", "Observer")
-SMALL_CLUSTER = 100
+SMALL_CLUSTER_MEMBERS = 100
 """Most members that a node.yaml names, and of which each hears of everything."""
-MOST_MEMBERS = 1_000
-MOST_VOTERS = 9
+MAX_MEMBERS = 1_000
+MAX_VOTERS = 9
 """More make every write slower and no failure more bearable."""
-LABEL = re.compile(r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")
+DNS_LABEL = re.compile(r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")
 
 
 def endpoint(address: str, port: int) -> str:
@@ -56,41 +56,41 @@ class Member:
     """It copies the log to its site, and has no vote whatever its role."""
 
     @property
-    def votes(self) -> bool:
+    def is_voter(self) -> bool:
         return self.role in ("Voter", "Witness") and not self.copies
 
     @property
-    def keeps_log(self) -> bool:
+    def has_store(self) -> bool:
         """It has a store."""
-        return self.votes or self.copies
+        return self.is_voter or self.copies
 
     @property
     def runs_groups(self) -> bool:
         return self.role != "Witness"
 
     @property
-    def place(self) -> str:
+    def site_phrase(self) -> str:
         return f"at site {self.site}" if self.site else "at the first site"
 
-    def check_same(self, later: Member) -> None:
+    def check_update(self, updated: Member) -> None:
         """Of a member only the addresses change. Raises :class:`Refused`."""
-        if self.role != later.role:
-            raise Refused(f"{self.name} is a {self.role}: remove it before it returns as a {later.role}")
-        if self.site != later.site:
-            raise Refused(f"{self.name} stands {self.place}: remove it before it returns {later.place}")
+        if self.role != updated.role:
+            raise Refused(f"{self.name} is a {self.role}: remove it before it returns as a {updated.role}")
+        if self.site != updated.site:
+            raise Refused(f"{self.name} stands {self.site_phrase}: remove it before it returns {updated.site_phrase}")
 
     @property
-    def api(self) -> tuple[str, ...]:
+    def api_endpoints(self) -> tuple[str, ...]:
         """Where its API is, one place per network."""
         return tuple(endpoint(address, self.api_port) for address in self.addresses)
 
 
 @dataclass(frozen=True, slots=True)
-class Watchdog:
+class WatchdogConfig:
     """How the guard uses the machine's watchdog."""
 
     mode: str = "off"
-    """One of :data:`WATCHDOGS`."""
+    """One of :data:`WATCHDOG_MODES`."""
     device: Path = Path("/dev/watchdog")
     timeout: int = 10
     """Seconds without a pet until the machine is reset; the driver may grant another one."""
@@ -99,19 +99,19 @@ class Watchdog:
 
 
 @dataclass(frozen=True, slots=True)
-class Log:
+class LogConfig:
     """What this node's processes write about themselves."""
 
-    form: str = "text"
+    format: str = "text"
     """``text``, or ``json``: one object per line."""
-    size: int = 1 << 20
+    max_bytes: int = 1 << 20
     """Bytes of one process's log file, of ``hasys node run``; then it is kept aside and begun anew."""
     keep: int = 1
     """Full files that are kept, of each process."""
 
 
 @dataclass(frozen=True, slots=True)
-class Health:
+class HealthConfig:
     """Where load balancers of others ask whether a group serves here."""
 
     address: str = ""
@@ -120,7 +120,7 @@ class Health:
 
 
 @dataclass(frozen=True, slots=True)
-class Etcd:
+class EtcdConfig:
     """An etcd that keeps the state of the cluster."""
 
     servers: tuple[str, ...]
@@ -159,21 +159,21 @@ class NodeConfig:
     arbiter: Path | None = None
     """Policy arbiter: the disk that both nodes write to."""
     common_start: CommonStart | None = None
-    common_stop: OwnCommand | None = None
+    common_stop: NodeCommand | None = None
     """Run when this node is stopped in order, after its groups have gone."""
-    watchdog: Watchdog = Watchdog()
+    watchdog: WatchdogConfig = WatchdogConfig()
     last_resort: bool = True
     """The machine ends itself when it can neither hear a leader nor let go of a disk."""
-    log: Log = Log()
-    telemetry: Telemetry | None = None
+    log: LogConfig = LogConfig()
+    telemetry: TelemetryConfig | None = None
     """What this node exports; None: nothing."""
-    health: Health | None = None
+    health: HealthConfig | None = None
     """None: nobody may ask."""
-    reboot: OwnCommand | None = None
+    reboot: NodeCommand | None = None
     """Run when a group that asks for it has failed over from here; None: this node never reboots itself."""
     timing: Timing | None = None
     """None: what the profile's name means alone."""
-    etcd: Etcd | None = None
+    etcd: EtcdConfig | None = None
     """None: the members keep the state themselves."""
 
     @property
@@ -189,12 +189,12 @@ class NodeConfig:
 
     @property
     def voters(self) -> tuple[Member, ...]:
-        return tuple(m for m in self.members if m.votes)
+        return tuple(m for m in self.members if m.is_voter)
 
     @property
     def stores(self) -> tuple[Member, ...]:
         """Those that keep the log."""
-        return tuple(m for m in self.members if m.keeps_log)
+        return tuple(m for m in self.members if m.has_store)
 
     @property
     def instance(self) -> str:
@@ -202,12 +202,12 @@ class NodeConfig:
         return f"{self.cluster}-{self.name}"
 
     @property
-    def store_trouble(self) -> Path:
+    def store_error_file(self) -> Path:
         """Why the store of this node cannot run, in one line, while that is so."""
         return self.run_dir / "store.trouble"
 
     @property
-    def alone(self) -> Path:
+    def takeover_check_file(self) -> Path:
         """When it was last known here that no other site has taken over."""
         return self.run_dir / "store.alone"
 
@@ -216,7 +216,7 @@ class NodeConfig:
         return self.run_dir / "guard.sock"
 
     @property
-    def tokens(self) -> Path:
+    def tokens_path(self) -> Path:
         """What this node may start alone (docs/two-nodes.md); outlives the machine's power."""
         return self.data_dir / "tokens"
 
@@ -226,13 +226,13 @@ class NodeConfig:
         return self.data_dir / "quarantine"
 
     @property
-    def guard_notes(self) -> Path:
+    def crash_log_file(self) -> Path:
         """What the guard holds, for the time after a reset (hasys.guard.notes)."""
         return self.data_dir / "guard.notes"
 
     def seed_timing(self) -> Timing:
         """The timing that a new cluster starts with."""
-        return self.timing or BY_NAME[self.profile]
+        return self.timing or LEGACY_PROFILES[self.profile]
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,12 +243,12 @@ class CommonStart:
     timeout: float = 300.0
     wait: float = 0.0
     """From its end until roles may begin."""
-    go_on: bool = False
+    continue_on_failure: bool = False
     """``onFailure: Continue``: roles may begin though it failed; else it is tried again, and the node stays unready."""
 
 
 @dataclass(frozen=True, slots=True)
-class OwnCommand:
+class NodeCommand:
     """A command of this node, and the seconds that it gets."""
 
     command: tuple[str, ...]

@@ -8,11 +8,18 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import raft_pb2
 
 
-def member_from(name: str, told: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:
+def member_from(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:
     """Some messages have the role as a word."""
-    role = told.role if isinstance(told.role, str) else pb.NodeSpec.Role.Name(told.role)
+    role = message.role if isinstance(message.role, str) else pb.NodeSpec.Role.Name(message.role)
     return Member(
-        name, role, tuple(told.addresses), told.api_port, told.raft_port, told.lease_port, told.site, told.copies
+        name,
+        role,
+        tuple(message.addresses),
+        message.api_port,
+        message.raft_port,
+        message.lease_port,
+        message.site,
+        message.copies,
     )
 
 

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from hasys.directories import kernel
 from hasys.directories.worker import Worker
-from hasys.files import private_folder
+from hasys.files import ensure_private_directory
 
-RUNS_ALREADY = 3
+EXIT_ALREADY_RUNNING = 3
 """Exit status: another worker of this group lives; connect to it, or let it end."""
 
-_TURN = 0.0005
+_SWITCH_INTERVAL_SECONDS = 0.0005
 """Seconds after which a thread that computes lets the loop go on, for which applications wait."""
 
 
@@ -25,18 +25,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="hasys.directories")
     parser.add_argument("--run-dir", type=Path, required=True)
     parser.add_argument("--group", required=True)
-    given = parser.parse_args()
-    private_folder(given.run_dir / "directories")
-    lock = os.open(given.run_dir / "directories" / f"{given.group}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    args = parser.parse_args()
+    ensure_private_directory(args.run_dir / "directories")
+    lock = os.open(args.run_dir / "directories" / f"{args.group}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        return RUNS_ALREADY
-    kernel.go_first()
-    sys.setswitchinterval(_TURN)
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    return Worker(given.run_dir, given.group).run()
+        return EXIT_ALREADY_RUNNING
+    kernel.raise_priority()
+    sys.setswitchinterval(_SWITCH_INTERVAL_SECONDS)
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    return Worker(args.run_dir, args.group).run()
 
 
 if __name__ == "__main__":

@@ -7,10 +7,10 @@ import os
 import stat as modes
 
 from hasys.directories import kernel
-from hasys.directories.contents import unprivileged
-from hasys.directories.desk import Desk, Outcome
-from hasys.directories.disk import path
-from hasys.directories.tree import FILE, LACKS, Node
+from hasys.directories.contents import clear_setid_bits
+from hasys.directories.desk import ChangeResult, RequestContext
+from hasys.directories.disk import as_path
+from hasys.directories.tree import ABSENT_XATTR_BITS, FILE, Node
 from hasys.fuse.connection import Handler
 from hasys.fuse.protocol import (
     GETXATTR,
@@ -18,150 +18,158 @@ from hasys.fuse.protocol import (
     SETXATTR_ACL_KILL_SGID,
     SETXATTR_EXT_IN,
     SETXATTR_IN,
-    Init,
+    InitFlag,
     Op,
-    Set,
-    seconds,
+    SetattrFlag,
+    to_nanoseconds,
 )
-from hasys.replication.changes import Attributes, Change, Changed, Tagged
-from hasys.replication.port import Bytes, Touched
+from hasys.replication.changes import Attributes, AttributesChanged, Change, XattrChanged
+from hasys.replication.port import Touched, TouchedRange
 
-_OWN = b"trusted.hasys."
+_PRIVATE_XATTR_PREFIX = b"trusted.hasys."
 
 
-class AttributesOf:
+class AttributeHandlers:
     """Requests about what an object is like."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
-        self._tree = desk.tree
+    def __init__(self, context: RequestContext) -> None:
+        self._context = context
+        self._tree = context.tree
         self.handlers: dict[int, Handler] = {
-            Op.GETATTR: self.get,
-            Op.SETATTR: self.set,
-            Op.GETXATTR: self.get_extended,
-            Op.LISTXATTR: self.list_extended,
-            Op.SETXATTR: self.set_extended,
-            Op.REMOVEXATTR: self.remove_extended,
+            Op.GETATTR: self.get_attributes,
+            Op.SETATTR: self.set_attributes,
+            Op.GETXATTR: self.get_xattr,
+            Op.LISTXATTR: self.list_xattrs,
+            Op.SETXATTR: self.set_xattr,
+            Op.REMOVEXATTR: self.remove_xattr,
         }
 
-    def get(self, unique: int, number: int, _body: memoryview, _user: int, _group: int) -> None:
+    def get_attributes(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         """As stat(2) has them."""
-        node = self._desk.node(number)
-        self._desk.kernel.answer(unique, self._desk.attributes(node, self._tree.stat(node)))
+        node = self._context.node(node_id)
+        self._context.connection.answer(unique, self._context.attr_reply(node, self._tree.stat(node)))
 
-    def set(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def set_attributes(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """chmod, chown, truncate and utimensat are one request."""
-        valid, _, _, size, _, accessed, modified, _, a, m, _, mode, _, uid, gid, _ = SETATTR_IN.unpack_from(body)
-        node = self._desk.node(number)
+        valid, _, _, size, _, atime_sec, mtime_sec, _, atime_nsec, mtime_nsec, _, mode, _, uid, gid, _ = (
+            SETATTR_IN.unpack_from(body)
+        )
+        node = self._context.node(node_id)
         before = self._tree.stat(node)
-        touched = self._desk.attributes_of(node, before.st_nlink if node.kind == FILE else 1)
-        if valid & Set.SIZE:
+        touched = self._context.touched_by_attributes(node, before.st_nlink if node.kind == FILE else 1)
+        if valid & SetattrFlag.SIZE:
             first, last = sorted((before.st_size, size))
-            touched += (Bytes(self._tree.identify(node), first, last - first),)
+            touched += (TouchedRange(self._tree.identify(node), first, last - first),)
 
-        def do() -> Outcome:
-            at = self._tree.reach(node)
-            if valid & (Set.UID | Set.GID):
-                os.chown(at, uid if valid & Set.UID else -1, gid if valid & Set.GID else -1)
-            if valid & Set.MODE:
-                os.chmod(at, modes.S_IMODE(mode))
-            if valid & Set.SIZE:
-                os.truncate(at, size)
-                if valid & Set.KILL_SUIDGID and isinstance(at, int):
-                    unprivileged(at, self._tree.identify(node), before)
-            atime = _time(valid, Set.ATIME, Set.ATIME_NOW, accessed, a)
-            mtime = _time(valid, Set.MTIME, Set.MTIME_NOW, modified, m)
+        def apply() -> ChangeResult:
+            target = self._tree.fd_or_path(node)
+            if valid & (SetattrFlag.UID | SetattrFlag.GID):
+                os.chown(target, uid if valid & SetattrFlag.UID else -1, gid if valid & SetattrFlag.GID else -1)
+            if valid & SetattrFlag.MODE:
+                os.chmod(target, modes.S_IMODE(mode))
+            if valid & SetattrFlag.SIZE:
+                os.truncate(target, size)
+                if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
+                    clear_setid_bits(target, self._tree.identify(node), before)
+            atime = _requested_time(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
+            mtime = _requested_time(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
             if atime is not None or mtime is not None:
-                kernel.set_times(path(at), atime, mtime)
-            now = self._tree.stat(node)
-            outcome = Attributes(
-                modes.S_IMODE(now.st_mode),
-                now.st_uid,
-                now.st_gid,
-                now.st_size if valid & Set.SIZE else None,
-                kernel.told(now.st_atime_ns) if valid & Set.ATIME else None,
-                kernel.told(now.st_mtime_ns),
+                kernel.set_times(as_path(target), atime, mtime)
+            after = self._tree.stat(node)
+            attributes = Attributes(
+                modes.S_IMODE(after.st_mode),
+                after.st_uid,
+                after.st_gid,
+                after.st_size if valid & SetattrFlag.SIZE else None,
+                kernel.clamp_time(after.st_atime_ns) if valid & SetattrFlag.ATIME else None,
+                kernel.clamp_time(after.st_mtime_ns),
             )
-            return (Changed(self._tree.identify(node), outcome),), self._desk.attributes(node, now)
+            return (AttributesChanged(self._tree.identify(node), attributes),), self._context.attr_reply(node, after)
 
-        self._desk.change(unique, self._desk.about(node), touched, do, node)
+        self._context.run_change(unique, self._context.replicator_for(node), touched, apply, node)
 
-    def get_extended(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def get_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """One value, or how long it is."""
         size, _ = GETXATTR.unpack_from(body)
         name = bytes(body[GETXATTR.size : -1])
-        node, bit = self._desk.node(number), LACKS.get(name, 0)
-        if node.lacks & bit or name.startswith(_OWN):
-            self._desk.kernel.refuse(unique, errno.ENODATA)
+        node, bit = self._context.node(node_id), ABSENT_XATTR_BITS.get(name, 0)
+        if node.absent_xattrs & bit or name.startswith(_PRIVATE_XATTR_PREFIX):
+            self._context.connection.refuse(unique, errno.ENODATA)
             return
         try:
-            value = os.getxattr(self._tree.reach(node), name)
+            value = os.getxattr(self._tree.fd_or_path(node), name)
         except OSError as error:
             if error.errno == errno.ENODATA:
-                node.lacks |= bit
+                node.absent_xattrs |= bit
             raise
-        self._long_or_short(unique, size, value)
+        self._reply_sized(unique, size, value)
 
-    def list_extended(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def list_xattrs(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Names, or how long they are."""
         size, _ = GETXATTR.unpack_from(body)
-        names = map(os.fsencode, os.listxattr(self._tree.reach(self._desk.node(number))))
-        self._long_or_short(unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_OWN)))
+        names = map(os.fsencode, os.listxattr(self._tree.fd_or_path(self._context.node(node_id))))
+        self._reply_sized(
+            unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_PRIVATE_XATTR_PREFIX))
+        )
 
-    def _long_or_short(self, unique: int, size: int, value: bytes) -> None:
+    def _reply_sized(self, unique: int, size: int, value: bytes) -> None:
         if not size:
-            self._desk.kernel.answer(unique, GETXATTR.pack(len(value), 0))
+            self._context.connection.answer(unique, GETXATTR.pack(len(value), 0))
         elif len(value) > size:
-            self._desk.kernel.refuse(unique, errno.ERANGE)
+            self._context.connection.refuse(unique, errno.ERANGE)
         else:
-            self._desk.kernel.answer(unique, value)
+            self._context.connection.answer(unique, value)
 
-    def set_extended(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def set_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """A new value. An access list changes the mode with it."""
         size, flags = SETXATTR_IN.unpack_from(body)
-        start, more = SETXATTR_IN.size, 0
-        if self._desk.kernel.features & Init.SETXATTR_EXT:
-            _, _, more, _ = SETXATTR_EXT_IN.unpack_from(body)
+        start, extra_flags = SETXATTR_IN.size, 0
+        if self._context.connection.features & InitFlag.SETXATTR_EXT:
+            _, _, extra_flags, _ = SETXATTR_EXT_IN.unpack_from(body)
             start = SETXATTR_EXT_IN.size
         name, _, rest = bytes(body[start:]).partition(b"\0")
         value = rest[:size]
-        self._tag(unique, number, name, value, flags, bool(more & SETXATTR_ACL_KILL_SGID))
+        self._change_xattr(unique, node_id, name, value, flags, bool(extra_flags & SETXATTR_ACL_KILL_SGID))
 
-    def remove_extended(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def remove_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """ENODATA when there is none."""
-        self._tag(unique, number, bytes(body[:-1]), None, 0, False)
+        self._change_xattr(unique, node_id, bytes(body[:-1]), None, 0, False)
 
-    def _tag(self, unique: int, number: int, name: bytes, value: bytes | None, flags: int, drop_group: bool) -> None:
-        if name.startswith(_OWN):  # from a backup of another copy: it means nothing here
+    def _change_xattr(
+        self, unique: int, node_id: int, name: bytes, value: bytes | None, flags: int, clear_setgid: bool
+    ) -> None:
+        if name.startswith(_PRIVATE_XATTR_PREFIX):  # from a backup of another copy: it means nothing here
             if value is None:
                 raise OSError(errno.ENODATA, "hidden")
-            self._desk.kernel.answer(unique)
+            self._context.connection.answer(unique)
             return
-        node = self._desk.node(number)
+        node = self._context.node(node_id)
 
-        def do() -> Outcome:
-            at = self._tree.reach(node)
-            node.lacks = 0
+        def apply() -> ChangeResult:
+            target = self._tree.fd_or_path(node)
+            node.absent_xattrs = 0
             if value is None:
-                os.removexattr(at, name)
+                os.removexattr(target, name)
             else:
-                os.setxattr(at, name, value, flags)
+                os.setxattr(target, name, value, flags)
             id = self._tree.identify(node)
-            changes: tuple[Change, ...] = (Tagged(id, name, value),)
-            if drop_group:
+            changes: tuple[Change, ...] = (XattrChanged(id, name, value),)
+            if clear_setgid:
                 mode = modes.S_IMODE(self._tree.stat(node).st_mode) & ~modes.S_ISGID
-                os.chmod(at, mode)
-                changes += (Changed(id, Attributes(mode=mode)),)
+                os.chmod(target, mode)
+                changes += (AttributesChanged(id, Attributes(mode=mode)),)
             return changes, b""
 
-        half = node if drop_group else None
-        self._desk.change(unique, self._desk.about(node), self._touched(node), do, half)
+        partial_target = node if clear_setgid else None
+        self._context.run_change(unique, self._context.replicator_for(node), self._touched(node), apply, partial_target)
 
     def _touched(self, node: Node) -> tuple[Touched, ...]:
-        return self._desk.attributes_of(node, self._tree.stat(node).st_nlink if node.kind == FILE else 1)
+        return self._context.touched_by_attributes(node, self._tree.stat(node).st_nlink if node.kind == FILE else 1)
 
 
-def _time(valid: int, given: Set, now: Set, whole: int, nanoseconds: int) -> int | None:
-    if valid & now:
-        return kernel.NOW
-    return kernel.told(seconds(whole, nanoseconds)) if valid & given else None
+def _requested_time(
+    valid: int, set_flag: SetattrFlag, now_flag: SetattrFlag, seconds: int, nanoseconds: int
+) -> int | None:
+    if valid & now_flag:
+        return kernel.TIME_NOW
+    return kernel.clamp_time(to_nanoseconds(seconds, nanoseconds)) if valid & set_flag else None

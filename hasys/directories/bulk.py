@@ -15,74 +15,82 @@ from typing import TypeAlias
 
 from hasys import fastpath
 from hasys.directories import kernel
-from hasys.directories.kernel import told
-from hasys.directories.tree import DIRECTORY, FILE, LINK, MARK, OWN, TOP, Node, Tree
+from hasys.directories.kernel import clamp_time
+from hasys.directories.tree import DIRECTORY, EXCLUDED_ROOT, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
 from hasys.directories.writeback import Writeback
-from hasys.replication.changes import Attributes, Id
-from hasys.replication.ids import found
-from hasys.replication.port import SMALL, Depth, Entry, Present
+from hasys.replication.changes import Attributes, ObjectId
+from hasys.replication.ids import preexisting_id
+from hasys.replication.port import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.replication.sparse import nonzero_runs
-from hasys.replication.states import summed
+from hasys.replication.states import digest_fields
 
-Tags: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
-PRIVATE = ("trusted.hasys.", "security.selinux")
+Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
+PRIVATE_XATTRS = ("trusted.hasys.", "security.selinux")
 """Extended attributes that belong to the copy, or to the node."""
-_READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-_MAKE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-_UNKNOWN = b"", b""
-_SYNC = 1 << 14
+_READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+_NOT_ADOPTABLE = b"", b""
+_FILES_PER_SYNC = 1 << 14
 """After so many new files the disk begins to write: at the end everybody waits for it."""
 
 
-class Bulk:
+class BulkIO:
     """Of one directory."""
 
     def __init__(self, tree: Tree, writeback: Writeback) -> None:
         self._tree = tree
         self._writeback = writeback
-        self._made = 0
+        self._created_count = 0
 
-    def names(self, directory: Node, folders: bool) -> Sequence[bytes]:
-        """See :meth:`hasys.replication.port.Objects.names`."""
-        if directory.inner is TOP:
+    def list_names(self, directory: Node, directories_only: bool) -> Sequence[bytes]:
+        """See :meth:`hasys.replication.port.ObjectStore.list_names`."""
+        if directory.inner is EXCLUDED_ROOT:
             return ()
-        at = b"/proc/self/fd/%d" % self._tree.open(directory)
-        if folders:
-            with os.scandir(at) as found:
-                names = [entry.name for entry in found if entry.is_dir(follow_symlinks=False)]
+        path = b"/proc/self/fd/%d" % self._tree.open(directory)
+        if directories_only:
+            with os.scandir(path) as entries:
+                names = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
         else:
-            names = os.listdir(at)
-        return [name for name in names if name not in OWN] if directory is self._tree.root else names
+            names = os.listdir(path)
+        return [name for name in names if name not in RESERVED_NAMES] if directory is self._tree.root else names
 
     def entries(
-        self, directory: Node, names: Iterable[bytes], depth: Depth, known: Mapping[bytes, tuple[Id, bytes]]
-    ) -> list[Entry]:
+        self,
+        directory: Node,
+        names: Iterable[bytes],
+        depth: DigestDepth,
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]],
+    ) -> list[DirEntry]:
         """What has these names. Of what is neither a file nor a directory there is no digest."""
-        if fastpath.MISSING:
-            return self._entries(directory, names, depth, known)
-        tree, entries = self._tree, list[Entry]()
-        for one in fastpath.native.entries(
+        if fastpath.DISABLED_REASON:
+            return self._entries_in_python(directory, names, depth, adoptable)
+        tree, entries = self._tree, list[DirEntry]()
+        for result in fastpath.extension.entries(
             tree.open(directory),
             list(names),
             depth,
-            SMALL,
+            SMALL_FILE_BYTES,
             tree.device,
-            tree.birth,
+            tree.birth_time,
             (tree.nodes, tree.ids),
-            dict(known),
-            Entry,
+            dict(adoptable),
+            DirEntry,
         ):
-            if isinstance(one, Entry):
-                entries.append(one)
-            elif one is not None:
-                entries += self._entries(directory, (one,), depth, known)
+            if isinstance(result, DirEntry):
+                entries.append(result)
+            elif result is not None:
+                entries += self._entries_in_python(directory, (result,), depth, adoptable)
         return entries
 
-    def _entries(
-        self, directory: Node, names: Iterable[bytes], depth: Depth, known: Mapping[bytes, tuple[Id, bytes]]
-    ) -> list[Entry]:
-        fd, found = self._tree.open(directory), []
-        opened: list[tuple[Entry, os.stat_result, int]] = []
+    def _entries_in_python(
+        self,
+        directory: Node,
+        names: Iterable[bytes],
+        depth: DigestDepth,
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]],
+    ) -> list[DirEntry]:
+        fd, entries = self._tree.open(directory), []
+        opened: list[tuple[DirEntry, os.stat_result, int]] = []
         try:
             for name in names:
                 try:
@@ -91,105 +99,111 @@ class Bulk:
                     continue
                 kind = stat.st_mode >> 12
                 links, size = (1, 0) if kind == DIRECTORY else (stat.st_nlink, stat.st_size if kind == FILE else 0)
-                entry = Entry(name, b"", stat.st_mode, links, size)
-                found.append(entry)
+                entry = DirEntry(name, b"", stat.st_mode, links, size)
+                entries.append(entry)
                 if depth and kind in (FILE, DIRECTORY):
-                    opened.append((entry, stat, _open(fd, name)))
-                    if depth == Depth.BYTES and 0 < size <= SMALL:  # the disk is busy with all of them at once
+                    opened.append((entry, stat, _open_noatime(fd, name)))
+                    if (
+                        depth == DigestDepth.DATA and 0 < size <= SMALL_FILE_BYTES
+                    ):  # the disk is busy with all of them at once
                         os.posix_fadvise(opened[-1][2], 0, 0, os.POSIX_FADV_WILLNEED)
                 else:
-                    id, sum = known.get(name, _UNKNOWN)
-                    id = id if id and _odd_digest(fd, name, stat) == sum else b""
-                    entry.id = self._id(directory, name, stat, b"/proc/self/fd/%d/%s" % (fd, name), id)
+                    id, digest = adoptable.get(name, _NOT_ADOPTABLE)
+                    id = id if id and _special_digest(fd, name, stat) == digest else b""
+                    entry.id = self._identify(directory, name, stat, b"/proc/self/fd/%d/%s" % (fd, name), id)
             for entry, stat, file in opened:
-                entry.digest = _digest(stat, file, entry.size if depth == Depth.BYTES and entry.size <= SMALL else 0)
-                id, sum = known.get(entry.name, _UNKNOWN)
-                entry.id = self._id(directory, entry.name, stat, file, id if sum == entry.digest else b"")
+                entry.digest = _digest(
+                    stat, file, entry.size if depth == DigestDepth.DATA and entry.size <= SMALL_FILE_BYTES else 0
+                )
+                id, digest = adoptable.get(entry.name, _NOT_ADOPTABLE)
+                entry.id = self._identify(directory, entry.name, stat, file, id if digest == entry.digest else b"")
         finally:
             for _, _, file in opened:
                 os.close(file)
-        return found
+        return entries
 
-    def unmarked(self, directory: Node, names: Iterable[bytes]) -> Collection[bytes]:
-        """See :meth:`hasys.replication.port.Objects.unmarked`."""
-        fd, unmarked = self._tree.open(directory), set()
+    def foreign_names(self, directory: Node, names: Iterable[bytes]) -> Collection[bytes]:
+        """See :meth:`hasys.replication.port.ObjectStore.foreign_names`."""
+        fd, foreign = self._tree.open(directory), set()
         for name in names:
-            at = b"/proc/self/fd/%d/%s" % (fd, name)
+            path = b"/proc/self/fd/%d/%s" % (fd, name)
             try:
                 stat = os.stat(name, dir_fd=fd, follow_symlinks=False)
             except FileNotFoundError:
                 continue
-            if _mark(at, follow=False)[16:] == self._tree.seal(stat.st_ino):
+            if _read_id_xattr(path, follow=False)[16:] == self._tree.id_suffix(stat.st_ino):
                 continue
             # A worker that dies between creating an object and marking it leaves an empty one.
-            if os.listdir(at) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
-                unmarked.add(name)
-        return unmarked
+            if os.listdir(path) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
+                foreign.add(name)
+        return foreign
 
-    def expect(self, directory: Node, names: Iterable[bytes]) -> None:
-        """See :meth:`hasys.replication.port.Objects.expect`."""
-        at = self._tree.open(directory)
+    def prefetch(self, directory: Node, names: Iterable[bytes]) -> None:
+        """See :meth:`hasys.replication.port.ObjectStore.prefetch`."""
+        dir_fd = self._tree.open(directory)
         for name in names:
             with suppress(OSError):
-                fd = _open(at, name)
-                os.posix_fadvise(fd, 0, SMALL, os.POSIX_FADV_WILLNEED)
+                fd = _open_noatime(dir_fd, name)
+                os.posix_fadvise(fd, 0, SMALL_FILE_BYTES, os.POSIX_FADV_WILLNEED)
                 os.close(fd)
 
-    def small(self, directory: Node, entry: Entry) -> tuple[Present, bytes] | None:
-        """See :meth:`hasys.replication.port.Objects.small`."""
-        at = self._tree.open(directory)
+    def read_small_file(self, directory: Node, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
+        """See :meth:`hasys.replication.port.ObjectStore.read_small_file`."""
+        dir_fd = self._tree.open(directory)
         try:
-            stat = self._stat(at, entry.name)
+            stat = self._stat(dir_fd, entry.name)
         except FileNotFoundError:
             return None
-        if stat.st_mode >> 12 != FILE or stat.st_size > SMALL:
+        if stat.st_mode >> 12 != FILE or stat.st_size > SMALL_FILE_BYTES:
             return None
-        fd = _open(at, entry.name)
+        fd = _open_noatime(dir_fd, entry.name)
         try:
-            if self._id(directory, entry.name, stat, fd, b"") != entry.id:
+            if self._identify(directory, entry.name, stat, fd, b"") != entry.id:
                 return None
-            data, tags = os.read(fd, stat.st_size), tags_of(fd)
+            data, xattrs = os.read(fd, stat.st_size), read_xattrs(fd)
         finally:
             os.close(fd)
         mode = modes.S_IMODE(stat.st_mode)
         attributes = Attributes(
-            mode, stat.st_uid, stat.st_gid, len(data), told(stat.st_atime_ns), told(stat.st_mtime_ns)
+            mode, stat.st_uid, stat.st_gid, len(data), clamp_time(stat.st_atime_ns), clamp_time(stat.st_mtime_ns)
         )
-        return Present(entry.id, stat.st_mode, attributes, stat.st_rdev, b"", tags), data
+        return ObjectState(entry.id, stat.st_mode, attributes, stat.st_rdev, b"", xattrs), data
 
-    def put(self, parent: Node, name: bytes, present: Present, data: bytes) -> bool:
-        """See :meth:`hasys.replication.port.Objects.put`."""
-        directory, a = self._tree.open(parent), present.attributes
+    def create_file(self, parent: Node, name: bytes, state: ObjectState, data: bytes) -> bool:
+        """See :meth:`hasys.replication.port.ObjectStore.create_file`."""
+        directory, attributes = self._tree.open(parent), state.attributes
         try:
-            fd = os.open(name, _MAKE, modes.S_IMODE(present.mode), dir_fd=directory)
+            fd = os.open(name, _CREATE_FLAGS, modes.S_IMODE(state.mode), dir_fd=directory)
         except FileExistsError:
             return False
         try:
             stat = os.fstat(fd)
-            os.setxattr(fd, MARK, present.id + self._tree.seal(stat.st_ino))  # unmarked data would count as foreign
+            os.setxattr(
+                fd, ID_XATTR, state.id + self._tree.id_suffix(stat.st_ino)
+            )  # unmarked data would count as foreign
             end = 0
             for offset, run in nonzero_runs(data):
-                kernel.write_whole(fd, run, offset)
+                kernel.write_all(fd, run, offset)
                 end = offset + len(run)
             if end < len(data):
                 os.ftruncate(fd, len(data))
-            if (stat.st_uid, stat.st_gid) != (a.uid, a.gid):
-                os.fchown(fd, a.uid or 0, a.gid or 0)
-            for tag, _ in tags_of(fd):  # what the directory gives to all
-                os.removexattr(fd, tag)
-            for tag, value in present.tags:
-                kernel.set_tag(fd, tag, value)
-            if stat.st_mode != present.mode or present.tags:
-                os.fchmod(fd, modes.S_IMODE(present.mode))
-            os.utime(fd, ns=(a.mtime or 0, a.mtime or 0))
+            if (stat.st_uid, stat.st_gid) != (attributes.uid, attributes.gid):
+                os.fchown(fd, attributes.uid or 0, attributes.gid or 0)
+            for xattr, _ in read_xattrs(fd):  # what the directory gives to all
+                os.removexattr(fd, xattr)
+            for xattr, value in state.xattrs:
+                kernel.set_xattr(fd, xattr, value)
+            if stat.st_mode != state.mode or state.xattrs:
+                os.fchmod(fd, modes.S_IMODE(state.mode))
+            os.utime(fd, ns=(attributes.mtime or 0, attributes.mtime or 0))
         except OSError:
             os.unlink(name, dir_fd=directory)
             raise
         finally:
             os.close(fd)
-        self._made += 1
-        if self._made % _SYNC == 0:
-            self._writeback.sync_soon()
+        self._created_count += 1
+        if self._created_count % _FILES_PER_SYNC == 0:
+            self._writeback.sync_in_background()
         return True
 
     def _stat(self, directory: int, name: bytes) -> os.stat_result:
@@ -198,32 +212,34 @@ class Bulk:
             raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
         node = self._tree.nodes.get(stat.st_ino)
         if node is not None and node.file is not None:
-            self._writeback.settle(node)
+            self._writeback.apply_mtime(node)
             stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         return stat
 
-    def _id(self, parent: Node, name: bytes, stat: os.stat_result, at: int | bytes, known: Id) -> Id:
-        """As :meth:`.tree.Tree.identify` says, which is asked when the mark alone does not tell. ``known``: of what has
+    def _identify(
+        self, parent: Node, name: bytes, stat: os.stat_result, target: int | bytes, adoptable_id: ObjectId
+    ) -> ObjectId:
+        """As :meth:`.tree.Tree.identify` says, which is asked when the mark alone does not tell. ``adoptable_id``: of what has
         none."""
-        tree, follow = self._tree, isinstance(at, int)
-        mark = _mark(at, follow)
-        id, seal = mark[:16], tree.seal(stat.st_ino)
-        if mark[16:] != seal and stat.st_ino not in tree.nodes:
-            id = known if len(known) == 16 else found(os.urandom(11))
-            kernel.set_mark(at, MARK, id + seal, follow)
+        tree, follow = self._tree, isinstance(target, int)
+        stored = _read_id_xattr(target, follow)
+        id, suffix = stored[:16], tree.id_suffix(stat.st_ino)
+        if stored[16:] != suffix and stat.st_ino not in tree.nodes:
+            id = adoptable_id if len(adoptable_id) == 16 else preexisting_id(os.urandom(11))
+            kernel.set_private_xattr(target, ID_XATTR, id + suffix, follow)
             return id
-        if mark[16:] == seal and id not in tree.ids:
+        if stored[16:] == suffix and id not in tree.ids:
             return id
-        node, _ = tree.look(parent, name)
+        node, _ = tree.lookup(parent, name)
         id = tree.identify(node)
-        tree.drop(node)
+        tree.drop_if_unused(node)
         return id
 
 
-def _mark(at: int | bytes, follow: bool) -> bytes:
+def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:
     """Return the extended attribute that holds an object's id, or nothing if the object has none."""
     try:
-        return os.getxattr(at, MARK, follow_symlinks=follow)
+        return os.getxattr(target, ID_XATTR, follow_symlinks=follow)
     except OSError as error:
         if error.errno != errno.ENODATA:
             raise
@@ -232,34 +248,38 @@ def _mark(at: int | bytes, follow: bool) -> bytes:
 
 def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:
     """Of a file or a directory, with so many bytes."""
-    file = stat.st_mode >> 12 == FILE
-    measures = (stat.st_size, told(stat.st_mtime_ns)) if file else (None, None)
-    state = (stat.st_mode, stat.st_uid, stat.st_gid, *measures, stat.st_rdev, b"", tags_of(fd))
-    return summed(state, os.read(fd, size) if size else b"")
+    is_file = stat.st_mode >> 12 == FILE
+    size_and_mtime = (stat.st_size, clamp_time(stat.st_mtime_ns)) if is_file else (None, None)
+    fields = (stat.st_mode, stat.st_uid, stat.st_gid, *size_and_mtime, stat.st_rdev, b"", read_xattrs(fd))
+    return digest_fields(fields, os.read(fd, size) if size else b"")
 
 
-def _odd_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
+def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
     """Of what is neither: as :func:`hasys.replication.states.digest` has it."""
     fd = kernel.open_beneath(directory, name, os.O_PATH)
     try:
-        target = os.readlink(b"", dir_fd=fd) if stat.st_mode >> 12 == LINK else b""
-        tags = tags_of(b"/proc/self/fd/%d" % fd)
+        target = os.readlink(b"", dir_fd=fd) if stat.st_mode >> 12 == SYMLINK else b""
+        xattrs = read_xattrs(b"/proc/self/fd/%d" % fd)
     finally:
         os.close(fd)
-    return summed((stat.st_mode, stat.st_uid, stat.st_gid, None, told(stat.st_mtime_ns), stat.st_rdev, target, tags))
+    return digest_fields(
+        (stat.st_mode, stat.st_uid, stat.st_gid, None, clamp_time(stat.st_mtime_ns), stat.st_rdev, target, xattrs)
+    )
 
 
-def tags_of(at: int | bytes) -> Tags:
+def read_xattrs(target: int | bytes) -> Xattrs:
     """Extended attributes, but those of the copy."""
-    names = os.listxattr(at)
-    if not names or names == [MARK]:
+    names = os.listxattr(target)
+    if not names or names == [ID_XATTR]:
         return ()
-    return tuple((os.fsencode(name), os.getxattr(at, name)) for name in sorted(names) if not name.startswith(PRIVATE))
+    return tuple(
+        (os.fsencode(name), os.getxattr(target, name)) for name in sorted(names) if not name.startswith(PRIVATE_XATTRS)
+    )
 
 
-def _open(directory: int, name: bytes) -> int:
+def _open_noatime(directory: int, name: bytes) -> int:
     """To read, without a trace in its times."""
     try:
-        return os.open(name, _READ | os.O_NOATIME, dir_fd=directory)
+        return os.open(name, _READ_FLAGS | os.O_NOATIME, dir_fd=directory)
     except PermissionError:
-        return os.open(name, _READ, dir_fd=directory)
+        return os.open(name, _READ_FLAGS, dir_fd=directory)

@@ -10,12 +10,12 @@ from pathlib import Path
 import anyio
 from anyio.abc import SocketStream
 
-from hasys.directories.forms import BadForm
-from hasys.directories.talk import Lines, ToAgent, ToWorker, line, talk_socket
+from hasys.directories.forms import DecodeError
+from hasys.directories.talk import Lines, ToAgent, ToWorker, control_socket, encode_line
 from hasys.model.errors import Unavailable
 
 
-def command(run_dir: Path, group: str) -> tuple[str, ...]:
+def worker_command(run_dir: Path, group: str) -> tuple[str, ...]:
     """What starts the worker of a group. It ends by itself after ``End``, or when it writes no more."""
     return (sys.executable, "-m", "hasys.directories", "--run-dir", str(run_dir), "--group", group)
 
@@ -24,39 +24,39 @@ class WorkerGone(Unavailable):
     """No worker listens, or it has ended: start one, connect again."""
 
 
-class Talk:
+class WorkerConnection:
     """With one worker."""
 
     def __init__(self, stream: SocketStream) -> None:
         self._stream = stream
         self._lock = anyio.Lock()
 
-    async def say(self, message: ToWorker) -> None:
+    async def send(self, message: ToWorker) -> None:
         """Raises :class:`WorkerGone`."""
         try:
             async with self._lock:
-                await self._stream.send(line(message))
+                await self._stream.send(encode_line(message))
         except (anyio.BrokenResourceError, anyio.ClosedResourceError) as e:
             raise WorkerGone("the worker of the directories has ended") from e
 
     async def heard(self) -> AsyncIterator[ToAgent]:
         """All that it says. Ends with :class:`WorkerGone`."""
-        lines = Lines(ToAgent)
+        decoder = Lines(ToAgent)
         while True:
             try:
-                messages = lines.feed(await self._stream.receive())
-            except (anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, BadForm) as e:
+                decoded = decoder.feed(await self._stream.receive())
+            except (anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, DecodeError) as e:
                 raise WorkerGone(f"the worker of the directories has ended: {e}".rstrip(": ")) from e
-            for message in messages:
+            for message in decoded:
                 yield message
 
 
 @asynccontextmanager
-async def connect(run_dir: Path, group: str) -> AsyncIterator[Talk]:
+async def connect(run_dir: Path, group: str) -> AsyncIterator[WorkerConnection]:
     """Raises :class:`WorkerGone` when none listens."""
     try:
-        stream = await anyio.connect_unix(talk_socket(run_dir, group))
+        stream = await anyio.connect_unix(control_socket(run_dir, group))
     except OSError as e:
         raise WorkerGone(f"no worker listens for the directories of {group}") from e
     async with stream:
-        yield Talk(stream)
+        yield WorkerConnection(stream)

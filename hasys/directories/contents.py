@@ -8,145 +8,156 @@ import stat as modes
 from functools import partial
 
 from hasys.directories import kernel
-from hasys.directories.desk import Desk, Outcome
+from hasys.directories.desk import ChangeResult, RequestContext
 from hasys.directories.tree import Node
-from hasys.directories.writeback import Threads
+from hasys.directories.writeback import Executor
 from hasys.fuse.connection import Handler
 from hasys.fuse.protocol import (
     FALLOCATE_IN,
     FSYNC_DATA_ONLY,
     FSYNC_IN,
     LSEEK_IN,
-    NUMBER,
+    MAX_IO_BYTES,
     READ_IN,
-    REQUEST,
+    UINT64,
     WRITE_IN,
     WRITE_KILL_SUIDGID,
     WRITE_OUT,
     Op,
 )
-from hasys.replication.changes import Allocated, Attributes, Change, Changed, Written
-from hasys.replication.port import Bytes
+from hasys.replication.changes import Allocated, Attributes, AttributesChanged, Change, Written
+from hasys.replication.port import TouchedRange
 
-_ALL = os.O_SYNC & ~os.O_DSYNC
+_FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC
 
 
-class Contents:
+class FileHandlers:
     """Requests about the bytes of a file."""
 
-    def __init__(self, desk: Desk, threads: Threads) -> None:
-        self._desk = desk
-        self._threads = threads
-        self._room = memoryview(bytearray(REQUEST))
-        self._at_once = getattr(os, "RWF_NOWAIT", 0)
-        self._tree = desk.tree
-        self._disk = desk.disk
+    def __init__(self, context: RequestContext, executor: Executor) -> None:
+        self._context = context
+        self._executor = executor
+        self._buffer = memoryview(bytearray(MAX_IO_BYTES))
+        self._nowait_flag = getattr(os, "RWF_NOWAIT", 0)
+        self._tree = context.tree
+        self._disk = context.disk
         self.handlers: dict[int, Handler] = {
             Op.READ: self.read,
             Op.WRITE: self.write,
             Op.FALLOCATE: self.allocate,
             Op.LSEEK: self.seek,
-            Op.FSYNC: self.sync,
-            Op.FSYNCDIR: self.sync,
+            Op.FSYNC: self.fsync,
+            Op.FSYNCDIR: self.fsync,
         }
 
-    def read(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def read(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Short at the end of the file alone. What is not in memory is fetched while other requests go on."""
         _, offset, size, _, _, _, _ = READ_IN.unpack_from(body)
-        fd, room = self._tree.open(self._desk.node(number)), self._room[:size]
+        fd, buffer = self._tree.open(self._context.node(node_id)), self._buffer[:size]
         try:
-            done = os.preadv(fd, (room,), offset, self._at_once)
+            count = os.preadv(fd, (buffer,), offset, self._nowait_flag)
         except BlockingIOError:
-            done = -1
+            count = -1
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            self._at_once = 0  # a file system that cannot tell
-            done = os.preadv(fd, (room,), offset)
-        if done == size or (done >= 0 and offset + done >= os.fstat(fd).st_size):
-            self._desk.kernel.answer_long(unique, room[:done])
+            self._nowait_flag = 0  # a file system that cannot tell
+            count = os.preadv(fd, (buffer,), offset)
+        if count == size or (count >= 0 and offset + count >= os.fstat(fd).st_size):
+            self._context.connection.answer_large(unique, buffer[:count])
         else:
-            self._threads.work(partial(_fetch, os.dup(fd), size, offset), partial(self._fetched, unique))
+            self._executor.run_in_thread(
+                partial(_blocking_read, os.dup(fd), size, offset), partial(self._on_read_done, unique)
+            )
 
-    def _fetched(self, unique: int, found: bytes | OSError) -> None:
-        if isinstance(found, bytes):
-            self._desk.kernel.answer_long(unique, found)
+    def _on_read_done(self, unique: int, result: bytes | OSError) -> None:
+        if isinstance(result, bytes):
+            self._context.connection.answer_large(unique, result)
         else:
-            self._desk.refuse(unique, found, self._desk.others, None)
+            self._context.refuse(unique, result, self._context.replicator, None)
 
-    def write(self, unique: int, number: int, body: memoryview, user: int, group: int) -> None:
+    def write(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """As much as the disk takes."""
-        _, offset, size, flags, _, how, _ = WRITE_IN.unpack_from(body)
-        desk, node = self._desk, self._desk.node(number)
-        others = desk.about(node)
+        _, offset, size, flags, _, open_flags, _ = WRITE_IN.unpack_from(body)
+        context, node = self._context, self._context.node(node_id)
+        replicator = context.replicator_for(node)
         id = node.id or self._tree.identify(node)
 
-        def go() -> None:
-            others = desk.about(node)  # it may have lost its last name meanwhile
+        def proceed() -> None:
+            replicator = context.replicator_for(node)  # it may have lost its last name meanwhile
             data = body[WRITE_IN.size : WRITE_IN.size + size]
             try:
                 fd = self._tree.open(node)
-                done = os.pwrite(fd, data, offset) if not user else _write_as(user, group, fd, data, offset)
+                count = os.pwrite(fd, data, offset) if not uid else _write_as(uid, gid, fd, data, offset)
                 stat = os.fstat(fd)
                 self._disk.wrote(node)
-                changes: tuple[Change, ...] = (Written(id, offset, data[:done], stat.st_mtime_ns),)
+                changes: tuple[Change, ...] = (Written(id, offset, data[:count], stat.st_mtime_ns),)
                 if flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
-                    changes += self._unprivileged(node, stat)
+                    changes += self._clear_setid(node, stat)
             except OSError as error:
-                desk.refuse(unique, error, others, node, offset, size)
+                context.refuse(unique, error, replicator, node, offset, size)
                 return
-            answer = WRITE_OUT.pack(done, 0)
-            if how & os.O_DSYNC:
-                others.changed(changes, lambda: None)
-                others.flush(id, not how & _ALL, lambda why: self._synced(unique, why, answer))
+            payload = WRITE_OUT.pack(count, 0)
+            if open_flags & os.O_DSYNC:
+                replicator.after_change(changes, lambda: None)
+                replicator.flush(
+                    id, not open_flags & _FULL_SYNC_FLAG, lambda error: self._on_synced(unique, error, payload)
+                )
             else:
-                others.changed(changes, lambda: desk.kernel.answer(unique, answer))
+                replicator.after_change(changes, lambda: context.connection.answer(unique, payload))
 
-        others.ahead((Bytes(id, offset, size),), go)
+        replicator.before_change((TouchedRange(id, offset, size),), proceed)
 
-    def allocate(self, unique: int, number: int, body: memoryview, user: int, _group: int) -> None:
+    def allocate(self, unique: int, node_id: int, body: memoryview, uid: int, _gid: int) -> None:
         """Room, holes and zeros."""
         _, offset, length, mode, _ = FALLOCATE_IN.unpack_from(body)
-        node = self._desk.node(number)
+        node = self._context.node(node_id)
         id = self._tree.identify(node)
 
-        def do() -> Outcome:
+        def apply() -> ChangeResult:
             fd = self._tree.open(node)
             kernel.allocate(fd, mode, offset, length)
             self._disk.wrote(node)
             stat = os.fstat(fd)
             # Unlike a write, this request does not say whether the caller may keep the setuid and setgid bits.
-            modes_changed = unprivileged(fd, id, stat) if user else ()
-            return (Allocated(id, mode, offset, length, stat.st_mtime_ns), *modes_changed), b""
+            mode_changes = clear_setid_bits(fd, id, stat) if uid else ()
+            return (Allocated(id, mode, offset, length, stat.st_mtime_ns), *mode_changes), b""
 
-        self._desk.change(unique, self._desk.about(node), (Bytes(id, offset, length),), do, node, (offset, length))
+        self._context.run_change(
+            unique,
+            self._context.replicator_for(node),
+            (TouchedRange(id, offset, length),),
+            apply,
+            node,
+            (offset, length),
+        )
 
-    def seek(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def seek(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """The next data, the next hole."""
         _, offset, whence, _ = LSEEK_IN.unpack_from(body)
-        fd = self._tree.open(self._desk.node(number))
-        self._desk.kernel.answer(unique, NUMBER.pack(os.lseek(fd, offset, whence)))
+        fd = self._tree.open(self._context.node(node_id))
+        self._context.connection.answer(unique, UINT64.pack(os.lseek(fd, offset, whence)))
 
-    def sync(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def fsync(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Of a file or a directory, everywhere."""
         _, flags, _ = FSYNC_IN.unpack_from(body)
-        node = self._desk.node(number)
+        node = self._context.node(node_id)
         id = self._tree.identify(node)
-        others = self._desk.about(node)
-        others.flush(id, bool(flags & FSYNC_DATA_ONLY), lambda why: self._synced(unique, why, b""))
+        replicator = self._context.replicator_for(node)
+        replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), lambda error: self._on_synced(unique, error, b""))
 
-    def _synced(self, unique: int, why: str, answer: bytes) -> None:
-        if why:
-            self._desk.kernel.refuse(unique, errno.EIO)
+    def _on_synced(self, unique: int, error: str, payload: bytes) -> None:
+        if error:
+            self._context.connection.refuse(unique, errno.EIO)
         else:
-            self._desk.kernel.answer(unique, answer)
+            self._context.connection.answer(unique, payload)
 
-    def _unprivileged(self, node: Node, stat: os.stat_result) -> tuple[Changed, ...]:
+    def _clear_setid(self, node: Node, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
         """Whoever may not set these bits takes them off by writing."""
-        return unprivileged(self._tree.open(node), self._tree.identify(node), stat)
+        return clear_setid_bits(self._tree.open(node), self._tree.identify(node), stat)
 
 
-def _fetch(fd: int, size: int, offset: int) -> bytes | OSError:
+def _blocking_read(fd: int, size: int, offset: int) -> bytes | OSError:
     """In a thread."""
     try:
         return os.pread(fd, size, offset)
@@ -156,16 +167,16 @@ def _fetch(fd: int, size: int, offset: int) -> bytes | OSError:
         os.close(fd)
 
 
-def _write_as(user: int, group: int, fd: int, data: memoryview, offset: int) -> int:
+def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
     """The last blocks of a disk are root's."""
-    kernel.become(user, group)
+    kernel.set_fs_identity(uid, gid)
     try:
         return os.pwrite(fd, data, offset)
     finally:
-        kernel.become(0, 0)
+        kernel.set_fs_identity(0, 0)
 
 
-def unprivileged(fd: int, id: bytes, stat: os.stat_result) -> tuple[Changed, ...]:
+def clear_setid_bits(fd: int, id: bytes, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
     """Without the bits that let a program run as its owner or group."""
     mode = modes.S_IMODE(stat.st_mode) & ~modes.S_ISUID
     if mode & modes.S_IXGRP:
@@ -173,4 +184,4 @@ def unprivileged(fd: int, id: bytes, stat: os.stat_result) -> tuple[Changed, ...
     if mode == modes.S_IMODE(stat.st_mode):
         return ()
     os.fchmod(fd, mode)
-    return (Changed(id, Attributes(mode=mode)),)
+    return (AttributesChanged(id, Attributes(mode=mode)),)

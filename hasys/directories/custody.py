@@ -14,20 +14,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.directories import bypass, exposure, watermark
-from hasys.directories.inspection import STALL, Finding, cutoff, inspect
-from hasys.directories.notes import FOLDER
+from hasys.directories.inspection import IDLE_LAG_NS, Finding, compute_cutoff, inspect
+from hasys.directories.notes import METADATA_DIR
 from hasys.directories.talk import Directory
 from hasys.directories.watermark import Heartbeat, Watermark
-from hasys.files import private_folder
+from hasys.files import ensure_private_directory
 from hasys.model.errors import Refused
 
-_ORDERED = frozenset({"ext3", "ext4", "xfs"})
+_ORDERED_FILE_SYSTEMS = frozenset({"ext3", "ext4", "xfs"})
 """File systems whose journal commits metadata in the order of the changes."""
-_OPEN = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
+class _TrackedDirectory:
     """One directory of the replica."""
 
     directory: Directory
@@ -37,21 +37,28 @@ class _Part:
     ordered: bool
 
 
-class Custody:
+class WriteTracker:
     """The custody of one replica, from the start of a worker to its end."""
 
     def __init__(
         self, run_dir: Path, group: str, directories: Sequence[Directory], roots: Mapping[str, int], undo: ExitStack
     ) -> None:
         """Create this before the view is mounted. ``roots`` are the open directories by name. Raises ``OSError``."""
-        self._flag = _flag(run_dir, group)
-        self._parts = []
-        for one in directories:
-            metadata = os.open(FOLDER, _OPEN, dir_fd=roots[one.name])
+        self._flag_file = _flag_path(run_dir, group)
+        self._directories = []
+        for directory in directories:
+            metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=roots[directory.name])
             undo.callback(os.close, metadata)
-            self._parts.append(_Part(one, roots[one.name], metadata, exposure.file_system(one.path) in _ORDERED))
-        self._heartbeat = Heartbeat(part.metadata for part in self._parts)
-        self._inspected: dict[str, Collection[str]] = {}
+            self._directories.append(
+                _TrackedDirectory(
+                    directory,
+                    roots[directory.name],
+                    metadata,
+                    exposure.file_system_type(directory.path) in _ORDERED_FILE_SYSTEMS,
+                )
+            )
+        self._heartbeat = Heartbeat(tracked.metadata for tracked in self._directories)
+        self._to_inspect: dict[str, Collection[str]] = {}
         self._idle = False
         self._last_record = 0
 
@@ -64,16 +71,16 @@ class Custody:
         """
         self._idle, self._last_record = idle, last_record
         boot = watermark.current_boot().id
-        for part in self._parts:
-            if part.directory.name not in replicated:
-                watermark.advance(part.metadata, boot)
+        for tracked in self._directories:
+            if tracked.directory.name not in replicated:
+                watermark.advance(tracked.metadata, boot)
                 continue
-            if not exposure.is_protected(part.directory.path):
-                self._raise_flag()
-            if watermark.read(part.metadata) is None:  # An earlier release wrote this replica.
-                watermark.write(part.metadata, Watermark(last_record, last_record))
-        if self._flag.exists():
-            self._inspected = dict(replicated)
+            if not exposure.is_protected(tracked.directory.path):
+                self._create_flag_file()
+            if watermark.read(tracked.metadata) is None:  # An earlier release wrote this replica.
+                watermark.write(tracked.metadata, Watermark(last_record, last_record))
+        if self._flag_file.exists():
+            self._to_inspect = dict(replicated)
 
     def inspect(self) -> Finding | None:
         """Find a change of another program. Call this in a thread, once the view is mounted.
@@ -81,62 +88,69 @@ class Custody:
         Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
         """
         findings, boot = list[Finding | None](), watermark.current_boot()
-        parts = [part for part in self._parts if part.directory.name in self._inspected]
+        directories = [tracked for tracked in self._directories if tracked.directory.name in self._to_inspect]
         # The agent has checked this too, but a service that starts at boot may have come in between.
-        if writers := bypass.writers({part.directory.path: part.directory.exclude for part in parts}):
+        if writers := bypass.describe_writers(
+            {tracked.directory.path: tracked.directory.exclude for tracked in directories}
+        ):
             raise Refused(writers)
-        for part in parts:
-            one, mark = part.directory, watermark.read(part.metadata) or Watermark(self._last_record, self._last_record)
-            if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + STALL:
+        for tracked in directories:
+            directory, mark = (
+                tracked.directory,
+                watermark.read(tracked.metadata) or Watermark(self._last_record, self._last_record),
+            )
+            if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + IDLE_LAG_NS:
                 mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
-            limit = cutoff(mark, boot, idle=self._idle, ordered=part.ordered)
-            findings.append(inspect(one.path, part.root, {*one.exclude, *self._inspected[one.name]}, limit))
+            limit = compute_cutoff(mark, boot, idle=self._idle, ordered=tracked.ordered)
+            findings.append(
+                inspect(directory.path, tracked.root, {*directory.exclude, *self._to_inspect[directory.name]}, limit)
+            )
         return max(filter(None, findings), key=lambda finding: finding.rank, default=None)
 
     def resume(self) -> None:
         """Accept the replica as it is. Call this in a thread, once a finding is durable. Raises ``OSError``."""
         self._heartbeat.start()
-        for part in self._parts:
-            if not part.ordered:
-                os.fsync(part.metadata)
+        for tracked in self._directories:
+            if not tracked.ordered:
+                os.fsync(tracked.metadata)
 
     @property
-    def is_doubtful(self) -> bool:
+    def needs_inspection(self) -> bool:
         """Return whether the replica needs an inspection."""
-        return bool(self._inspected)
+        return bool(self._to_inspect)
 
-    def confirm(self) -> None:
+    def mark_protected(self) -> None:
         """Record that the next worker needs no inspection unless the view disappears."""
-        self._flag.unlink(missing_ok=True)
+        self._flag_file.unlink(missing_ok=True)
 
-    def lose(self) -> None:
+    def mark_unprotected(self) -> None:
         """Record that the view has disappeared, so that the next worker inspects the replica."""
         self._heartbeat.stop()
-        self._raise_flag()
+        self._create_flag_file()
 
     def finish(self) -> None:
         """Record that this worker has made its last change."""
         self._heartbeat.finish()
 
-    def _raise_flag(self) -> None:
-        private_folder(self._flag.parent)
-        self._flag.touch()
+    def _create_flag_file(self) -> None:
+        ensure_private_directory(self._flag_file.parent)
+        self._flag_file.touch()
 
 
 def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
     """Record the exact moment at which the directories become ordinary ones. No worker may be running."""
-    if _flag(run_dir, group).exists():
+    if _flag_path(run_dir, group).exists():
         return
     for path in paths:
         with suppress(OSError), ExitStack() as opened:
             if exposure.is_protected(path):
-                root, _ = exposure.take(path)
+                root, _ = exposure.open_past_view(path)
                 opened.callback(os.close, root)
-                metadata = os.open(FOLDER, _OPEN, dir_fd=root)
+                metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=root)
                 opened.callback(os.close, metadata)
                 watermark.advance(metadata, watermark.current_boot().id, final=True)
 
 
-def _flag(run_dir: Path, group: str) -> Path:
+def _flag_path(run_dir: Path, group: str) -> Path:
     """Return the file that exists while an inspection is due. A reboot removes it, but also removes the view."""
     return run_dir / "directories" / f"{group}.unprotected"

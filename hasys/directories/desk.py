@@ -7,157 +7,160 @@ import os
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-from hasys.directories.disk import BROKEN, Disk
-from hasys.directories.handles import Inodes
-from hasys.directories.kernel import told
-from hasys.directories.tree import INSIDE, Node
-from hasys.fuse.connection import Connection
-from hasys.fuse.protocol import ROOT_NODE, attr_out, entry
-from hasys.replication.changes import Allocated, Attributes, Change, Changed, Id, Tagged
-from hasys.replication.ids import found
-from hasys.replication.port import Bytes, Names, Others, Touched
+from hasys.directories.disk import DISK_FAILURE_ERRNOS, DiskStore
+from hasys.directories.handles import LocalInodeNumbers
+from hasys.directories.kernel import clamp_time
+from hasys.directories.tree import EXCLUDED, Node
+from hasys.fuse.connection import FuseConnection
+from hasys.fuse.protocol import ROOT_NODE, attr_out, entry_out
+from hasys.replication.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
+from hasys.replication.ids import preexisting_id
+from hasys.replication.port import Replicator, Touched, TouchedDirectory, TouchedRange
 
-Outcome: TypeAlias = "tuple[Sequence[Change], bytes]"
+ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 """What was changed, and what the kernel hears once every copy has it."""
 
 
-class Nobody:
-    """No other copy: the port :class:`hasys.replication.port.Others` for excluded directories, and for tests."""
+class NullReplicator:
+    """No other copy: the port :class:`hasys.replication.port.Replicator` for excluded directories, and for tests."""
 
-    def __init__(self, disk: Disk) -> None:
+    def __init__(self, disk: DiskStore) -> None:
         self._disk = disk
 
-    def new_id(self) -> Id:
+    def new_id(self) -> ObjectId:
         """See the port."""
-        return found(os.urandom(11))
+        return preexisting_id(os.urandom(11))
 
-    def ahead(self, touched: Sequence[Touched], go: Callable[[], None]) -> None:
+    def before_change(self, touched: Sequence[Touched], proceed: Callable[[], None]) -> None:
         """See the port."""
-        go()
+        proceed()
 
-    def changed(self, changes: Sequence[Change], answer: Callable[[], None]) -> None:
+    def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
         """See the port."""
-        answer()
+        reply()
 
-    def unsure(self, id: Id, offset: int, length: int, answer: Callable[[], None]) -> None:
+    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         """See the port."""
-        answer()
+        reply()
 
-    def flush(self, id: Id, data_only: bool, answer: Callable[[str], None]) -> None:
+    def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
         """See the port."""
-        self._disk.sync_one(id, data_only, answer)
+        self._disk.fsync(id, data_only, reply)
 
-    def forget(self, id: Id) -> None:
+    def forget(self, id: ObjectId) -> None:
         """See the port."""
 
 
-class Desk:
+class RequestContext:
     """Where requests become changes."""
 
     def __init__(
         self,
-        disk: Disk,
-        others: Others,
-        kernel: Connection,
-        failed: Callable[[str], bool],
-        numbers: Inodes | None = None,
+        disk: DiskStore,
+        replicator: Replicator,
+        connection: FuseConnection,
+        on_disk_error: Callable[[str], bool],
+        inode_numbers: LocalInodeNumbers | None = None,
     ) -> None:
-        """``failed`` hears of an error of this disk. True: another copy takes over, so nobody is answered."""
+        """``on_disk_error`` hears of an error of this disk. True: another copy takes over, so nobody is answered."""
         self.disk = disk
         self.tree = disk.tree
-        self.numbers = numbers or Inodes(disk.tree)
-        self.kernel = kernel
-        self.others = others
-        self._nobody = Nobody(disk)
-        self._failed = failed
+        self.inode_numbers = inode_numbers or LocalInodeNumbers(disk.tree)
+        self.connection = connection
+        self.replicator = replicator
+        self._null_replicator = NullReplicator(disk)
+        self._on_disk_error = on_disk_error
 
-    def node(self, number: int) -> Node:
+    def node(self, node_id: int) -> Node:
         """The one that the kernel calls so."""
-        node = self.tree.root if number == ROOT_NODE else self.numbers.nodes.get(number)
+        node = self.tree.root if node_id == ROOT_NODE else self.inode_numbers.nodes.get(node_id)
         if node is None:
             raise OSError(errno.ESTALE, "never named")
         return node
 
     def number(self, node: Node) -> int:
         """What the kernel calls it."""
-        return ROOT_NODE if node is self.tree.root else self.numbers.of(node)
+        return ROOT_NODE if node is self.tree.root else self.inode_numbers.number_of(node)
 
-    def entry(self, node: Node, stat: os.stat_result) -> bytes:
+    def entry_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """What the kernel is told of it by name."""
-        number = self.number(node)
-        return entry(number, stat, number if self.numbers.lasting else 0)
+        node_id = self.number(node)
+        return entry_out(node_id, stat, node_id if self.inode_numbers.stable else 0)
 
-    def attributes(self, node: Node, stat: os.stat_result) -> bytes:
+    def attr_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """The same of what it knows."""
-        return attr_out(stat, self.number(node) if self.numbers.lasting else 0)
+        return attr_out(stat, self.number(node) if self.inode_numbers.stable else 0)
 
-    def about(self, node: Node) -> Others:
+    def replicator_for(self, node: Node) -> Replicator:
         """Who must have what happens to it: nobody when it is excluded, or has no name any more."""
-        return self._nobody if node.inner is INSIDE or node.name is None else self.others
+        return self._null_replicator if node.inner is EXCLUDED or node.name is None else self.replicator
 
-    def within(self, directory: Node) -> Others:
+    def replicator_in(self, directory: Node) -> Replicator:
         """Who must have what happens to names in it."""
-        return self._nobody if self.local(directory) else self.others
+        return self._null_replicator if self.is_excluded(directory) else self.replicator
 
     @staticmethod
-    def local(directory: Node) -> bool:
+    def is_excluded(directory: Node) -> bool:
         """Whether what lies in it stays on this node."""
         return directory.inner is not None and not isinstance(directory.inner, dict)
 
-    def change(
+    def run_change(
         self,
         unique: int,
-        others: Others,
+        replicator: Replicator,
         touched: Sequence[Touched],
-        do: Callable[[], Outcome],
-        about: Node | None = None,
+        apply: Callable[[], ChangeResult],
+        node: Node | None = None,
         extent: tuple[int, int] = (0, 0),
     ) -> None:
-        """``do`` it when the lists know of it, tell the others, and answer when they have it.
+        """``apply`` it when the lists know of it, tell the others, and answer when they have it.
 
-        ``about``: the object that it may leave half changed when it fails, and ``extent`` which of its bytes.
+        ``node``: the object that it may leave half changed when it fails, and ``extent`` which of its bytes.
         """
 
-        def go() -> None:
+        def proceed() -> None:
             try:
-                changes, payload = do()
+                changes, payload = apply()
             except OSError as error:
-                self.refuse(unique, error, others, about, *extent)
+                self.refuse(unique, error, replicator, node, *extent)
             else:
-                others.changed(
-                    [one for one in changes if self._named(one)], lambda: self.kernel.answer(unique, payload)
+                replicator.after_change(
+                    [change for change in changes if self._should_replicate(change)],
+                    lambda: self.connection.answer(unique, payload),
                 )
 
-        others.ahead(touched, go)
+        replicator.before_change(touched, proceed)
 
-    def _named(self, change: Change) -> bool:
+    def _should_replicate(self, change: Change) -> bool:
         """Others have no file that lost its last name while this waited."""
-        if not isinstance(change, Changed | Tagged | Allocated):
+        if not isinstance(change, AttributesChanged | XattrChanged | Allocated):
             return True
         node = self.tree.ids.get(change.id)
         return node is None or node.name is not None
 
     def refuse(
-        self, unique: int, error: OSError, others: Others, about: Node | None, offset: int = 0, length: int = 0
+        self, unique: int, error: OSError, replicator: Replicator, node: Node | None, offset: int = 0, length: int = 0
     ) -> None:
         """It failed; what it did until then is told first."""
-        number = error.errno or errno.EIO
-        if number in BROKEN and self._failed(str(error)):
+        code = error.errno or errno.EIO
+        if code in DISK_FAILURE_ERRNOS and self._on_disk_error(str(error)):
             return
-        if about is None or others is self._nobody:
-            self.kernel.refuse(unique, number)
+        if node is None or replicator is self._null_replicator:
+            self.connection.refuse(unique, code)
             return
-        id = self.tree.identify(about)
-        others.unsure(id, offset, length, lambda: self.kernel.refuse(unique, number))
+        id = self.tree.identify(node)
+        replicator.unsure(id, offset, length, lambda: self.connection.refuse(unique, code))
 
-    def attributes_of(self, node: Node, links: int) -> tuple[Touched, ...]:
+    def touched_by_attributes(self, node: Node, links: int) -> tuple[Touched, ...]:
         """What is touched when its attributes change."""
         if node.parent is None:
             id = self.tree.identify(node)
-            return (Names(id) if node is self.tree.root else Bytes(id, 0, 0),)
-        names = Names(self.tree.identify(node.parent))
-        return (names, Bytes(self.tree.identify(node), 0, 0)) if links > 1 else (names,)
+            return (TouchedDirectory(id) if node is self.tree.root else TouchedRange(id, 0, 0),)
+        parent_entries = TouchedDirectory(self.tree.identify(node.parent))
+        return (parent_entries, TouchedRange(self.tree.identify(node), 0, 0)) if links > 1 else (parent_entries,)
 
-    def time(self, directory: Node) -> Changed:
+    def mtime_change(self, directory: Node) -> AttributesChanged:
         """Its time after names in it changed."""
-        return Changed(self.tree.identify(directory), Attributes(mtime=told(self.tree.stat(directory).st_mtime_ns)))
+        return AttributesChanged(
+            self.tree.identify(directory), Attributes(mtime=clamp_time(self.tree.stat(directory).st_mtime_ns))
+        )

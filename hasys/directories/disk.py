@@ -11,55 +11,63 @@ from hashlib import blake2b
 from types import MappingProxyType
 
 from hasys.directories import kernel
-from hasys.directories.bulk import Bulk, tags_of
-from hasys.directories.keptaside import Aside
-from hasys.directories.naming import create, proper, remove, rename, shown, undo
-from hasys.directories.tree import DIRECTORY, FILE, LINK, MARK, Node, Tree
-from hasys.directories.writeback import Threads, Writeback
+from hasys.directories.bulk import BulkIO, read_xattrs
+from hasys.directories.keptaside import StagingDirectory
+from hasys.directories.naming import check_name, create, format_name, remove, rename, undo_create
+from hasys.directories.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
+from hasys.directories.writeback import Executor, Writeback
 from hasys.replication import states
 from hasys.replication.changes import (
-    ASIDE,
+    STAGING,
     Allocated,
     Attributes,
+    AttributesChanged,
     Change,
-    Changed,
-    Id,
+    Created,
     Linked,
-    Made,
+    ObjectId,
     Removed,
     Renamed,
-    Tagged,
     Written,
+    XattrChanged,
 )
-from hasys.replication.port import Cannot, Depth, Entry, Mismatch, NoRoom, Place, Present
+from hasys.replication.port import (
+    ApplyError,
+    DigestDepth,
+    DirEntry,
+    IdMismatchError,
+    Location,
+    NoSpaceError,
+    ObjectState,
+)
 
-DISK = "the disk answers"
+DISK_ERROR_PREFIX = "the disk answers"
 """How it begins when the disk is why a copy could not do what others could."""
-BROKEN = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
+DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
 """The disk, not the change; 117: the file system is damaged."""
 
 
-class Disk:
-    """The port :class:`hasys.replication.port.Objects`."""
+class DiskStore:
+    """The port :class:`hasys.replication.port.ObjectStore`."""
 
-    def __init__(self, tree: Tree, threads: Threads, failed: Callable[[str], None] = lambda _why: None) -> None:
-        """``failed`` hears of an error of the disk: the life of this copy is over."""
+    def __init__(self, tree: Tree, executor: Executor, on_failed: Callable[[str], None] = lambda _reason: None) -> None:
+        """``on_failed`` hears of an error of the disk: the life of this copy is over."""
         self.tree = tree
-        self._threads = threads
-        self._failed = failed
-        self._writeback = Writeback(tree, threads, failed)
-        self._bulk = Bulk(tree, self._writeback)
-        self._apply: dict[type, Callable[..., None]] = {
-            Made: self._make,
+        self._executor = executor
+        self._on_failed = on_failed
+        self._writeback = Writeback(tree, executor, on_failed)
+        self._bulk = BulkIO(tree, self._writeback)
+        self._appliers: dict[type, Callable[..., None]] = {
+            Created: self._create,
             Linked: self._link,
             Removed: self._remove,
             Renamed: self._rename,
             Written: self._write,
             Allocated: self._allocate,
-            Changed: self._change,
-            Tagged: self._tag,
+            AttributesChanged: self._set_attributes,
+            XattrChanged: self._set_xattr,
         }
-        self._aside = Aside(tree, threads)
+        self._staging = StagingDirectory(tree, executor)
 
     def close(self) -> None:
         """Of the copy's own descriptors."""
@@ -67,251 +75,253 @@ class Disk:
 
     # ---- finding ----
 
-    def locate(self, id: Id, parent: Id, name: bytes) -> None:
+    def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         """See the port."""
-        with self._trying():
-            node, _ = self.tree.look(self._node(parent), proper(name))
+        with self._translating_errors():
+            node, _ = self.tree.lookup(self._node(parent), check_name(name))
             if self.tree.identify(node) != id:
-                self.tree.drop(node)
-                raise Mismatch(f"{shown(name)} is another object here")
-            node.uses += 1
+                self.tree.drop_if_unused(node)
+                raise IdMismatchError(f"{format_name(name)} is another object here")
+            node.refs += 1
 
-    def forget(self, id: Id) -> None:
+    def forget(self, id: ObjectId) -> None:
         """See the port."""
         node = self.tree.ids.get(id)
-        if node is not None and id != ASIDE and node is not self.tree.root:
-            self._writeback.settle(node)
-            self.tree.let(node)
+        if node is not None and id != STAGING and node is not self.tree.root:
+            self._writeback.apply_mtime(node)
+            self.tree.unref(node)
 
-    def place(self, id: Id) -> Place | None:
+    def location(self, id: ObjectId) -> Location | None:
         """See the port."""
         node = self._node(id)
-        if node.parent is None and node.name == b"" and node is not self.tree.root and id != ASIDE:
-            self.tree.search(node)
+        if node.parent is None and node.name == b"" and node is not self.tree.root and id != STAGING:
+            self.tree.find_other_name(node)
         if node.parent is None or node.name is None:
             return None
         links = 1 if node.kind == DIRECTORY else self.tree.stat(node).st_nlink
-        return Place(self.tree.identify(node.parent), node.name, links)
+        return Location(self.tree.identify(node.parent), node.name, links)
 
-    def entry(self, directory: Id, name: bytes) -> Entry | None:
+    def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         """See the port."""
-        with self._trying():
+        with self._translating_errors():
             try:
-                node, stat = self.tree.look(self._node(directory), proper(name))
+                node, stat = self.tree.lookup(self._node(directory), check_name(name))
             except FileNotFoundError:
                 return None
             return self._entry(name, node, stat)
 
-    def names(self, directory: Id, folders: bool = False) -> Sequence[bytes]:
+    def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         """See the port."""
         parent = self._node(directory)
-        with self._trying():
-            return self._bulk.names(parent, folders)
+        with self._translating_errors():
+            return self._bulk.list_names(parent, directories_only)
 
     def entries(
         self,
-        directory: Id,
+        directory: ObjectId,
         names: Iterable[bytes] | None = None,
-        depth: Depth = Depth.NOTHING,
-        known: Mapping[bytes, tuple[Id, bytes]] = MappingProxyType({}),
-    ) -> Sequence[Entry]:
+        depth: DigestDepth = DigestDepth.NONE,
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+    ) -> Sequence[DirEntry]:
         """See the port."""
-        found = self.names(directory) if names is None else names
+        selected = self.list_names(directory) if names is None else names
         parent = self._node(directory)
-        with self._trying():
-            entries = self._bulk.entries(parent, found, depth, known)
+        with self._translating_errors():
+            entries = self._bulk.entries(parent, selected, depth, adoptable)
         for entry in entries if depth else ():
             if not entry.digest:
                 self.locate(entry.id, directory, entry.name)
-                entry.digest = states.digest(self.present(entry.id))
+                entry.digest = states.digest(self.get_state(entry.id))
                 self.forget(entry.id)
         return entries
 
-    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+    def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         """See the port."""
         parent = self._node(directory)
-        with self._trying():
-            return self._bulk.unmarked(parent, names)
+        with self._translating_errors():
+            return self._bulk.foreign_names(parent, names)
 
     def is_empty(self) -> bool:
         """See the port."""
-        return not self.names(self.tree.identify(self.tree.root)) and not self.names(ASIDE)
+        return not self.list_names(self.tree.identify(self.tree.root)) and not self.list_names(STAGING)
 
-    def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> Entry:
+    def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> DirEntry:
         links = 1 if node.kind == DIRECTORY else stat.st_nlink
-        entry = Entry(name, self.tree.identify(node), stat.st_mode, links)
-        self.tree.drop(node)
+        entry = DirEntry(name, self.tree.identify(node), stat.st_mode, links)
+        self.tree.drop_if_unused(node)
         return entry
 
     # ---- reading ----
 
-    def present(self, id: Id) -> Present:
+    def get_state(self, id: ObjectId) -> ObjectState:
         """See the port."""
         node = self._node(id)
-        with self._trying():
-            self._writeback.settle(node)
+        with self._translating_errors():
+            self._writeback.apply_mtime(node)
             stat = self.tree.stat(node)
             attributes = Attributes(
                 modes.S_IMODE(stat.st_mode),
                 stat.st_uid,
                 stat.st_gid,
                 stat.st_size if node.kind == FILE else None,
-                kernel.told(stat.st_atime_ns),
-                kernel.told(stat.st_mtime_ns),
+                kernel.clamp_time(stat.st_atime_ns),
+                kernel.clamp_time(stat.st_mtime_ns),
             )
-            target = os.readlink(b"", dir_fd=self.tree.open(node)) if node.kind == LINK else b""
-            return Present(id, stat.st_mode, attributes, stat.st_rdev, target, self.tags(node))
+            target = os.readlink(b"", dir_fd=self.tree.open(node)) if node.kind == SYMLINK else b""
+            return ObjectState(id, stat.st_mode, attributes, stat.st_rdev, target, self.read_xattrs(node))
 
-    def tags(self, node: Node) -> tuple[tuple[bytes, bytes], ...]:
+    def read_xattrs(self, node: Node) -> tuple[tuple[bytes, bytes], ...]:
         """Extended attributes, but those of the copy."""
-        return tags_of(self.tree.reach(node))
+        return read_xattrs(self.tree.fd_or_path(node))
 
-    def read(self, id: Id, offset: int, size: int) -> bytes:
+    def read(self, id: ObjectId, offset: int, size: int) -> bytes:
         """See the port."""
-        with self._trying():
+        with self._translating_errors():
             return os.pread(self.tree.open(self._file(id)), size, offset)
 
-    def digest(self, id: Id, offset: int, size: int) -> bytes:
+    def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
         """See the port."""
         return blake2b(self.read(id, offset, size), digest_size=16).digest()
 
-    def next_bytes(self, id: Id, offset: int) -> int:
+    def seek_data(self, id: ObjectId, offset: int) -> int:
         """See the port."""
-        with self._trying():
-            return kernel.next_bytes(self.tree.open(self._file(id)), offset)
+        with self._translating_errors():
+            return kernel.seek_data(self.tree.open(self._file(id)), offset)
 
-    def expect(self, directory: Id, names: Iterable[bytes]) -> None:
+    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
         """See the port."""
         parent = self._node(directory)
-        with self._trying():
-            self._bulk.expect(parent, names)
+        with self._translating_errors():
+            self._bulk.prefetch(parent, names)
 
-    def small(self, directory: Id, entry: Entry) -> tuple[Present, bytes] | None:
+    def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         """See the port."""
         parent = self._node(directory)
-        with self._trying():
-            return self._bulk.small(parent, entry)
+        with self._translating_errors():
+            return self._bulk.read_small_file(parent, entry)
 
     # ---- changing ----
 
-    def put(self, parent: Id, name: bytes, present: Present, data: bytes) -> bool:
+    def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
         """See the port."""
         directory = self._node(parent)
-        with self._trying():
+        with self._translating_errors():
             try:
-                return self._bulk.put(directory, proper(name), present, data)
+                return self._bulk.create_file(directory, check_name(name), state, data)
             except PermissionError:
-                if not kernel.unlock(self.tree.open(directory)):
+                if not kernel.clear_immutable(self.tree.open(directory)):
                     raise
-                return self._bulk.put(directory, proper(name), present, data)
+                return self._bulk.create_file(directory, check_name(name), state, data)
 
     def apply(self, change: Change) -> None:
         """See the port."""
-        with self._trying():
+        with self._translating_errors():
             try:
-                self._apply[type(change)](change)
+                self._appliers[type(change)](change)
             except PermissionError:
-                if not self._unlock(change):
+                if not self._clear_immutable(change):
                     raise
-                self._apply[type(change)](change)
+                self._appliers[type(change)](change)
 
-    def _unlock(self, change: Change) -> bool:
+    def _clear_immutable(self, change: Change) -> bool:
         """All that it changes: somebody may have locked that on this node alone."""
         nodes = [self.tree.ids.get(getattr(change, field, b"")) for field in ("id", "parent", "to")]
         for directory, field in ((nodes[1], "name"), (nodes[2], "new")):
             with suppress(OSError):
                 if directory is not None:
-                    nodes.append(self.tree.look(directory, proper(getattr(change, field)))[0])
-        return bool([node for node in nodes if node is not None and kernel.unlock(self.tree.open(node))])
+                    nodes.append(self.tree.lookup(directory, check_name(getattr(change, field)))[0])
+        return bool([node for node in nodes if node is not None and kernel.clear_immutable(self.tree.open(node))])
 
-    def _make(self, made: Made) -> None:
-        name = proper(made.name)
-        parent = self._node(made.parent)
+    def _create(self, change: Created) -> None:
+        name = check_name(change.name)
+        parent = self._node(change.parent)
         directory = self.tree.open(parent)
-        create(directory, name, made.mode, made.device, made.target)
+        create(directory, name, change.mode, change.device, change.target)
         try:
-            node, stat = self.tree.look(parent, name)
-            at = self.tree.reach(node)
-            if (stat.st_uid, stat.st_gid) != (made.uid, made.gid):
-                os.chown(at, made.uid, made.gid)  # before the extended attributes, because it removes capabilities
-            if node.kind != LINK and made.tags:
-                for tag, value in made.tags:
-                    kernel.set_tag(at, tag, value)
-            if node.kind != LINK:
-                os.chmod(at, modes.S_IMODE(made.mode))
-            mark = self.tree.mark(node, made.id)
-            os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), MARK, mark, follow_symlinks=False)
-            kernel.set_times(path(at), made.mtime, made.mtime)
+            node, stat = self.tree.lookup(parent, name)
+            target = self.tree.fd_or_path(node)
+            if (stat.st_uid, stat.st_gid) != (change.uid, change.gid):
+                os.chown(
+                    target, change.uid, change.gid
+                )  # before the extended attributes, because it removes capabilities
+            if node.kind != SYMLINK and change.xattrs:
+                for xattr, value in change.xattrs:
+                    kernel.set_xattr(target, xattr, value)
+            if node.kind != SYMLINK:
+                os.chmod(target, modes.S_IMODE(change.mode))
+            id_value = self.tree.id_xattr_value(node, change.id)
+            os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, id_value, follow_symlinks=False)
+            kernel.set_times(as_path(target), change.mtime, change.mtime)
         except OSError:
-            undo(self.tree, parent, name)
+            undo_create(self.tree, parent, name)
             raise
-        node.uses += 1
-        node.id = made.id
-        self.tree.ids[made.id] = node
+        node.refs += 1
+        node.id = change.id
+        self.tree.ids[change.id] = node
 
-    def _link(self, linked: Linked) -> None:
-        node, parent, name = self._node(linked.id), self._node(linked.parent), proper(linked.name)
-        at = b"/proc/self/fd/%d" % self.tree.open(node)
-        os.link(at, name, dst_dir_fd=self.tree.open(parent), follow_symlinks=True)
-        self.tree.named(node, parent, name)
+    def _link(self, change: Linked) -> None:
+        node, parent, name = self._node(change.id), self._node(change.parent), check_name(change.name)
+        target = b"/proc/self/fd/%d" % self.tree.open(node)
+        os.link(target, name, dst_dir_fd=self.tree.open(parent), follow_symlinks=True)
+        self.tree.add_name(node, parent, name)
 
-    def _remove(self, removed: Removed) -> None:
-        parent, name = self._node(removed.parent), proper(removed.name)
-        node, stat = self._expected(parent, name, removed.id)
+    def _remove(self, change: Removed) -> None:
+        parent, name = self._node(change.parent), check_name(change.name)
+        node, stat = self._lookup_expected(parent, name, change.id)
         remove(self.tree, parent, name, node, stat)
 
-    def _rename(self, renamed: Renamed) -> None:
-        parent, name = self._node(renamed.parent), proper(renamed.name)
-        to, new = self._node(renamed.to), proper(renamed.new)
-        node, _ = self._expected(parent, name, renamed.id)
-        over = self._expected(to, new, renamed.over) if renamed.over else None
-        flags = kernel.EXCHANGE if renamed.exchange else 0 if over else kernel.NOREPLACE
-        rename(self.tree, (parent, name, node), (to, new, over), flags)
+    def _rename(self, change: Renamed) -> None:
+        parent, name = self._node(change.parent), check_name(change.name)
+        to, new = self._node(change.to), check_name(change.new)
+        node, _ = self._lookup_expected(parent, name, change.id)
+        replaced = self._lookup_expected(to, new, change.replaced) if change.replaced else None
+        flags = kernel.EXCHANGE if change.exchange else 0 if replaced else kernel.NOREPLACE
+        rename(self.tree, (parent, name, node), (to, new, replaced), flags)
 
-    def _write(self, written: Written) -> None:
-        node = self._file(written.id)
-        kernel.write_whole(self.tree.open(node), written.data, written.offset)
-        self._writeback.wrote(node, written.mtime)
+    def _write(self, change: Written) -> None:
+        node = self._file(change.id)
+        kernel.write_all(self.tree.open(node), change.data, change.offset)
+        self._writeback.wrote(node, change.mtime)
 
-    def _allocate(self, allocated: Allocated) -> None:
-        node = self._file(allocated.id)
-        kernel.allocate(self.tree.open(node), allocated.mode, allocated.offset, allocated.length)
-        self._writeback.wrote(node, allocated.mtime)
+    def _allocate(self, change: Allocated) -> None:
+        node = self._file(change.id)
+        kernel.allocate(self.tree.open(node), change.mode, change.offset, change.length)
+        self._writeback.wrote(node, change.mtime)
 
-    def _change(self, changed: Changed) -> None:
-        node, wanted = self._node(changed.id), changed.attributes
-        at = self.tree.reach(node)
+    def _set_attributes(self, change: AttributesChanged) -> None:
+        node, wanted = self._node(change.id), change.attributes
+        target = self.tree.fd_or_path(node)
         if wanted.uid is not None or wanted.gid is not None:
             # The writer sends the owner with every change of attributes, and any chown removes file capabilities.
-            stat = os.stat(at)
+            stat = os.stat(target)
             if wanted.uid not in (None, stat.st_uid) or wanted.gid not in (None, stat.st_gid):
-                os.chown(at, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
-        if wanted.mode is not None and node.kind != LINK:
-            os.chmod(at, wanted.mode)
+                os.chown(target, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
+        if wanted.mode is not None and node.kind != SYMLINK:
+            os.chmod(target, wanted.mode)
         if wanted.size is not None:
-            os.truncate(at, wanted.size)
+            os.truncate(target, wanted.size)
             self._writeback.wrote(node)
         if wanted.atime is not None or wanted.mtime is not None:
-            kernel.set_times(path(at), wanted.atime, wanted.mtime)
+            kernel.set_times(as_path(target), wanted.atime, wanted.mtime)
             if wanted.mtime is not None:
-                self._writeback.stamped(node, wanted.mtime)
+                self._writeback.update_mtime(node, wanted.mtime)
 
-    def _tag(self, tagged: Tagged) -> None:
-        at = self.tree.reach(self._node(tagged.id))
-        if tagged.value is not None:
-            kernel.set_tag(at, tagged.name, tagged.value)
+    def _set_xattr(self, change: XattrChanged) -> None:
+        target = self.tree.fd_or_path(self._node(change.id))
+        if change.value is not None:
+            kernel.set_xattr(target, change.name, change.value)
             return
         try:
-            os.removexattr(at, tagged.name)
+            os.removexattr(target, change.name)
         except OSError as error:
             if error.errno != errno.ENODATA:
                 raise
 
-    def _expected(self, parent: Node, name: bytes, id: Id) -> tuple[Node, os.stat_result]:
-        node, stat = self.tree.look(parent, name)
+    def _lookup_expected(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
+        node, stat = self.tree.lookup(parent, name)
         if self.tree.identify(node) != id:
-            self.tree.drop(node)
-            raise Mismatch(f"{shown(name)} is another object here")
+            self.tree.drop_if_unused(node)
+            raise IdMismatchError(f"{format_name(name)} is another object here")
         return node, stat
 
     # ---- to the disk ----
@@ -325,69 +335,69 @@ class Disk:
         """The file system wrote to it itself."""
         self._writeback.wrote(node)
 
-    def sync(self, then: Callable[[str], None]) -> None:
+    def sync(self, on_done: Callable[[str], None]) -> None:
         """See the port."""
-        self._writeback.sync(then)
+        self._writeback.sync(on_done)
 
-    def sync_one(self, id: Id, data_only: bool, then: Callable[[str], None]) -> None:
+    def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
         """See the port."""
-        self._writeback.sync_one(self._node(id), data_only, then)
+        self._writeback.fsync(self._node(id), data_only, on_done)
 
-    def sync_now(self, id: Id) -> None:
+    def fsync_blocking(self, id: ObjectId) -> None:
         """See the port."""
         node = self._node(id)
-        with self._trying():
-            for each in (node, node.parent or self.tree.root):
-                os.fsync(self.tree.open(each))
+        with self._translating_errors():
+            for item in (node, node.parent or self.tree.root):
+                os.fsync(self.tree.open(item))
 
     # ---- aside ----
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
         """See the port."""
-        return self._aside.discard(names)
+        return self._staging.discard(names)
 
-    def clear_aside(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
+    def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
         """See the port."""
-        with self._trying():
-            return self._aside.clear(keep, places)
+        with self._translating_errors():
+            return self._staging.clear(backup_label, original_paths)
 
-    def prepare_to_keep(self) -> None:
-        """Make sure that :meth:`clear_aside` needs no free space. Raises :class:`Cannot`."""
-        with self._trying():
-            self._aside.reserve()
+    def prepare_backup(self) -> None:
+        """Make sure that :meth:`clear_staging` needs no free space. Raises :class:`ApplyError`."""
+        with self._translating_errors():
+            self._staging.create_spare()
 
-    def is_kept(self, directory: str) -> bool:
+    def has_backup(self, directory: str) -> bool:
         """See the port."""
-        return self._aside.is_kept(directory)
+        return self._staging.has_backup(directory)
 
     # ---- helpers ----
 
-    def _node(self, id: Id) -> Node:
+    def _node(self, id: ObjectId) -> Node:
         node = self.tree.ids.get(id)
         if node is None:
-            raise Cannot(f"no object {id.hex()} here")
+            raise ApplyError(f"no object {id.hex()} here")
         return node
 
-    def _file(self, id: Id) -> Node:
+    def _file(self, id: ObjectId) -> Node:
         node = self._node(id)
         if node.kind != FILE:
-            raise Cannot(f"{id.hex()} is no file here")
+            raise ApplyError(f"{id.hex()} is no file here")
         return node
 
     @contextmanager
-    def _trying(self) -> Iterator[None]:
+    def _translating_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
-            raise self._cannot(error) from error
+            raise self._translate_error(error) from error
 
-    def _cannot(self, error: OSError) -> Cannot:
-        if error.errno in BROKEN:
-            self._failed(f"{DISK}: {error.strerror}")
-        kind = NoRoom if error.errno in (errno.ENOSPC, errno.EDQUOT) else Cannot
-        return kind(f"{DISK}: {error.strerror}")
+    def _translate_error(self, error: OSError) -> ApplyError:
+        if error.errno in DISK_FAILURE_ERRNOS:
+            self._on_failed(f"{DISK_ERROR_PREFIX}: {error.strerror}")
+        kind = NoSpaceError if error.errno in (errno.ENOSPC, errno.EDQUOT) else ApplyError
+        return kind(f"{DISK_ERROR_PREFIX}: {error.strerror}")
 
 
-def path(at: int | bytes) -> bytes:
+def as_path(target: int | bytes) -> bytes:
     """Of what :meth:`.tree.Tree.reach` gave, for calls that take no descriptor."""
-    return at if isinstance(at, bytes) else b"/proc/self/fd/%d" % at
+    return target if isinstance(target, bytes) else b"/proc/self/fd/%d" % target

@@ -22,149 +22,149 @@ from hasys.model.mounts import Mount
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
-_KEPT = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
+_INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SOURCE = "hasys"
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
 """Numbers of the calls, on every machine."""
-_HERE, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
+_AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
 
 
-def show(path: str, hidden: bool) -> None:
+def mount_view(path: str, hidden: bool) -> None:
     """Nothing changes when it is shown already. Raises OSError."""
-    if is_shown(path, hidden):
+    if is_view_intact(path, hidden):
         return
-    if _ours(path) is None:
+    if _own_mount(path) is None:
         # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
         with _clone(path, readonly=True) as tree:
-            _call("syscall", _MOVE_MOUNT, tree, b"", _HERE, os.fsencode(path), _FROM_DESCRIPTOR)
+            _call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
     if hidden:
         _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
 
 
-def is_shown(path: str, hidden: bool) -> bool:
+def is_view_intact(path: str, hidden: bool) -> bool:
     """False: somebody took it away, or made it writable."""
-    top = _ours(path)
+    top = _own_mount(path)
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
 
 
 def is_protected(path: str) -> bool:
     """Return whether a mount of hasys keeps other programs from writing to the directory itself."""
-    return _ours(path) is not None
+    return _own_mount(path) is not None
 
 
-def file_system(path: str) -> str:
+def file_system_type(path: str) -> str:
     """Return the type of the file system that is seen at the path."""
-    above = [m for m in reversed(_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
-    return max(above, key=lambda m: len(m.point)).type if above else ""
+    containing = [m for m in reversed(_mount_table()) if f"{path}/".startswith(f"{m.point.rstrip('/')}/")]
+    return max(containing, key=lambda m: len(m.point)).type if containing else ""
 
 
-def restore(path: str, hidden: bool) -> None:
+def restore_view(path: str, hidden: bool) -> None:
     """After that. Who has files open for writing keeps them. Raises OSError."""
-    if _ours(path, opened=True) is not None:
+    if _own_mount(path, include_writable=True) is not None:
         with suppress(OSError):  # in use
-            _protect(path)
-    show(path, hidden)
+            _remount_readonly(path)
+    mount_view(path, hidden)
 
 
-def _protect(path: str) -> None:
-    kept = sum(flag for shown, flag in _KEPT.items() if os.statvfs(path).f_flag & shown)
-    _mount("", path, "", _BIND | _REMOUNT | _READONLY | kept, "")
+def _remount_readonly(path: str) -> None:
+    inherited = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if os.statvfs(path).f_flag & statvfs_flag)
+    _mount("", path, "", _BIND | _REMOUNT | _READONLY | inherited, "")
 
 
-def take(path: str) -> tuple[int, int]:
+def open_past_view(path: str) -> tuple[int, int]:
     """The directory itself, to write to, and the number of the mount that it lies in. Others go on seeing the view.
     Raises OSError."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-    seen, view = os.open(path, flags), _ours(path)
+    visible, view = os.open(path, flags), _own_mount(path)
     if view is None:
-        return seen, life.mount_number(seen)
+        return visible, life.mount_id(visible)
     try:
         with _clone(path, readonly=False) as tree:
-            return os.open(".", flags, dir_fd=tree), life.mount_below(seen, view.parent)
+            return os.open(".", flags, dir_fd=tree), life.parent_mount_id(visible, view.parent)
     finally:
-        os.close(seen)
+        os.close(visible)
 
 
 @contextmanager
 def _clone(path: str, *, readonly: bool) -> Iterator[int]:
     """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
-    tree = _call("syscall", _OPEN_TREE, _HERE, os.fsencode(path), _CLONE | os.O_CLOEXEC)
+    tree = _call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
     try:
         to_set, to_clear = (_READONLY, 0) if readonly else (0, _READONLY)
         attributes = pack("=4Q", to_set, to_clear, 0, 0)  # struct mount_attr
-        _call("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
+        _call_libc("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
         yield tree
     finally:
         os.close(tree)
 
 
-def uncover(path: str, gently: bool = False, keep: bool = False) -> None:
+def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> None:
     """Take away all that hasys mounted there, also a file system whose worker is dead. Who reads there goes on reading.
 
-    ``gently``: raises :class:`Refused` while somebody uses such a file system, who could then write to what lies below.
-    ``keep``: the read-only view stays. Raises OSError."""
+    ``fail_if_busy``: raises :class:`Refused` while somebody uses such a file system, who could then write to what lies below.
+    ``keep_view``: the read-only view stays. Raises OSError."""
     for _ in range(16):  # nobody mounts there in between; a bound all the same
-        top = _ours(path)
-        if top is None or (keep and not top.type.startswith("fuse") and top.source != _SOURCE):
+        top = _own_mount(path)
+        if top is None or (keep_view and not top.type.startswith("fuse") and top.source != _SOURCE):
             return
-        if top.type.startswith("fuse") and gently:
+        if top.type.startswith("fuse") and fail_if_busy:
             try:
                 fuse.unmount(path)
             except OSError as e:
                 raise Refused(f"{path} is still used by programs from before: {e.strerror}") from None
         elif top.type.startswith("fuse"):
-            fuse.abort(path)
+            fuse.force_unmount(path)
         else:
-            _call("umount2", path.encode(), _DETACH | _NOFOLLOW)
+            _call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
 
 
-def lay_bare(path: str) -> None:
+def unmount_in_namespace(path: str) -> None:
     """The directory itself, for a process with a mount table of its own: what others see there stays. Raises
     OSError."""
     for _ in range(16):
-        if _ours(path) is None:
+        if _own_mount(path) is None:
             return
-        _call("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+        _call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
-def check(path: str) -> None:
+def check_replicable(path: str) -> None:
     """Raises :class:`Refused` for what cannot be replicated."""
     try:
-        found = os.lstat(path)
+        status = os.lstat(path)
     except OSError as e:
         raise Refused(f"{path}: {e.strerror}: make the directory, or mount its disk, on this node too") from None
-    if not stat.S_ISDIR(found.st_mode):
+    if not stat.S_ISDIR(status.st_mode):
         raise Refused(f"{path} is no directory (a link is none): name the directory itself")
-    if (top := mounts.at(_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
+    if (top := mounts.mount_at(_mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
         raise Refused(f"{path} lies in memory ({top.type}), and is empty after a reboot: mount a disk there")
-    inside = [m.point for m in _table() if m.point.startswith(path.rstrip("/") + "/")]
+    inside = [m.point for m in _mount_table() if m.point.startswith(path.rstrip("/") + "/")]
     if inside:
         raise Refused(f"{inside[0]} is mounted inside {path}: give it an object of its own, and exclude nothing for it")
 
 
-def _ours(path: str, opened: bool = False) -> Mount | None:
+def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
     """The mount that is seen there, if hasys made it: a bind mount of the directory to itself looks like no other.
-    ``opened``: also one that was made writable since."""
-    table = _table()
-    top = mounts.at(table, path)
+    ``include_writable``: also one that was made writable since."""
+    table = _mount_table()
+    top = mounts.mount_at(table, path)
     if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
         return top
-    below = next((m for m in table if m.id == top.parent), None)
-    if below is None or top.device != below.device or (top.writable and not opened):
+    parent = next((m for m in table if m.id == top.parent), None)
+    if parent is None or top.device != parent.device or (top.writable and not include_writable):
         return None
-    itself = (below.root.rstrip("/") + path.removeprefix(below.point.rstrip("/"))).rstrip("/") or "/"
-    return top if top.root == itself else None
+    own_root = (parent.root.rstrip("/") + path.removeprefix(parent.point.rstrip("/"))).rstrip("/") or "/"
+    return top if top.root == own_root else None
 
 
-def _table() -> tuple[Mount, ...]:
-    return mounts.parse(Path(mounts.TABLE).read_text("utf-8", "surrogateescape"))
+def _mount_table() -> tuple[Mount, ...]:
+    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
 
 
 def _mount(source: str, path: str, type: str, flags: int, options: str) -> None:
-    _call("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())
+    _call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())
 
 
-def _call(function: str, *arguments: object) -> int:
+def _call_libc(function: str, *arguments: object) -> int:
     libc = ctypes.CDLL(None, use_errno=True)
     result: int = libc[function](*arguments)
     if result < 0:

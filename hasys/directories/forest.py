@@ -11,210 +11,210 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from types import MappingProxyType
 
-from hasys.directories.disk import Disk
-from hasys.replication.changes import ASIDE, ROOT, Attributes, Change, Id, Linked, Made, Removed, Renamed
-from hasys.replication.port import Cannot, Depth, Entry, Place, Present
+from hasys.directories.disk import DiskStore
+from hasys.replication.changes import ROOT, STAGING, Attributes, Change, Created, Linked, ObjectId, Removed, Renamed
+from hasys.replication.port import ApplyError, DigestDepth, DirEntry, Location, ObjectState
 from hasys.replication.states import digest
 
-_DIRECTORY = stat.S_IFDIR | 0o755
+_DIRECTORY_MODE = stat.S_IFDIR | 0o755
 
 
-def root_id(name: str) -> Id:
+def root_id(name: str) -> ObjectId:
     """Of the directory that an object of this name stands for: the same on every node, and older than every list."""
     return bytes(4) + b"\2" + blake2b(name.encode(), digest_size=11).digest()
 
 
-class Forest:
-    """The port :class:`hasys.replication.port.Objects`, over one disk for each directory."""
+class VirtualRoot:
+    """The port :class:`hasys.replication.port.ObjectStore`, over one disk for each directory."""
 
-    def __init__(self, disks: Mapping[str, Disk], differ: Callable[[], None] = lambda: None) -> None:
-        """``differ``: the writer has other directories."""
-        self._differ = differ
-        self._hidden: set[Id] = set()
+    def __init__(self, disks: Mapping[str, DiskStore], on_layout_mismatch: Callable[[], None] = lambda: None) -> None:
+        """``on_layout_mismatch``: the writer has other directories."""
+        self._on_layout_mismatch = on_layout_mismatch
+        self._hidden: set[ObjectId] = set()
         """Directories that the writer, or the manifest, does not have: they stay as they are."""
         self._disks = tuple(disks.values())
         self._roots = {root_id(name): (name.encode(), disk) for name, disk in disks.items()}
 
-    def shown(self, names: Iterable[str]) -> None:
+    def set_visible(self, names: Iterable[str]) -> None:
         """The manifest has these. What else is here belongs to no copy that comes from now on."""
         self._hidden = self._roots.keys() - {root_id(name) for name in names}
 
     # ---- finding ----
 
-    def locate(self, id: Id, parent: Id, name: bytes) -> None:
+    def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         """See the port."""
         if parent != ROOT:
-            self._holding(parent, name).locate(id, parent, name)
+            self._disk_with_entry(parent, name).locate(id, parent, name)
         elif id not in self._roots or self._roots[id][0] != name:
-            raise self._lacks(name)
+            raise self._missing_directory_error(name)
         else:
             self._hidden.discard(id)
 
-    def forget(self, id: Id) -> None:
+    def forget(self, id: ObjectId) -> None:
         """See the port."""
         if id not in self._roots:
             for disk in self._disks:
                 disk.forget(id)
 
-    def place(self, id: Id) -> Place | None:
+    def location(self, id: ObjectId) -> Location | None:
         """See the port."""
         if id == ROOT:
             return None
-        return Place(ROOT, self._roots[id][0]) if id in self._roots else self._of(id).place(id)
+        return Location(ROOT, self._roots[id][0]) if id in self._roots else self._disk_of(id).location(id)
 
-    def entry(self, directory: Id, name: bytes) -> Entry | None:
+    def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         """See the port."""
         if directory == ROOT:
             return next((entry for entry in self.entries(ROOT) if entry.name == name), None)
-        return self._holding(directory, name).entry(directory, name)
+        return self._disk_with_entry(directory, name).entry(directory, name)
 
-    def names(self, directory: Id, folders: bool = False) -> Sequence[bytes]:
+    def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         """See the port."""
-        if directory == ASIDE:
-            return [name for disk in self._disks for name in disk.names(ASIDE, folders)]
+        if directory == STAGING:
+            return [name for disk in self._disks for name in disk.list_names(STAGING, directories_only)]
         if directory == ROOT:
             return [name for id, (name, _) in self._roots.items() if id not in self._hidden]
-        return self._of(directory).names(directory, folders)
+        return self._disk_of(directory).list_names(directory, directories_only)
 
     def entries(
         self,
-        directory: Id,
+        directory: ObjectId,
         names: Iterable[bytes] | None = None,
-        depth: Depth = Depth.NOTHING,
-        known: Mapping[bytes, tuple[Id, bytes]] = MappingProxyType({}),
-    ) -> Sequence[Entry]:
+        depth: DigestDepth = DigestDepth.NONE,
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+    ) -> Sequence[DirEntry]:
         """See the port."""
-        if directory == ASIDE:
-            return [entry for disk in self._disks for entry in disk.entries(ASIDE)]
+        if directory == STAGING:
+            return [entry for disk in self._disks for entry in disk.entries(STAGING)]
         if directory != ROOT:
-            return self._of(directory).entries(directory, names, depth, known)
-        wanted = set(self.names(ROOT) if names is None else names)
+            return self._disk_of(directory).entries(directory, names, depth, adoptable)
+        wanted = set(self.list_names(ROOT) if names is None else names)
         return [
-            Entry(name, id, _DIRECTORY, digest=digest(disk.present(id)) if depth else b"")
+            DirEntry(name, id, _DIRECTORY_MODE, digest=digest(disk.get_state(id)) if depth else b"")
             for id, (name, disk) in self._roots.items()
             if id not in self._hidden and name in wanted
         ]
 
-    def unmarked(self, directory: Id, names: Iterable[bytes]) -> Collection[bytes]:
+    def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         """See the port."""
-        return () if directory == ROOT else self._of(directory).unmarked(directory, names)
+        return () if directory == ROOT else self._disk_of(directory).foreign_names(directory, names)
 
     def is_empty(self) -> bool:
         """See the port."""
         return all(disk.is_empty() for disk in self._disks)
 
-    def present(self, id: Id) -> Present:
+    def get_state(self, id: ObjectId) -> ObjectState:
         """See the port."""
         if id == ROOT:
-            return Present(ROOT, _DIRECTORY, Attributes(0o755, 0, 0, None, 0, 0))
-        return self._of(id).present(id)
+            return ObjectState(ROOT, _DIRECTORY_MODE, Attributes(0o755, 0, 0, None, 0, 0))
+        return self._disk_of(id).get_state(id)
 
     # ---- bytes ----
 
-    def read(self, id: Id, offset: int, size: int) -> bytes:
+    def read(self, id: ObjectId, offset: int, size: int) -> bytes:
         """See the port."""
-        return self._of(id).read(id, offset, size)
+        return self._disk_of(id).read(id, offset, size)
 
-    def digest(self, id: Id, offset: int, size: int) -> bytes:
+    def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
         """See the port."""
-        return self._of(id).digest(id, offset, size)
+        return self._disk_of(id).digest(id, offset, size)
 
-    def next_bytes(self, id: Id, offset: int) -> int:
+    def seek_data(self, id: ObjectId, offset: int) -> int:
         """See the port."""
-        return self._of(id).next_bytes(id, offset)
+        return self._disk_of(id).seek_data(id, offset)
 
-    def expect(self, directory: Id, names: Iterable[bytes]) -> None:
+    def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
         """See the port."""
         if directory != ROOT:
-            self._of(directory).expect(directory, names)
+            self._disk_of(directory).prefetch(directory, names)
 
-    def small(self, directory: Id, entry: Entry) -> tuple[Present, bytes] | None:
+    def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         """See the port."""
-        return None if directory == ROOT else self._of(directory).small(directory, entry)
+        return None if directory == ROOT else self._disk_of(directory).read_small_file(directory, entry)
 
     # ---- changing ----
 
-    def put(self, parent: Id, name: bytes, present: Present, data: bytes) -> bool:
+    def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
         """See the port."""
-        return self._of(parent).put(parent, name, present, data)
+        return self._disk_of(parent).create_file(parent, name, state, data)
 
     def apply(self, change: Change) -> None:
         """See the port."""
         match change:
-            case Made(parent, name, id) if parent == ROOT:
+            case Created(parent, name, id) if parent == ROOT:
                 return self.locate(id, parent, name)
             case Renamed(parent, _, to, _, id) if ROOT in (parent, to):
                 self._hidden.add(id)
-                return self._differ()
+                return self._on_layout_mismatch()
             case Renamed(parent, name, to, _):
-                disk = self._holding(parent, name) if to == ASIDE or parent != ASIDE else self._of(to)
+                disk = self._disk_with_entry(parent, name) if to == STAGING or parent != STAGING else self._disk_of(to)
             case Removed(parent, name):
-                disk = self._holding(parent, name)
-            case Made(parent) | Linked(_, parent):
-                disk = self._of(parent)
+                disk = self._disk_with_entry(parent, name)
+            case Created(parent) | Linked(_, parent):
+                disk = self._disk_of(parent)
             case _:
-                disk = self._of(change.id)
+                disk = self._disk_of(change.id)
         return disk.apply(change)
 
-    def _lacks(self, name: bytes) -> Cannot:
-        self._differ()
-        return Cannot(f"no directory {ascii(name)[1:]} here: stop the group, then start it")
+    def _missing_directory_error(self, name: bytes) -> ApplyError:
+        self._on_layout_mismatch()
+        return ApplyError(f"no directory {ascii(name)[1:]} here: stop the group, then start it")
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
         """See the port."""
         wanted = list(names)
         return {name for disk in self._disks for name in disk.discard(wanted)}
 
-    def clear_aside(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
+    def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
         """See the port. Each folder begins with the name of its directory."""
-        below = {name: place.partition(b"/")[2] for name, place in places.items()}
+        relative_paths = {name: path.partition(b"/")[2] for name, path in original_paths.items()}
         names = [os.fsdecode(name) for name, _ in self._roots.values()]
-        for disk in self._disks if keep else ():
-            disk.prepare_to_keep()  # no directory is moved unless all of them can be
+        for disk in self._disks if backup_label else ():
+            disk.prepare_backup()  # no directory is moved unless all of them can be
         return [
-            f"{name}/{folder}"
+            f"{name}/{backup}"
             for name, disk in zip(names, self._disks, strict=True)
-            for folder in disk.clear_aside(keep, below)
+            for backup in disk.clear_staging(backup_label, relative_paths)
         ]
 
-    def is_kept(self, directory: str) -> bool:
+    def has_backup(self, directory: str) -> bool:
         """See the port."""
-        name, _, below = directory.partition("/")
-        return self._roots[root_id(name)][1].is_kept(below)
+        name, _, relative_path = directory.partition("/")
+        return self._roots[root_id(name)][1].has_backup(relative_path)
 
     # ---- to the disk ----
 
-    def sync(self, then: Callable[[str], None]) -> None:
+    def sync(self, on_done: Callable[[str], None]) -> None:
         """See the port."""
         errors: list[str] = []
 
-        def done(error: str) -> None:
+        def on_disk_synced(error: str) -> None:
             errors.append(error)
             if len(errors) == len(self._disks):
-                then(next(filter(None, errors), ""))
+                on_done(next(filter(None, errors), ""))
 
         for disk in self._disks:
-            disk.sync(done)
+            disk.sync(on_disk_synced)
 
-    def sync_one(self, id: Id, data_only: bool, then: Callable[[str], None]) -> None:
+    def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
         """See the port."""
-        self._of(id).sync_one(id, data_only, then)
+        self._disk_of(id).fsync(id, data_only, on_done)
 
-    def sync_now(self, id: Id) -> None:
+    def fsync_blocking(self, id: ObjectId) -> None:
         """See the port."""
-        self._of(id).sync_now(id)
+        self._disk_of(id).fsync_blocking(id)
 
     # ---- which disk ----
 
-    def _of(self, id: Id) -> Disk:
+    def _disk_of(self, id: ObjectId) -> DiskStore:
         for disk in self._disks:
             if id in disk.tree.ids:
                 return disk
-        raise Cannot(f"no object {id.hex()} here")
+        raise ApplyError(f"no object {id.hex()} here")
 
-    def _holding(self, directory: Id, name: bytes) -> Disk:
+    def _disk_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
         """Each disk has a directory for what waits aside: the one in which that name is."""
-        if directory != ASIDE:
-            return self._of(directory)
-        found: Iterable[Disk] = (disk for disk in self._disks if disk.entry(ASIDE, name) is not None)
-        return next(iter(found), self._disks[0])
+        if directory != STAGING:
+            return self._disk_of(directory)
+        candidates: Iterable[DiskStore] = (disk for disk in self._disks if disk.entry(STAGING, name) is not None)
+        return next(iter(candidates), self._disks[0])

@@ -14,81 +14,81 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from hasys.model.errors import HasysError
 
-_KIND = "is"
+_TYPE_KEY = "is"
 """Beside the fields: which of several dataclasses it is."""
 
 
-class BadForm(HasysError):
+class DecodeError(HasysError):
     """This is not what was expected; the text says where."""
 
 
-def written(value: object) -> bytes:
+def encode(value: object) -> bytes:
     """One line, without its end."""
-    return json.dumps(_plain(value), separators=(",", ":")).encode()
+    return json.dumps(_to_json(value), separators=(",", ":")).encode()
 
 
-def read(kind: Any, line: bytes | bytearray | memoryview) -> Any:
-    """A value of this type. Raises :class:`BadForm` and nothing else, whatever the bytes are."""
+def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
+    """A value of this type. Raises :class:`DecodeError` and nothing else, whatever the bytes are."""
     try:
         raw = json.loads(bytes(line))
     except (ValueError, RecursionError):
-        raise BadForm("not a line of JSON") from None
-    return _value(kind, raw, "")
+        raise DecodeError("not a line of JSON") from None
+    return _decode_value(hint, raw, "")
 
 
-def _plain(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
-        return {_KIND: type(value).__name__, **{f.name: _plain(getattr(value, f.name)) for f in fields(value)}}
+        return {_TYPE_KEY: type(value).__name__, **{f.name: _to_json(getattr(value, f.name)) for f in fields(value)}}
     if isinstance(value, Mapping):
-        return {key: _plain(inner) for key, inner in value.items()}
+        return {key: _to_json(item) for key, item in value.items()}
     if isinstance(value, tuple | list):
-        return [_plain(inner) for inner in value]
+        return [_to_json(item) for item in value]
     return value
 
 
 @cache
-def _fields(kind: type) -> tuple[tuple[str, Any, bool], ...]:
+def _field_specs(cls: type) -> tuple[tuple[str, Any, bool], ...]:
     """Name, type, and whether it may be missing."""
-    hints = get_type_hints(kind)
-    return tuple((f.name, hints[f.name], (f.default, f.default_factory) != (MISSING, MISSING)) for f in fields(kind))
+    hints = get_type_hints(cls)
+    return tuple((f.name, hints[f.name], (f.default, f.default_factory) != (MISSING, MISSING)) for f in fields(cls))
 
 
-def _value(kind: Any, raw: Any, where: str) -> Any:
-    origin, args = get_origin(kind), get_args(kind)
+def _decode_value(hint: Any, raw: Any, path: str) -> Any:
+    origin, args = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType):
-        return _one_of(args, raw, where)
-    if is_dataclass(kind) and isinstance(raw, dict):
-        return _object(kind, raw, where)
+        return _decode_union(args, raw, path)
+    if is_dataclass(hint) and isinstance(raw, dict):
+        return _decode_dataclass(hint, raw, path)
     if origin is tuple and isinstance(raw, list):
-        return tuple(_value(args[0], inner, f"{where}[{i}]") for i, inner in enumerate(raw))
+        return tuple(_decode_value(args[0], item, f"{path}[{i}]") for i, item in enumerate(raw))
     if origin is Mapping and isinstance(raw, dict):
-        return {key: _value(args[1], inner, f"{where}.{key}") for key, inner in raw.items()}
-    if kind is float and type(raw) is int:
+        return {key: _decode_value(args[1], item, f"{path}.{key}") for key, item in raw.items()}
+    if hint is float and type(raw) is int:
         return float(raw)
-    if type(raw) is kind:
+    if type(raw) is hint:
         return raw
-    raise BadForm(f"{where or 'the line'}: {ascii(raw)[:80]} is not expected there")
+    raise DecodeError(f"{path or 'the line'}: {ascii(raw)[:80]} is not expected there")
 
 
-def _one_of(kinds: tuple[Any, ...], raw: Any, where: str) -> Any:
-    if raw is None and NoneType in kinds:
+def _decode_union(hints: tuple[Any, ...], raw: Any, path: str) -> Any:
+    if raw is None and NoneType in hints:
         return None
-    named = raw.get(_KIND) if isinstance(raw, dict) else None
-    chosen = [
-        kind
-        for kind in kinds
-        if kind is not NoneType and (not is_dataclass(kind) or getattr(kind, "__name__", "") == named)
+    type_name = raw.get(_TYPE_KEY) if isinstance(raw, dict) else None
+    candidates = [
+        hint
+        for hint in hints
+        if hint is not NoneType and (not is_dataclass(hint) or getattr(hint, "__name__", "") == type_name)
     ]
-    if not chosen:
-        raise BadForm(f"{where or 'the line'}: {ascii(named)[:80]} is unknown")
-    return _value(chosen[0], raw, where)
+    if not candidates:
+        raise DecodeError(f"{path or 'the line'}: {ascii(type_name)[:80]} is unknown")
+    return _decode_value(candidates[0], raw, path)
 
 
-def _object(kind: Any, raw: Mapping[str, Any], where: str) -> Any:
-    found = {}
-    for name, hint, optional in _fields(kind):
+def _decode_dataclass(cls: Any, raw: Mapping[str, Any], path: str) -> Any:
+    values = {}
+    for name, hint, optional in _field_specs(cls):
         if name in raw:
-            found[name] = _value(hint, raw[name], f"{where}.{name}".lstrip("."))
+            values[name] = _decode_value(hint, raw[name], f"{path}.{name}".lstrip("."))
         elif not optional:
-            raise BadForm(f"{where}.{name}".lstrip(".") + ": missing")
-    return kind(**found)
+            raise DecodeError(f"{path}.{name}".lstrip(".") + ": missing")
+    return cls(**values)

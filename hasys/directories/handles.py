@@ -14,165 +14,167 @@ from struct import Struct
 from typing import TypeAlias
 
 from hasys.directories import kernel
-from hasys.directories.tree import DIRECTORY, INSIDE, MARK, OWN, Node, Tree
-from hasys.directories.writeback import Threads
+from hasys.directories.tree import DIRECTORY, EXCLUDED, ID_XATTR, RESERVED_NAMES, Node, Tree
+from hasys.directories.writeback import Executor
 from hasys.fuse.protocol import ROOT_NODE
-from hasys.replication.changes import Id
+from hasys.replication.changes import ObjectId
 
-_ROW = Struct("=QQQ")
+_INDEX_ENTRY = Struct("=QQQ")
 """Number, inode, inode of its directory."""
-_LOCAL = 1 << 62
+_EXCLUDED_BIT = 1 << 62
 """Of what stays on this node."""
-Found: TypeAlias = Callable[[Node | None], None]
+NodeCallback: TypeAlias = Callable[[Node | None], None]
 
 
-def number_of(id: Id) -> int:
+def stable_number(id: ObjectId) -> int:
     """The same on every copy."""
     return int.from_bytes(blake2b(id, digest_size=8).digest(), "big") >> 2 | 2
 
 
-class Inodes:
+class LocalInodeNumbers:
     """Numbers of this node's disk: as long as the kernel remembers the object."""
 
-    lasting = False
+    stable = False
 
     def __init__(self, tree: Tree) -> None:
         self.nodes = tree.nodes
         """By number, but for the root."""
 
-    def of(self, node: Node) -> int:
+    def number_of(self, node: Node) -> int:
         """What the kernel calls it."""
         return node.inode
 
-    def find(self, _number: int, then: Found) -> None:
+    def find(self, _number: int, on_found: NodeCallback) -> None:
         """Something that the kernel does not remember."""
-        then(None)
+        on_found(None)
 
 
-class Handles(Inodes):
+class StableInodeNumbers(LocalInodeNumbers):
     """Numbers that last."""
 
-    lasting = True
+    stable = True
 
-    def __init__(self, tree: Tree, threads: Threads) -> None:
+    def __init__(self, tree: Tree, executor: Executor) -> None:
         super().__init__(tree)
         self.nodes = {}
-        self._tree, self._threads = tree, threads
-        self._rows: dict[int, bytearray] = {}
-        self._above: dict[int, tuple[int, bytes]] = {}
+        self._tree, self._executor = tree, executor
+        self._index: dict[int, bytearray] = {}
+        self._parents: dict[int, tuple[int, bytes]] = {}
         """Directory -> where it lies, and its name."""
-        self._waiting: list[tuple[int, Found]] = []
-        self._gone: set[int] = set()
-        self._looks = False
-        tree.dropped = self._note
+        self._waiting: list[tuple[int, NodeCallback]] = []
+        self._deleted: set[int] = set()
+        self._scanning = False
+        tree.on_dropped = self._on_dropped
 
-    def of(self, node: Node) -> int:
+    def number_of(self, node: Node) -> int:
         """It is known by this number from now on."""
         if node is self._tree.root:
             return ROOT_NODE
-        number = node.inode | _LOCAL if node.inner is INSIDE else number_of(self._tree.identify(node))
+        number = node.inode | _EXCLUDED_BIT if node.inner is EXCLUDED else stable_number(self._tree.identify(node))
         self.nodes[number] = node
         return number
 
-    def find(self, number: int, then: Found) -> None:
+    def find(self, number: int, on_found: NodeCallback) -> None:
         """Wherever it lies. None: it was removed."""
-        node = self._known(number)
-        if node is not None or number in self._gone:
-            then(node)
+        node = self._lookup_indexed(number)
+        if node is not None or number in self._deleted:
+            on_found(node)
             return
-        self._waiting.append((number, then))
-        if not self._looks:
-            self._look()
+        self._waiting.append((number, on_found))
+        if not self._scanning:
+            self._start_scan()
 
-    def _look(self) -> None:
-        self._looks, waiting = True, self._waiting
+    def _start_scan(self) -> None:
+        self._scanning, waiting = True, self._waiting
         self._waiting = []
         root = self._tree.root
         assert root.file is not None
-        top, seal = os.dup(root.file), self._tree.seal
+        root_fd, id_suffix = os.dup(root.file), self._tree.id_suffix
 
-        def search() -> tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]:
-            rows: dict[int, bytearray] = {}
-            above: dict[int, tuple[int, bytes]] = {}
-            for number, inode, directory, name, folder in _walk(top, root.inode, seal):
-                rows.setdefault(number & 0xFFFF, bytearray()).extend(_ROW.pack(number, inode, directory))
-                if folder:
-                    above[inode] = directory, name
-            os.close(top)
-            return rows, above
+        def scan() -> tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]:
+            index: dict[int, bytearray] = {}
+            parents: dict[int, tuple[int, bytes]] = {}
+            for number, inode, directory, name, is_dir in _walk(root_fd, root.inode, id_suffix):
+                index.setdefault(number & 0xFFFF, bytearray()).extend(_INDEX_ENTRY.pack(number, inode, directory))
+                if is_dir:
+                    parents[inode] = directory, name
+            os.close(root_fd)
+            return index, parents
 
-        def found(all: tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]) -> None:
-            (self._rows, self._above), self._looks = all, False
-            for number, then in waiting:
-                node = self._known(number)
+        def on_scanned(result: tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]) -> None:
+            (self._index, self._parents), self._scanning = result, False
+            for number, on_found in waiting:
+                node = self._lookup_indexed(number)
                 if node is None:
-                    self._gone.add(number)
-                then(node)
+                    self._deleted.add(number)
+                on_found(node)
             if self._waiting:
-                self._look()
+                self._start_scan()
 
-        self._threads.work(search, found)
+        self._executor.run_in_thread(scan, on_scanned)
 
-    def _known(self, number: int) -> Node | None:
+    def _lookup_indexed(self, number: int) -> Node | None:
         """By what was found last, if it is still there."""
         if number in self.nodes:
             return self.nodes[number]
-        row = self._rows.get(number & 0xFFFF, b"")
-        for at in range(len(row) - _ROW.size, -1, -_ROW.size):
-            known, inode, directory = _ROW.unpack_from(row, at)
-            if known == number:
+        bucket = self._index.get(number & 0xFFFF, b"")
+        for offset in range(len(bucket) - _INDEX_ENTRY.size, -1, -_INDEX_ENTRY.size):
+            indexed, inode, directory = _INDEX_ENTRY.unpack_from(bucket, offset)
+            if indexed == number:
                 with suppress(OSError, KeyError):
-                    return self._reach(number, inode, directory)
+                    return self._resolve(number, inode, directory)
         return None
 
-    def _reach(self, number: int, inode: int, directory: int) -> Node | None:
-        way = []
+    def _resolve(self, number: int, inode: int, directory: int) -> Node | None:
+        names = []
         while directory != self._tree.root.inode:
-            directory, name = self._above[directory]
-            way.append(name)
+            directory, name = self._parents[directory]
+            names.append(name)
         node, held = self._tree.root, []
         try:
-            for name in reversed(way):
-                node, _ = self._tree.look(node, name)
-                node.uses += 1
+            for name in reversed(names):
+                node, _ = self._tree.lookup(node, name)
+                node.refs += 1
                 held.append(node)
-            for there, _, _, name in list(kernel.names(self._tree.open(node), 0, 0)):
-                if there == inode and name not in (b".", b".."):
-                    found, _ = self._tree.look(node, name)
-                    if self.of(found) == number:
-                        return found
-                    self._tree.drop(found)
+            for entry_inode, _, _, name in list(kernel.read_directory(self._tree.open(node), 0, 0)):
+                if entry_inode == inode and name not in (b".", b".."):
+                    child, _ = self._tree.lookup(node, name)
+                    if self.number_of(child) == number:
+                        return child
+                    self._tree.drop_if_unused(child)
             return None
         finally:
-            for one in reversed(held):
-                self._tree.let(one)
+            for ancestor in reversed(held):
+                self._tree.unref(ancestor)
 
-    def _note(self, node: Node) -> None:
+    def _on_dropped(self, node: Node) -> None:
         """The kernel has forgotten it; an NFS client may not have."""
         if node.id is None:
             return
-        number = number_of(node.id)
+        number = stable_number(node.id)
         if self.nodes.pop(number, None) is not None and node.parent is not None and node.name:
-            self._rows.setdefault(number & 0xFFFF, bytearray()).extend(_ROW.pack(number, node.inode, node.parent.inode))
-            above: Node | None = node if node.kind == DIRECTORY else node.parent
-            while above is not None and above.parent is not None and above.name:
-                self._above[above.inode] = above.parent.inode, above.name
-                above = above.parent
+            self._index.setdefault(number & 0xFFFF, bytearray()).extend(
+                _INDEX_ENTRY.pack(number, node.inode, node.parent.inode)
+            )
+            ancestor: Node | None = node if node.kind == DIRECTORY else node.parent
+            while ancestor is not None and ancestor.parent is not None and ancestor.name:
+                self._parents[ancestor.inode] = ancestor.parent.inode, ancestor.name
+                ancestor = ancestor.parent
 
 
-def _walk(top: int, inode: int, seal: Callable[[int], bytes]) -> Iterator[tuple[int, int, int, bytes, bool]]:
+def _walk(root_fd: int, inode: int, id_suffix: Callable[[int], bytes]) -> Iterator[tuple[int, int, int, bytes, bool]]:
     """Number, inode, directory and name of all that has an id; and whether it is a directory itself."""
-    todo = [(b"/proc/self/fd/%d" % top, inode)]
+    todo = [(b"/proc/self/fd/%d" % root_fd, inode)]
     while todo:
         path, directory = todo.pop()
         with suppress(OSError), os.scandir(path) as entries:
             for entry in entries:
-                if directory == inode and entry.name in OWN:
+                if directory == inode and entry.name in RESERVED_NAMES:
                     continue
-                folder, own = entry.is_dir(follow_symlinks=False), entry.inode()
-                if folder:
-                    todo.append((entry.path, own))
+                is_dir, entry_inode = entry.is_dir(follow_symlinks=False), entry.inode()
+                if is_dir:
+                    todo.append((entry.path, entry_inode))
                 with suppress(OSError):
-                    mark = os.getxattr(entry.path, MARK, follow_symlinks=False)
-                    if mark[16:] == seal(own):
-                        yield number_of(mark[:16]), own, directory, entry.name, folder
+                    stored = os.getxattr(entry.path, ID_XATTR, follow_symlinks=False)
+                    if stored[16:] == id_suffix(entry_inode):
+                        yield stable_number(stored[:16]), entry_inode, directory, entry.name, is_dir

@@ -11,20 +11,20 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from stat import S_ISDIR
 
-from hasys.directories.tree import OWN
-from hasys.directories.watermark import SECOND, Boot, Watermark
+from hasys.directories.tree import RESERVED_NAMES
+from hasys.directories.watermark import SECOND_NS, Boot, Watermark
 
-HEARTBEAT_LAG = SECOND // 2
+HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""
-STALL = SECOND
+IDLE_LAG_NS = SECOND_NS
 """The same for an idle replica, with a margin. hasys changes such a replica only to give an ID to a file."""
-COMMIT_LAG = 35 * SECOND
+COMMIT_LAG_NS = 35 * SECOND_NS
 """The same on a file system such as Btrfs, where fsync can make a file durable ahead of the watermark."""
-MAX_LAG = 60 * SECOND
+MAX_LAG_NS = 60 * SECOND_NS
 """A ctime this far beyond the watermark is not the work of hasys in any case."""
-_LONGEST = 500
+_MAX_PATH_BYTES = 500
 """Bytes of a path that a message shows."""
-_OPEN = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Cutoff:
         return ctime > self.possible or any(first <= ctime <= last for first, last in self.repeated)
 
 
-def cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
+def compute_cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
     """Compute the cutoff for one directory.
 
     ``idle`` means that the write-intent lists show no change since the last checkpoint. ``ordered`` means that the
@@ -52,15 +52,15 @@ def cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
     if mark.final:
         possible, certain = 0, 0
     elif idle:
-        possible, certain = 0, STALL if ordered else MAX_LAG
+        possible, certain = 0, IDLE_LAG_NS if ordered else MAX_LAG_NS
     else:
-        possible, certain = HEARTBEAT_LAG if ordered else COMMIT_LAG, MAX_LAG
+        possible, certain = HEARTBEAT_LAG_NS if ordered else COMMIT_LAG_NS, MAX_LAG_NS
     possible, certain = mark.highest + possible, mark.highest + certain
     if boot.start > mark.highest:  # No worker has run since this boot, so its changes are all foreign.
         possible, certain = min(possible, boot.start), min(certain, boot.start)
     repeated = []
-    if mark.highest > mark.last + HEARTBEAT_LAG:
-        repeated.append((mark.last + HEARTBEAT_LAG, boot.now))
+    if mark.highest > mark.last + HEARTBEAT_LAG_NS:
+        repeated.append((mark.last + HEARTBEAT_LAG_NS, boot.now))
     if mark.boot not in (0, boot.id) or boot.now < mark.last:
         uptime = boot.now - boot.start
         repeated += [(boot.start, boot.now), (boot.start_as_stamped, boot.start_as_stamped + uptime)]
@@ -85,15 +85,15 @@ class Finding:
         return f"{self.path} {'changed' if self.certain else 'may have changed'} while hasys did not protect it"
 
 
-def inspect(path: str, root: int, exclude: Collection[str], limit: Cutoff) -> Finding | None:
+def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> Finding | None:
     """Return the most relevant change in the directory at ``path``, which is open as ``root``. Raises ``OSError``."""
     best = None
     for parents, name, status in _walk(root, exclude):
-        if limit.is_suspect(status.st_ctime_ns):
-            rank = status.st_ctime_ns > limit.certain, not S_ISDIR(status.st_mode)
+        if cutoff.is_suspect(status.st_ctime_ns):
+            rank = status.st_ctime_ns > cutoff.certain, not S_ISDIR(status.st_mode)
             if best is None or rank > best.rank:
-                found = b"/".join(filter(None, (os.fsencode(path), *parents, name)))
-                best = Finding(found[:_LONGEST].decode(errors="replace"), *rank)
+                full_path = b"/".join(filter(None, (os.fsencode(path), *parents, name)))
+                best = Finding(full_path[:_MAX_PATH_BYTES].decode(errors="replace"), *rank)
             if all(rank):
                 break
     return best
@@ -104,11 +104,13 @@ def _walk(root: int, exclude: Collection[str]) -> Iterator[tuple[list[bytes], by
 
     The walk uses descriptors and no recursion, because a tree can be deeper than any path or stack allows.
     """
-    skipped = {(name,) for name in OWN} | {tuple(os.fsencode(path).strip(b"/").split(b"/")) for path in exclude}
+    skipped = {(name,) for name in RESERVED_NAMES} | {
+        tuple(os.fsencode(path).strip(b"/").split(b"/")) for path in exclude
+    }
     deepest = max(map(len, skipped))
     parents: list[bytes] = []
     yield parents, b"", os.fstat(root)
-    stack: list[tuple[int, list[bytes]]] = [(os.open(".", _OPEN, dir_fd=root), [])]
+    stack: list[tuple[int, list[bytes]]] = [(os.open(".", _OPEN_FLAGS, dir_fd=root), [])]
     try:
         while stack:
             directory, subdirectories = stack[-1]
@@ -126,7 +128,7 @@ def _walk(root: int, exclude: Collection[str]) -> Iterator[tuple[list[bytes], by
                 del parents[-1:]
             if stack:
                 parents.append(stack[-1][1].pop())
-                stack.append((os.open(parents[-1], _OPEN, dir_fd=stack[-1][0]), []))
+                stack.append((os.open(parents[-1], _OPEN_FLAGS, dir_fd=stack[-1][0]), []))
     finally:
         for directory, _ in stack:
             os.close(directory)

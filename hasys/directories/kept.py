@@ -7,16 +7,16 @@ import threading
 from collections.abc import Mapping
 from pathlib import Path
 
-from hasys.directories.notes import FOLDER
+from hasys.directories.notes import METADATA_DIR
 from hasys.directories.talk import Settings
 from hasys.quarantine import Origin, Quarantine
 
-_PREFIX = "kept-"
+_BACKUP_PREFIX = "kept-"
 _REASON = "a resync replaced files that hasys could not prove to exist on another node"
-_registering = threading.Lock()
+_index_lock = threading.Lock()
 
 
-def register(settings: Settings, roots: Mapping[str, int]) -> str:
+def register_backups(settings: Settings, roots: Mapping[str, int]) -> str:
     """Record each ``.hasys/kept-*`` directory that the index lacks, and return what failed, or "".
 
     This includes those that a crash or an earlier release left. ``roots`` are the open directories by name. Call this
@@ -24,12 +24,12 @@ def register(settings: Settings, roots: Mapping[str, int]) -> str:
     """
     quarantine = Quarantine(Path(settings.data_dir) / "quarantine")
     try:
-        with _registering:
-            for one in settings.directories:
-                origin = Origin("ReplicatedDirectory", settings.group, one.name, one.path, _REASON)
-                for name in sorted(os.listdir(f"/proc/self/fd/{roots[one.name]}/{FOLDER}")):
-                    if name.startswith(_PREFIX):
-                        quarantine.register(origin, Path(one.path, FOLDER, name), covered_by=one.path)
+        with _index_lock:
+            for directory in settings.directories:
+                origin = Origin("ReplicatedDirectory", settings.group, directory.name, directory.path, _REASON)
+                for name in sorted(os.listdir(f"/proc/self/fd/{roots[directory.name]}/{METADATA_DIR}")):
+                    if name.startswith(_BACKUP_PREFIX):
+                        quarantine.register(origin, Path(directory.path, METADATA_DIR, name), covered_by=directory.path)
     except OSError as e:
         return str(e)
     return ""

@@ -9,91 +9,93 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from hasys.directories import kernel
-from hasys.directories.tree import DIRECTORY, HIDDEN, Node, Tree
-from hasys.directories.writeback import Threads
-from hasys.replication.changes import ASIDE
+from hasys.directories.tree import DIRECTORY, METADATA_NAME, Node, Tree
+from hasys.directories.writeback import Executor
+from hasys.replication.changes import STAGING
 
-_GONE = "gone"
+_TRASH_PREFIX = "gone"
 """How the names of what is to be deleted begin."""
 _SPARE = "spare"
 """An empty directory that replaces ``aside`` when its contents are kept. A full disk has no room to create one."""
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
-class Aside:
+class StagingDirectory:
     """Of one copy."""
 
-    def __init__(self, tree: Tree, threads: Threads) -> None:
+    def __init__(self, tree: Tree, executor: Executor) -> None:
         self._tree = tree
-        self._threads = threads
+        self._executor = executor
         self._open()
-        self._clean()
+        self._empty_trash()
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """See :class:`hasys.replication.port.Objects`."""
-        aside, gone, token = self._tree.ids[ASIDE], [], os.urandom(4).hex()
-        to = kernel.open_beneath(_fd(self._tree.root), HIDDEN, os.O_RDONLY | os.O_DIRECTORY)
+        """See :class:`hasys.replication.port.ObjectStore`."""
+        staging, discarded, token = self._tree.ids[STAGING], [], os.urandom(4).hex()
+        metadata_fd = kernel.open_beneath(_fd(self._tree.root), METADATA_NAME, os.O_RDONLY | os.O_DIRECTORY)
         for number, name in enumerate(names):
             with suppress(OSError):
-                node, _ = self._tree.look(aside, name)
-                is_used = node.uses or node.lookups
-                self._tree.drop(node)
+                node, _ = self._tree.lookup(staging, name)
+                is_used = node.refs or node.lookups
+                self._tree.drop_if_unused(node)
                 if not is_used:
-                    os.rename(name, f"{_GONE}-{token}-{number}", src_dir_fd=_fd(aside), dst_dir_fd=to)
-                    gone.append(name)
-        os.close(to)
-        self._clean()
-        return gone
+                    os.rename(
+                        name, f"{_TRASH_PREFIX}-{token}-{number}", src_dir_fd=_fd(staging), dst_dir_fd=metadata_fd
+                    )
+                    discarded.append(name)
+        os.close(metadata_fd)
+        self._empty_trash()
+        return discarded
 
-    def clear(self, keep: str, places: Mapping[bytes, bytes]) -> Sequence[str]:
-        """See :class:`hasys.replication.port.Objects`."""
-        aside, kept = self._tree.ids[ASIDE], list[str]()
-        if not os.listdir(_fd(aside)):
-            return kept
-        if keep:
-            self.reserve()
-        self._tree.detach(aside)
-        name = f"{'kept' if keep else _GONE}-{keep}-{os.urandom(4).hex()}"
-        hidden = kernel.open_beneath(_fd(self._tree.root), HIDDEN, _DIRECTORY)
+    def clear(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
+        """See :class:`hasys.replication.port.ObjectStore`."""
+        staging, backups = self._tree.ids[STAGING], list[str]()
+        if not os.listdir(_fd(staging)):
+            return backups
+        if backup_label:
+            self.create_spare()
+        self._tree.detach(staging)
+        name = f"{'kept' if backup_label else _TRASH_PREFIX}-{backup_label}-{os.urandom(4).hex()}"
+        metadata_fd = kernel.open_beneath(_fd(self._tree.root), METADATA_NAME, _DIRECTORY_FLAGS)
         try:
-            os.rename("aside", name, src_dir_fd=hidden, dst_dir_fd=hidden)
+            os.rename("aside", name, src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
             with suppress(FileNotFoundError):
-                os.rename(_SPARE, "aside", src_dir_fd=hidden, dst_dir_fd=hidden)
-            if keep:
-                kept = restore(hidden, name, places)
-                os.fsync(hidden)  # the quarantine is about to refer to this name
+                os.rename(_SPARE, "aside", src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
+            if backup_label:
+                backups = restore_paths(metadata_fd, name, original_paths)
+                os.fsync(metadata_fd)  # the quarantine is about to refer to this name
         finally:
-            os.close(hidden)
-        self._tree.let(aside)
+            os.close(metadata_fd)
+        self._tree.unref(staging)
         try:
             self._open()
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            self._delete(self._gone())  # that makes room, and somebody has to wait for it
+            self._delete(self._trash_paths())  # that makes room, and somebody has to wait for it
             self._open()
-        self._clean()
-        return kept
+        self._empty_trash()
+        return backups
 
-    def reserve(self) -> None:
+    def create_spare(self) -> None:
         """Create the spare directory if it is missing. Raises ``OSError``."""
         with suppress(FileExistsError):
             os.mkdir(self._path(_SPARE), 0o700)
 
-    def is_kept(self, directory: str) -> bool:
-        """See :class:`hasys.replication.port.Objects`."""
+    def has_backup(self, directory: str) -> bool:
+        """See :class:`hasys.replication.port.ObjectStore`."""
         return os.path.isdir(self._path(os.path.basename(directory)))
 
-    def _clean(self) -> None:
+    def _empty_trash(self) -> None:
         """Delete what no join needs any more, also what an earlier process left."""
-        if gone := self._gone():
-            self._threads.work(lambda: self._delete(gone), lambda _: None)
+        if paths := self._trash_paths():
+            self._executor.run_in_thread(lambda: self._delete(paths), lambda _: None)
 
-    def _gone(self) -> Sequence[str]:
-        return [self._path(name) for name in os.listdir(self._path("")) if name.startswith(_GONE)]
+    def _trash_paths(self) -> Sequence[str]:
+        return [self._path(name) for name in os.listdir(self._path("")) if name.startswith(_TRASH_PREFIX)]
 
     def _path(self, name: str) -> str:
-        return f"/proc/self/fd/{_fd(self._tree.root)}/{HIDDEN.decode()}/{name}"
+        return f"/proc/self/fd/{_fd(self._tree.root)}/{METADATA_NAME.decode()}/{name}"
 
     @staticmethod
     def _delete(paths: Sequence[str]) -> bool:
@@ -107,28 +109,28 @@ class Aside:
 
     def _open(self) -> None:
         root = _fd(self._tree.root)
-        for name in (HIDDEN, HIDDEN + b"/aside"):
+        for name in (METADATA_NAME, METADATA_NAME + b"/aside"):
             with suppress(FileExistsError):
                 os.mkdir(name, 0o700, dir_fd=root)
         with suppress(OSError):  # it is tried again when it is needed
-            self.reserve()
-        fd = kernel.open_beneath(root, HIDDEN + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
+            self.create_spare()
+        fd = kernel.open_beneath(root, METADATA_NAME + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
         node = Node(os.fstat(fd).st_ino, DIRECTORY, None, b"", None)
-        node.file, node.id, node.uses = fd, ASIDE, 1
-        self._tree.nodes[node.inode] = self._tree.ids[ASIDE] = node
+        node.file, node.id, node.refs = fd, STAGING, 1
+        self._tree.nodes[node.inode] = self._tree.ids[STAGING] = node
 
 
-def restore(hidden: int, folder: str, places: Mapping[bytes, bytes]) -> list[str]:
-    """``places``: of what lies in the folder, by its names there. What has no place, or one that is taken, stays as it
+def restore_paths(metadata_fd: int, backup_name: str, original_paths: Mapping[bytes, bytes]) -> list[str]:
+    """``original_paths``: of what lies in the folder, by its names there. What has no place, or one that is taken, stays as it
     is. Returns the folder's path in its directory."""
-    below = b"/proc/self/fd/%d/%s" % (hidden, folder.encode())
-    for name, place in places.items():
-        to = os.path.join(below, place)
+    backup_path = b"/proc/self/fd/%d/%s" % (metadata_fd, backup_name.encode())
+    for name, path in original_paths.items():
+        target = os.path.join(backup_path, path)
         with suppress(OSError):
-            _make_parents(below, place)
-            if not os.path.lexists(to):
-                os.rename(os.path.join(below, name), to)
-    return [f"{HIDDEN.decode()}/{folder}"]
+            _make_parents(backup_path, path)
+            if not os.path.lexists(target):
+                os.rename(os.path.join(backup_path, name), target)
+    return [f"{METADATA_NAME.decode()}/{backup_name}"]
 
 
 def _make_parents(top: bytes, path: bytes) -> None:
@@ -146,7 +148,7 @@ def remove_tree(path: str) -> None:
 
     Symbolic links are not followed, and other file systems are not entered.
     """
-    fd = os.open(path, _DIRECTORY | os.O_NOFOLLOW)
+    fd = os.open(path, _DIRECTORY_FLAGS | os.O_NOFOLLOW)
     try:
         names = os.listdir(fd)
         parents: list[tuple[int, str, list[str]]] = []  # the inode, the entry that was entered, and the entries left
@@ -154,14 +156,14 @@ def remove_tree(path: str) -> None:
             if names:
                 name = names.pop()
                 if (child := _unlink_or_open(fd, name)) is not None:
-                    above, fd = fd, child
-                    parents.append((os.fstat(above).st_ino, name, names))
-                    os.close(above)
+                    parent_fd, fd = fd, child
+                    parents.append((os.fstat(parent_fd).st_ino, name, names))
+                    os.close(parent_fd)
                     names = os.listdir(fd)
                 continue
             inode, name, names = parents.pop()
-            below, fd = fd, os.open("..", _DIRECTORY, dir_fd=fd)
-            os.close(below)
+            child_fd, fd = fd, os.open("..", _DIRECTORY_FLAGS, dir_fd=fd)
+            os.close(child_fd)
             if os.fstat(fd).st_ino != inode:
                 raise OSError(errno.ESTALE, "the directory was moved while it was being deleted")
             with suppress(OSError):
@@ -177,7 +179,7 @@ def _unlink_or_open(directory: int, name: str) -> int | None:
         try:
             os.unlink(name, dir_fd=directory)
         except IsADirectoryError:
-            return kernel.open_beneath(directory, os.fsencode(name), _DIRECTORY)
+            return kernel.open_beneath(directory, os.fsencode(name), _DIRECTORY_FLAGS)
     return None
 
 

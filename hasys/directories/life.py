@@ -18,14 +18,14 @@ from hasys.files import replace_file
 from hasys.procfs import boot_id
 
 _EMPTY_PATH = 0x1000
-_MOUNT, _MOUNT_EVER = 0x1000, 0x4000
+_STATX_MNT_ID, _STATX_MNT_ID_UNIQUE = 0x1000, 0x4000
 """Number of a mount: one that a later mount may get again, or (Linux 6.8) one that none ever gets."""
 _MASK, _NUMBER = Struct("=I"), Struct("=Q")
-_NUMBER_AT = 144
+_MNT_ID_OFFSET = 144
 """``stx_mnt_id`` in ``struct statx``."""
-_STATMOUNT, _ASKED, _BASIC, _PARENT_AT = 457, Struct("=IIQQ"), 2, 48
+_STATMOUNT, _MNT_ID_REQUEST, _STATMOUNT_BASIC, _PARENT_ID_OFFSET = 457, Struct("=IIQQ"), 2, 48
 """The call of Linux 6.8, ``struct mnt_id_req``, and ``mnt_parent_id`` in ``struct statmount``."""
-_BIRTH, _BIRTH_AT, _TIME = 0x800, 80, Struct("=qI")
+_STATX_BTIME, _BTIME_OFFSET, _TIME = 0x800, 80, Struct("=qI")
 """``stx_btime``."""
 
 
@@ -38,10 +38,10 @@ class _Known:
     mounts: Mapping[str, int] = field(default_factory=dict)
     """Directory -> the mount that it was opened in."""
     ended: int = 0
-    """So many lives ended by :meth:`Life.end`."""
+    """So many lives ended by :meth:`Incarnation.end`."""
 
 
-class Life:
+class Incarnation:
     """Of the copy that lies in a group's directories."""
 
     def __init__(self, file: Path) -> None:
@@ -51,58 +51,61 @@ class Life:
     def name(self, mounts: Mapping[str, int]) -> str:
         """Another one in each life. ``mounts``: directory -> mount that it lies in; one more or one less ends no
         life."""
-        boot, known = boot_id(), self._known()
+        boot, state = boot_id(), self._read_state()
         if not (
-            known.name.startswith(f"{boot}.")
-            and mounts.keys() & known.mounts.keys()
-            and all(known.mounts.get(name, number) == number for name, number in mounts.items())
+            state.name.startswith(f"{boot}.")
+            and mounts.keys() & state.mounts.keys()
+            and all(state.mounts.get(name, number) == number for name, number in mounts.items())
         ):
             numbers = "+".join(map(str, mounts.values()))
-            known = _Known(f"{boot}.{numbers}.{known.ended}", ended=known.ended)
-        if known.mounts != mounts:
-            known = _Known(known.name, mounts, known.ended)
-            replace_file(self._file, forms.written(known))
-        return known.name
+            state = _Known(f"{boot}.{numbers}.{state.ended}", ended=state.ended)
+        if state.mounts != mounts:
+            state = _Known(state.name, mounts, state.ended)
+            replace_file(self._file, forms.encode(state))
+        return state.name
 
     def end(self) -> None:
         """Something is lost, or may be. Raises OSError when that cannot be written down."""
-        replace_file(self._file, forms.written(_Known(ended=self._known().ended + 1)))
+        replace_file(self._file, forms.encode(_Known(ended=self._read_state().ended + 1)))
 
-    def _known(self) -> _Known:
+    def _read_state(self) -> _Known:
         try:
-            known: _Known = forms.read(_Known, self._file.read_bytes())
-        except (FileNotFoundError, forms.BadForm):
+            state: _Known = forms.decode(_Known, self._file.read_bytes())
+        except (FileNotFoundError, forms.DecodeError):
             return _Known()
-        return known
+        return state
 
 
-def mount_number(directory: int) -> int:
+def mount_id(directory: int) -> int:
     """Of the mount that a directory was opened in."""
-    number: int = _NUMBER.unpack_from(_told(directory, b"", _MOUNT | _MOUNT_EVER), _NUMBER_AT)[0]
+    number: int = _NUMBER.unpack_from(_statx(directory, b"", _STATX_MNT_ID | _STATX_MNT_ID_UNIQUE), _MNT_ID_OFFSET)[0]
     return number
 
 
-def mount_below(directory: int, otherwise: int) -> int:
-    """Of the mount that the one stands on in which a directory was opened. ``otherwise``: as the table of mounts has
+def parent_mount_id(directory: int, fallback: int) -> int:
+    """Of the mount that the one stands on in which a directory was opened. ``fallback``: as the table of mounts has
     it, for a kernel whose numbers are used again."""
-    asked, told = _ASKED.pack(_ASKED.size, 0, mount_number(directory), _BASIC), ctypes.create_string_buffer(1024)
+    request, buffer = (
+        _MNT_ID_REQUEST.pack(_MNT_ID_REQUEST.size, 0, mount_id(directory), _STATMOUNT_BASIC),
+        ctypes.create_string_buffer(1024),
+    )
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.syscall(_STATMOUNT, asked, told, ctypes.c_size_t(len(told)), 0) < 0:
-        return otherwise
-    return int(_NUMBER.unpack_from(told, _PARENT_AT)[0])
+    if libc.syscall(_STATMOUNT, request, buffer, ctypes.c_size_t(len(buffer)), 0) < 0:
+        return fallback
+    return int(_NUMBER.unpack_from(buffer, _PARENT_ID_OFFSET)[0])
 
 
-def birth(directory: int, name: str) -> int:
+def birth_time(directory: int, name: str) -> int:
     """When something in it was made: the same for no copy of that. 0: the file system does not say."""
-    told = _told(directory, name.encode(), _BIRTH)
-    seconds, fraction = _TIME.unpack_from(told, _BIRTH_AT)
-    return seconds * 10**9 + fraction if _MASK.unpack_from(told)[0] & _BIRTH else 0
+    buffer = _statx(directory, name.encode(), _STATX_BTIME)
+    seconds, fraction = _TIME.unpack_from(buffer, _BTIME_OFFSET)
+    return seconds * 10**9 + fraction if _MASK.unpack_from(buffer)[0] & _STATX_BTIME else 0
 
 
-def _told(directory: int, name: bytes, what: int) -> ctypes.Array[ctypes.c_char]:
+def _statx(directory: int, name: bytes, mask: int) -> ctypes.Array[ctypes.c_char]:
     """``struct statx``."""
-    found = ctypes.create_string_buffer(256)
+    buffer = ctypes.create_string_buffer(256)
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.statx(directory, name, 0 if name else _EMPTY_PATH, what, found) < 0:
+    if libc.statx(directory, name, 0 if name else _EMPTY_PATH, mask, buffer) < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return found
+    return buffer

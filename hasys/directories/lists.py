@@ -15,206 +15,212 @@ from itertools import chain
 from struct import Struct
 from zlib import crc32
 
-from hasys.directories.kernel import write_whole
-from hasys.directories.scribe import Scribe
-from hasys.replication.outside import Done, Mark, Record
+from hasys.directories.kernel import write_all
+from hasys.directories.scribe import MetadataWriter
+from hasys.replication.outside import Callback, Checkpoint, IntentRecord
 
-_NAME, _NEXT = "lists", "lists.new"
-ROOM = 1 << 20
+_NAME, _TEMP_NAME = "lists", "lists.new"
+PREALLOCATE_BYTES = 1 << 20
 """Bytes of zeros ahead."""
-_HEAD = Struct(">III")
+_HEADER = Struct(">III")
 """Length of an entry, checksum, kind."""
 _RECORD = Struct(">16sQQBH")
-_ID = 16
-OPEN, NAMELESS, GOOD, DROP, MERGE, CLEAR, RECORDS = range(1, 8)
+_ID_BYTES = 16
+OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS = range(1, 8)
 """Kinds of entries; NAMELESS: records as they were before they had names."""
 
 
 @dataclass(slots=True)
-class _List:
-    mark: Mark
-    good: bool = False
+class _Segment:
+    checkpoint: Checkpoint
+    durable: bool = False
     records: set[bytes] = field(default_factory=set)
 
 
-class ListsFile:
-    """Fits :class:`hasys.replication.outside.Lists`."""
+class IntentLogFile:
+    """Fits :class:`hasys.replication.outside.WriteIntentLog`."""
 
-    def __init__(self, folder: int, scribe: Scribe) -> None:
-        """``folder``: descriptor of the copy's own directory. Raises OSError."""
-        self._folder = folder
-        self._scribe = scribe
-        self._lists: list[_List] = []
-        self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=folder)
+    def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
+        """``dir_fd``: descriptor of the copy's own directory. Raises OSError."""
+        self._dir_fd = dir_fd
+        self._writer = writer
+        self._segments: list[_Segment] = []
+        self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=dir_fd)
         self._end = self._load()
         """Used by the scribe's thread alone from now on."""
-        self._waiting: list[tuple[bytes, Done]] = []
-        self._under_way = 0
-        self._least = self._size = self._end
+        self._queued: list[tuple[bytes, Callback]] = []
+        self._writes_in_flight = 0
+        self._compacted_size = self._size = self._end
         """Bytes of the file when it was written anew, and now."""
 
     def close(self) -> None:
         os.close(self._fd)
 
     # ------------------------------------------------------------ as the rules want it
-    def marks(self) -> Sequence[Mark]:
-        return [one.mark for one in self._lists if one.good]
+    def durable_checkpoints(self) -> Sequence[Checkpoint]:
+        return [segment.checkpoint for segment in self._segments if segment.durable]
 
-    def since(self, name: bytes) -> Iterable[Record]:
-        place = self._place(name)
-        return () if place is None else map(_unpacked, set(chain(*(one.records for one in self._lists[place:]))))
+    def records_since(self, name: bytes) -> Iterable[IntentRecord]:
+        index = self._segment_index(name)
+        return (
+            ()
+            if index is None
+            else map(_decode_record, set(chain(*(segment.records for segment in self._segments[index:]))))
+        )
 
-    def places(self) -> int:
+    def record_count(self) -> int:
         """How many stand in all lists; those that stand in several count more than once."""
-        return sum(len(one.records) for one in self._lists)
+        return sum(len(segment.records) for segment in self._segments)
 
-    def add(self, records: Sequence[Record], then: Done) -> None:
-        if not self._lists and not self._under_way:
-            return then()
-        return self._note(RECORDS, b"".join(map(_packed, records)), then)
+    def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
+        if not self._segments and not self._writes_in_flight:
+            return on_done()
+        return self._log_entry(RECORDS, b"".join(map(_encode_record, records)), on_done)
 
-    def open(self, mark: Mark) -> None:
-        self._note(OPEN, mark.ids + mark.name)
+    def open(self, checkpoint: Checkpoint) -> None:
+        self._log_entry(OPEN, checkpoint.max_id + checkpoint.name)
 
-    def good(self, name: bytes, then: Done) -> None:
-        self._note(GOOD, name, then)
+    def mark_durable(self, name: bytes, on_done: Callback) -> None:
+        self._log_entry(DURABLE, name, on_done)
 
     def drop_before(self, name: bytes) -> None:
-        self._note(DROP, name)
+        self._log_entry(DROP, name)
 
     def merge(self, name: bytes) -> None:
-        self._note(MERGE, name)
+        self._log_entry(MERGE, name)
 
-    def clear(self, then: Done) -> None:
-        self._note(CLEAR, b"", then)
+    def clear(self, on_done: Callback) -> None:
+        self._log_entry(CLEAR, b"", on_done)
 
     # ------------------------------------------------------------ the file
-    def _note(self, kind: int, body: bytes, then: Done = lambda: None) -> None:
+    def _log_entry(self, kind: int, body: bytes, on_done: Callback = lambda: None) -> None:
         self._apply(kind, body)
-        self._waiting.append((_entry(kind, body), then))
-        if len(self._waiting) == 1:
-            self._under_way += 1
-            self._scribe.do(self._turn, self._written)
+        self._queued.append((_encode_entry(kind, body), on_done))
+        if len(self._queued) == 1:
+            self._writes_in_flight += 1
+            self._writer.submit(self._prepare_write, self._on_written)
 
-    def _turn(self) -> Callable[[], list[Done]]:
+    def _prepare_write(self) -> Callable[[], list[Callback]]:
         """All that waits, or the whole file without what counts no more."""
-        waiting, self._waiting = self._waiting, []
-        data, thens = b"".join(entry for entry, _ in waiting), [then for _, then in waiting]
+        queued, self._queued = self._queued, []
+        data, callbacks = b"".join(entry for entry, _ in queued), [callback for _, callback in queued]
         self._size += len(data)
-        if self._size < ROOM + 2 * self._least:
-            return partial(self._append, data, thens)
-        whole = b"".join(self._whole())
-        self._size = self._least = len(whole)
-        return partial(self._replace, whole, data, thens)
+        if self._size < PREALLOCATE_BYTES + 2 * self._compacted_size:
+            return partial(self._append, data, callbacks)
+        compacted = b"".join(self._compacted_entries())
+        self._size = self._compacted_size = len(compacted)
+        return partial(self._replace, compacted, data, callbacks)
 
-    def _written(self, thens: list[Done]) -> None:
-        self._under_way -= 1
-        for then in thens:
-            then()
+    def _on_written(self, callbacks: list[Callback]) -> None:
+        self._writes_in_flight -= 1
+        for callback in callbacks:
+            callback()
 
-    def _append(self, data: bytes, thens: list[Done]) -> list[Done]:
+    def _append(self, data: bytes, callbacks: list[Callback]) -> list[Callback]:
         """In the scribe's thread."""
-        write_whole(self._fd, data, self._end)
+        write_all(self._fd, data, self._end)
         os.fdatasync(self._fd)
         self._end += len(data)
         size = os.fstat(self._fd).st_size
-        if size - self._end < ROOM // 16:
+        if size - self._end < PREALLOCATE_BYTES // 16:
             self._extend(size)
-        return thens
+        return callbacks
 
     def _extend(self, size: int) -> None:
         with suppress(OSError):  # a full disk: what is left of the room has to do
-            os.pwrite(self._fd, bytes(ROOM), size)
+            os.pwrite(self._fd, bytes(PREALLOCATE_BYTES), size)
 
-    def _replace(self, whole: bytes, data: bytes, thens: list[Done]) -> list[Done]:
+    def _replace(self, compacted: bytes, data: bytes, callbacks: list[Callback]) -> list[Callback]:
         """In the scribe's thread. On a full disk the file goes on as it is."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
-        fd = os.open(_NEXT, flags, 0o600, dir_fd=self._folder)
+        fd = os.open(_TEMP_NAME, flags, 0o600, dir_fd=self._dir_fd)
         try:
-            write_whole(fd, whole + bytes(ROOM), 0)
+            write_all(fd, compacted + bytes(PREALLOCATE_BYTES), 0)
             os.fsync(fd)
         except OSError:
             os.close(fd)
-            os.unlink(_NEXT, dir_fd=self._folder)
-            return self._append(data, thens)
-        os.rename(_NEXT, _NAME, src_dir_fd=self._folder, dst_dir_fd=self._folder)
-        os.fsync(self._folder)
-        old, self._fd, self._end = self._fd, fd, len(whole)
+            os.unlink(_TEMP_NAME, dir_fd=self._dir_fd)
+            return self._append(data, callbacks)
+        os.rename(_TEMP_NAME, _NAME, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
+        os.fsync(self._dir_fd)
+        old, self._fd, self._end = self._fd, fd, len(compacted)
         os.close(old)
-        return thens
+        return callbacks
 
-    def _whole(self) -> Iterable[bytes]:
-        for one in self._lists:
-            yield _entry(OPEN, one.mark.ids + one.mark.name)
-            yield _entry(RECORDS, b"".join(one.records))
-            if one.good:
-                yield _entry(GOOD, one.mark.name)
+    def _compacted_entries(self) -> Iterable[bytes]:
+        for segment in self._segments:
+            yield _encode_entry(OPEN, segment.checkpoint.max_id + segment.checkpoint.name)
+            yield _encode_entry(RECORDS, b"".join(segment.records))
+            if segment.durable:
+                yield _encode_entry(DURABLE, segment.checkpoint.name)
 
     def _load(self) -> int:
         """Where the next entry goes. What stands behind it, a torn one, is wiped out."""
         raw = os.pread(self._fd, os.fstat(self._fd).st_size, 0)
-        at = 0
-        while at + _HEAD.size <= len(raw):
-            length, sum, kind = _HEAD.unpack_from(raw, at)
-            body = raw[at + _HEAD.size : at + _HEAD.size + length]
-            if not kind or len(body) != length or crc32(body, kind) != sum:
+        offset = 0
+        while offset + _HEADER.size <= len(raw):
+            length, checksum, kind = _HEADER.unpack_from(raw, offset)
+            body = raw[offset + _HEADER.size : offset + _HEADER.size + length]
+            if not kind or len(body) != length or crc32(body, kind) != checksum:
                 break
             self._apply(kind, body)
-            at += _HEAD.size + length
-        if any(raw[at:]) or not raw:
-            write_whole(self._fd, bytes(len(raw) - at), at)
+            offset += _HEADER.size + length
+        if any(raw[offset:]) or not raw:
+            write_all(self._fd, bytes(len(raw) - offset), offset)
             self._extend(len(raw))
             os.fsync(self._fd)
-            os.fsync(self._folder)
-        return at
+            os.fsync(self._dir_fd)
+        return offset
 
     # ------------------------------------------------------------ what an entry means
     def _apply(self, kind: int, body: bytes) -> None:
-        lists = self._lists
+        segments = self._segments
         if kind == OPEN:
-            lists.append(_List(Mark(body[_ID:], body[:_ID])))
-        elif kind == RECORDS and lists:
-            lists[-1].records.update(_cut(body))
-        elif kind == NAMELESS and lists:
-            lists[-1].records.update(one + b"\0" for one in _cut(body, named=False))
+            segments.append(_Segment(Checkpoint(body[_ID_BYTES:], body[:_ID_BYTES])))
+        elif kind == RECORDS and segments:
+            segments[-1].records.update(_split_records(body))
+        elif kind == NAMELESS and segments:
+            segments[-1].records.update(record + b"\0" for record in _split_records(body, named=False))
         elif kind == CLEAR:
-            lists.clear()
-        elif (place := self._place(body)) is not None:
-            if kind == GOOD:
-                lists[place].good = True
+            segments.clear()
+        elif (index := self._segment_index(body)) is not None:
+            if kind == DURABLE:
+                segments[index].durable = True
             elif kind == DROP:
-                del lists[:place]
+                del segments[:index]
             elif kind == MERGE:
-                merged = lists.pop(place)
-                if place:
-                    lists[place - 1].records |= merged.records
+                merged = segments.pop(index)
+                if index:
+                    segments[index - 1].records |= merged.records
 
-    def _place(self, name: bytes) -> int | None:
-        return next((i for i, one in enumerate(self._lists) if one.mark.name == name), None)
-
-
-def _entry(kind: int, body: bytes) -> bytes:
-    return _HEAD.pack(len(body), crc32(body, kind), kind) + body
+    def _segment_index(self, name: bytes) -> int | None:
+        return next((i for i, segment in enumerate(self._segments) if segment.checkpoint.name == name), None)
 
 
-def _packed(record: Record) -> bytes:
-    head = _RECORD.pack(record.id, record.first, record.count, record.linked, len(record.above))
-    return b"".join((head, *record.above, bytes((len(record.name),)), record.name))
+def _encode_entry(kind: int, body: bytes) -> bytes:
+    return _HEADER.pack(len(body), crc32(body, kind), kind) + body
 
 
-def _cut(body: bytes, named: bool = True) -> Iterable[bytes]:
-    at = 0
-    while at < len(body):
-        (*_, depth) = _RECORD.unpack_from(body, at)
-        end = at + _RECORD.size + depth * _ID
+def _encode_record(record: IntentRecord) -> bytes:
+    header = _RECORD.pack(
+        record.id, record.first_extent, record.extent_count, record.hard_linked, len(record.ancestors)
+    )
+    return b"".join((header, *record.ancestors, bytes((len(record.name),)), record.name))
+
+
+def _split_records(body: bytes, named: bool = True) -> Iterable[bytes]:
+    offset = 0
+    while offset < len(body):
+        (*_, depth) = _RECORD.unpack_from(body, offset)
+        end = offset + _RECORD.size + depth * _ID_BYTES
         if named:
             end += 1 + body[end]
-        yield body[at:end]
-        at = end
+        yield body[offset:end]
+        offset = end
 
 
-def _unpacked(packed: bytes) -> Record:
+def _decode_record(packed: bytes) -> IntentRecord:
     id, first, count, linked, depth = _RECORD.unpack_from(packed)
-    at = _RECORD.size
-    above = tuple(packed[at + i * _ID : at + (i + 1) * _ID] for i in range(depth))
-    return Record(id, above, first, count, bool(linked), packed[at + depth * _ID + 1 :])
+    offset = _RECORD.size
+    ancestors = tuple(packed[offset + i * _ID_BYTES : offset + (i + 1) * _ID_BYTES] for i in range(depth))
+    return IntentRecord(id, ancestors, first, count, bool(linked), packed[offset + depth * _ID_BYTES + 1 :])

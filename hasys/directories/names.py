@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from hasys.directories import kernel, naming
-from hasys.directories.bound import Bound
-from hasys.directories.desk import Desk, Outcome
-from hasys.directories.tree import LACKS, MARK, OWN, Node
+from hasys.directories.bound import CacheLimiter
+from hasys.directories.desk import ChangeResult, RequestContext
+from hasys.directories.tree import ABSENT_XATTR_BITS, ID_XATTR, RESERVED_NAMES, Node
 from hasys.fuse.connection import Handler
 from hasys.fuse.protocol import (
     CREATE_IN,
@@ -21,310 +21,331 @@ from hasys.fuse.protocol import (
     KEEP_CACHE,
     MKDIR_IN,
     MKNOD_IN,
-    NOTHING,
-    NUMBER,
+    NEGATIVE_ENTRY,
     OPEN_OUT,
     READ_IN,
     RENAME2_IN,
+    UINT64,
     Op,
     dirent,
 )
-from hasys.replication.changes import Change, Linked, Made, Removed, Renamed
-from hasys.replication.port import Names, Touched
+from hasys.replication.changes import Change, Created, Linked, Removed, Renamed
+from hasys.replication.port import Touched, TouchedDirectory
 
-_NEW = sum(LACKS.values())
-_NOT_LOOKED = bytes(ENTRY.size)
-_DEFAULT = "system.posix_acl_default"
+_ALL_XATTRS_ABSENT = sum(ABSENT_XATTR_BITS.values())
+_EMPTY_ENTRY = bytes(ENTRY.size)
+_DEFAULT_ACL_XATTR = "system.posix_acl_default"
 
 
-class NamesIn:
+class NamespaceHandlers:
     """Requests about what a directory has."""
 
-    def __init__(self, desk: Desk, bound: Bound) -> None:
-        self._desk = desk
-        self._bound = bound
-        self._tree = desk.tree
+    def __init__(self, context: RequestContext, cache_limiter: CacheLimiter) -> None:
+        self._context = context
+        self._cache_limiter = cache_limiter
+        self._tree = context.tree
         self.handlers: dict[int, Handler] = {
-            Op.LOOKUP: self.look,
+            Op.LOOKUP: self.lookup,
             Op.FORGET: self.forget,
-            Op.BATCH_FORGET: self.forget_many,
+            Op.BATCH_FORGET: self.batch_forget,
             Op.READLINK: self.read_link,
-            Op.READDIR: self.list,
-            Op.READDIRPLUS: self.list_with,
+            Op.READDIR: self.read_dir,
+            Op.READDIRPLUS: self.read_dir_plus,
             Op.MKNOD: self.make_node,
             Op.MKDIR: self.make_directory,
-            Op.SYMLINK: self.make_link,
+            Op.SYMLINK: self.make_symlink,
             Op.CREATE: self.create,
             Op.LINK: self.link,
             Op.UNLINK: self.remove,
             Op.RMDIR: self.remove,
             Op.RENAME: self.rename,
-            Op.RENAME2: self.rename_with,
+            Op.RENAME2: self.rename_with_flags,
         }
 
     # ---- finding ----
 
-    def look(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def lookup(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """What has this name."""
         name = bytes(body[:-1])
         if name in (b".", b".."):  # the kernel's NFS server: it has the number alone
-            self._look_again(unique, number, above=name == b"..")
+            self._lookup_by_id(unique, node_id, want_parent=name == b"..")
             return
         try:
-            node, stat = self._tree.look(self._desk.node(number), name)
+            node, stat = self._tree.lookup(self._context.node(node_id), name)
         except FileNotFoundError:
-            self._desk.kernel.answer(unique, NOTHING)
+            self._context.connection.answer(unique, NEGATIVE_ENTRY)
             return
         node.lookups += 1
-        self._desk.kernel.answer(unique, self._desk.entry(node, stat))
-        self._bound.look()
+        self._context.connection.answer(unique, self._context.entry_reply(node, stat))
+        self._cache_limiter.check()
 
-    def _look_again(self, unique: int, number: int, *, above: bool) -> None:
+    def _lookup_by_id(self, unique: int, node_id: int, *, want_parent: bool) -> None:
         """By a number that the kernel has forgotten, or that another copy gave."""
 
-        def found(node: Node | None) -> None:
-            node = node.parent or node if node is not None and above else node
+        def on_found(node: Node | None) -> None:
+            node = node.parent or node if node is not None and want_parent else node
             try:
                 if node is None:
                     raise OSError(errno.ESTALE, "removed")
-                answer = self._desk.entry(node, self._tree.stat(node))
+                reply = self._context.entry_reply(node, self._tree.stat(node))
             except OSError as error:
-                self._desk.kernel.refuse(unique, error.errno or errno.EIO)
+                self._context.connection.refuse(unique, error.errno or errno.EIO)
                 return
             node.lookups += 1
-            self._desk.kernel.answer(unique, answer)
+            self._context.connection.answer(unique, reply)
 
         try:
-            node = self._desk.node(number)
+            node = self._context.node(node_id)
         except OSError:
-            self._desk.numbers.find(number, found)
+            self._context.inode_numbers.find(node_id, on_found)
         else:
-            found(node)
+            on_found(node)
 
-    def forget(self, _unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def forget(self, _unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """The kernel gives back what it was told so often."""
-        self._forget(number, NUMBER.unpack_from(body)[0])
+        self._forget(node_id, UINT64.unpack_from(body)[0])
 
-    def forget_many(self, _unique: int, _number: int, body: memoryview, _user: int, _group: int) -> None:
+    def batch_forget(self, _unique: int, _node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """The same for several."""
         count = int.from_bytes(body[:4], "little")
-        for number, times in FORGET_ONE.iter_unpack(body[8 : 8 + count * FORGET_ONE.size]):
-            self._forget(number, times)
+        for node_id, lookups in FORGET_ONE.iter_unpack(body[8 : 8 + count * FORGET_ONE.size]):
+            self._forget(node_id, lookups)
 
-    def _forget(self, number: int, times: int) -> None:
-        node = self._desk.numbers.nodes.get(number, self._tree.root)
+    def _forget(self, node_id: int, count: int) -> None:
+        node = self._context.inode_numbers.nodes.get(node_id, self._tree.root)
         if node is self._tree.root:
             return
-        node.lookups -= times
+        node.lookups -= count
         if not node.lookups:
             if node.id is not None:
-                self._desk.others.forget(node.id)
-            self._tree.drop(node)
+                self._context.replicator.forget(node.id)
+            self._tree.drop_if_unused(node)
 
-    def read_link(self, unique: int, number: int, _body: memoryview, _user: int, _group: int) -> None:
+    def read_link(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         """Where it leads."""
-        fd = self._tree.open(self._desk.node(number))
-        self._desk.kernel.answer(unique, os.readlink(b"", dir_fd=fd))
+        fd = self._tree.open(self._context.node(node_id))
+        self._context.connection.answer(unique, os.readlink(b"", dir_fd=fd))
 
-    def list(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def read_dir(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Names from a position on, which is the file system's own."""
-        self._list(unique, number, body, self._named)
+        self._read_dir(unique, node_id, body, self._encode_dirent)
 
-    def list_with(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def read_dir_plus(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """The same with what a LOOKUP of each would say."""
-        self._list(unique, number, body, self._found)
+        self._read_dir(unique, node_id, body, self._encode_dirent_plus)
 
-    def _list(
-        self, unique: int, number: int, body: memoryview, said: Callable[[Node, int, int, int, bytes], bytes]
+    def _read_dir(
+        self, unique: int, node_id: int, body: memoryview, encode_entry: Callable[[Node, int, int, int, bytes], bytes]
     ) -> None:
-        _, at, size, _, _, _, _ = READ_IN.unpack_from(body)
-        directory = self._desk.node(number)
-        answer, seen = bytearray(), True
-        while seen and not answer:
-            seen = False
-            for inode, next, kind, name in kernel.names(self._tree.open(directory), at, size):
-                seen = True
-                if name not in OWN or directory is not self._tree.root:
-                    if len(answer) + ENTRY.size + DIRENT.size + len(name) + 8 > size:
+        _, position, size, _, _, _, _ = READ_IN.unpack_from(body)
+        directory = self._context.node(node_id)
+        reply, progressed = bytearray(), True
+        while progressed and not reply:
+            progressed = False
+            for inode, next_position, kind, name in kernel.read_directory(self._tree.open(directory), position, size):
+                progressed = True
+                if name not in RESERVED_NAMES or directory is not self._tree.root:
+                    if len(reply) + ENTRY.size + DIRENT.size + len(name) + 8 > size:
                         break
-                    answer += said(directory, inode, next, kind, name)
-                at = next
-        self._desk.kernel.answer_long(unique, memoryview(answer))
-        self._bound.look()
+                    reply += encode_entry(directory, inode, next_position, kind, name)
+                position = next_position
+        self._context.connection.answer_large(unique, memoryview(reply))
+        self._cache_limiter.check()
 
-    def _named(self, directory: Node, inode: int, next: int, kind: int, name: bytes) -> bytes:
-        if self._desk.numbers.lasting and name not in (b".", b".."):
+    def _encode_dirent(self, directory: Node, inode: int, next_position: int, kind: int, name: bytes) -> bytes:
+        if self._context.inode_numbers.stable and name not in (b".", b".."):
             with suppress(OSError):
-                node, _ = self._tree.look(directory, name)
-                inode = self._desk.number(node)
-                self._tree.drop(node)
-        return dirent(inode, next, kind, name)
+                node, _ = self._tree.lookup(directory, name)
+                inode = self._context.number(node)
+                self._tree.drop_if_unused(node)
+        return dirent(inode, next_position, kind, name)
 
-    def _found(self, directory: Node, inode: int, next: int, kind: int, name: bytes) -> bytes:
-        known = _NOT_LOOKED
+    def _encode_dirent_plus(self, directory: Node, inode: int, next_position: int, kind: int, name: bytes) -> bytes:
+        entry = _EMPTY_ENTRY
         if name not in (b".", b".."):
             with suppress(OSError):
-                node, stat = self._tree.look(directory, name)
+                node, stat = self._tree.lookup(directory, name)
                 node.lookups += 1
-                known = self._desk.entry(node, stat)
-                inode = self._desk.number(node) if self._desk.numbers.lasting else inode
-        return known + dirent(inode, next, kind, name)
+                entry = self._context.entry_reply(node, stat)
+                inode = self._context.number(node) if self._context.inode_numbers.stable else inode
+        return entry + dirent(inode, next_position, kind, name)
 
     # ---- making ----
 
-    def make_node(self, unique: int, number: int, body: memoryview, user: int, group: int) -> None:
+    def make_node(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """A file, a named pipe, a socket or a device."""
         mode, device, umask, _ = MKNOD_IN.unpack_from(body)
-        self._make(unique, number, bytes(body[MKNOD_IN.size : -1]), mode, umask, (user, group), device)
+        self._create_object(unique, node_id, bytes(body[MKNOD_IN.size : -1]), mode, umask, (uid, gid), device)
 
-    def make_directory(self, unique: int, number: int, body: memoryview, user: int, group: int) -> None:
+    def make_directory(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """An empty one."""
         mode, umask = MKDIR_IN.unpack_from(body)
-        self._make(unique, number, bytes(body[MKDIR_IN.size : -1]), mode | modes.S_IFDIR, umask, (user, group))
+        self._create_object(unique, node_id, bytes(body[MKDIR_IN.size : -1]), mode | modes.S_IFDIR, umask, (uid, gid))
 
-    def make_link(self, unique: int, number: int, body: memoryview, user: int, group: int) -> None:
+    def make_symlink(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """A symbolic one."""
         name, target, _ = bytes(body).split(b"\0", 2)
-        self._make(unique, number, name, modes.S_IFLNK | 0o777, 0, (user, group), target=target)
+        self._create_object(unique, node_id, name, modes.S_IFLNK | 0o777, 0, (uid, gid), target=target)
 
-    def create(self, unique: int, number: int, body: memoryview, user: int, group: int) -> None:
+    def create(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """A file, to be used at once."""
         _, mode, umask, _ = CREATE_IN.unpack_from(body)
         name = bytes(body[CREATE_IN.size : -1])
-        more = OPEN_OUT.pack(0, KEEP_CACHE, 0)
-        self._make(unique, number, name, mode & 0o7777 | modes.S_IFREG, umask, (user, group), more=more)
+        open_reply = OPEN_OUT.pack(0, KEEP_CACHE, 0)
+        self._create_object(
+            unique, node_id, name, mode & 0o7777 | modes.S_IFREG, umask, (uid, gid), reply_suffix=open_reply
+        )
 
-    def _make(
+    def _create_object(
         self,
         unique: int,
-        number: int,
+        node_id: int,
         name: bytes,
         mode: int,
         umask: int,
         owner: tuple[int, int],
         device: int = 0,
         target: bytes = b"",
-        more: bytes = b"",
+        reply_suffix: bytes = b"",
     ) -> None:
-        parent = self._desk.node(number)
-        others = self._desk.within(parent)
-        above = self._tree.identify(parent)
+        parent = self._context.node(node_id)
+        replicator = self._context.replicator_in(parent)
+        parent_id = self._tree.identify(parent)
         self._refuse_reserved(parent, name)
 
-        def do() -> Outcome:
-            id = others.new_id()
+        def apply() -> ChangeResult:
+            id = replicator.new_id()
             directory = self._tree.open(parent)
             _create_as(owner, umask, directory, name, mode, device, target)
             try:
-                node, stat = self._tree.look(parent, name)
-                mark = self._tree.mark(node, id)
-                os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), MARK, mark, follow_symlinks=False)
-                tags = self._inherited(parent, node)
+                node, stat = self._tree.lookup(parent, name)
+                id_value = self._tree.id_xattr_value(node, id)
+                os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, id_value, follow_symlinks=False)
+                xattrs = self._inherited_xattrs(parent, node)
             except OSError:
-                naming.undo(self._tree, parent, name)
+                naming.undo_create(self._tree, parent, name)
                 raise
             node.lookups += 1
             node.id = id
-            node.lacks = 0 if tags else _NEW
+            node.absent_xattrs = 0 if xattrs else _ALL_XATTRS_ABSENT
             self._tree.ids[id] = node
-            made = Made(
-                above, name, id, stat.st_mode, stat.st_uid, stat.st_gid, stat.st_mtime_ns, stat.st_rdev, target, tags
+            change = Created(
+                parent_id,
+                name,
+                id,
+                stat.st_mode,
+                stat.st_uid,
+                stat.st_gid,
+                stat.st_mtime_ns,
+                stat.st_rdev,
+                target,
+                xattrs,
             )
-            return (made, self._desk.time(parent)), self._desk.entry(node, stat) + more
+            return (change, self._context.mtime_change(parent)), self._context.entry_reply(node, stat) + reply_suffix
 
-        self._desk.change(unique, others, (Names(above),), do)
-        self._bound.look()
+        self._context.run_change(unique, replicator, (TouchedDirectory(parent_id),), apply)
+        self._cache_limiter.check()
 
     def _refuse_reserved(self, parent: Node, name: bytes) -> None:
         """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
-        if name in OWN and parent is self._tree.root:
+        if name in RESERVED_NAMES and parent is self._tree.root:
             raise OSError(errno.EPERM, "hidden")
 
-    def _inherited(self, parent: Node, node: Node) -> tuple[tuple[bytes, bytes], ...]:
+    def _inherited_xattrs(self, parent: Node, node: Node) -> tuple[tuple[bytes, bytes], ...]:
         """An access list, if the directory has one for what is made in it."""
-        if _DEFAULT not in os.listxattr(self._tree.open(parent)):
+        if _DEFAULT_ACL_XATTR not in os.listxattr(self._tree.open(parent)):
             return ()
-        return self._desk.disk.tags(node)
+        return self._context.disk.read_xattrs(node)
 
-    def link(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def link(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """One more name."""
-        node, parent = self._desk.node(NUMBER.unpack_from(body)[0]), self._desk.node(number)
-        name = bytes(body[NUMBER.size : -1])
+        node, parent = self._context.node(UINT64.unpack_from(body)[0]), self._context.node(node_id)
+        name = bytes(body[UINT64.size : -1])
         self._refuse_reserved(parent, name)
-        if self._desk.about(node) is not self._desk.within(parent):
+        if self._context.replicator_for(node) is not self._context.replicator_in(parent):
             raise OSError(errno.EXDEV, "excluded")
-        id, above = self._tree.identify(node), self._tree.identify(parent)
-        touched: tuple[Touched, ...] = (Names(above),)
+        id, parent_id = self._tree.identify(node), self._tree.identify(parent)
+        touched: tuple[Touched, ...] = (TouchedDirectory(parent_id),)
         if node.parent is not None:
-            touched += (Names(self._tree.identify(node.parent)),)
+            touched += (TouchedDirectory(self._tree.identify(node.parent)),)
 
-        def do() -> Outcome:
-            at = b"/proc/self/fd/%d" % self._tree.open(node)
-            os.link(at, name, dst_dir_fd=self._tree.open(parent), follow_symlinks=True)
-            self._tree.named(node, parent, name)
+        def apply() -> ChangeResult:
+            path = b"/proc/self/fd/%d" % self._tree.open(node)
+            os.link(path, name, dst_dir_fd=self._tree.open(parent), follow_symlinks=True)
+            self._tree.add_name(node, parent, name)
             node.lookups += 1
-            return (Linked(id, above, name), self._desk.time(parent)), self._desk.entry(node, self._tree.stat(node))
+            return (Linked(id, parent_id, name), self._context.mtime_change(parent)), self._context.entry_reply(
+                node, self._tree.stat(node)
+            )
 
-        self._desk.change(unique, self._desk.within(parent), touched, do)
+        self._context.run_change(unique, self._context.replicator_in(parent), touched, apply)
 
     # ---- removing and renaming ----
 
-    def remove(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def remove(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """A name; the object too, if it was the last one."""
-        parent, name = self._desk.node(number), bytes(body[:-1])
-        above = self._tree.identify(parent)
+        parent, name = self._context.node(node_id), bytes(body[:-1])
+        parent_id = self._tree.identify(parent)
         if isinstance(parent.inner, dict) and name in parent.inner and not isinstance(parent.inner[name], dict):
             raise OSError(errno.EBUSY, "excluded")
 
-        def do() -> Outcome:
-            node, stat = self._tree.look(parent, name)
+        def apply() -> ChangeResult:
+            node, stat = self._tree.lookup(parent, name)
             id = self._tree.identify(node)
             naming.remove(self._tree, parent, name, node, stat)
-            return (Removed(above, name, id), self._desk.time(parent)), b""
+            return (Removed(parent_id, name, id), self._context.mtime_change(parent)), b""
 
-        self._desk.change(unique, self._desk.within(parent), (Names(above),), do)
+        self._context.run_change(unique, self._context.replicator_in(parent), (TouchedDirectory(parent_id),), apply)
 
-    def rename(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def rename(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Over what is there."""
-        self._rename(unique, number, NUMBER.unpack_from(body)[0], 0, body[NUMBER.size :])
+        self._rename(unique, node_id, UINT64.unpack_from(body)[0], 0, body[UINT64.size :])
 
-    def rename_with(self, unique: int, number: int, body: memoryview, _user: int, _group: int) -> None:
+    def rename_with_flags(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """RENAME_NOREPLACE and RENAME_EXCHANGE."""
-        to, flags, _ = RENAME2_IN.unpack_from(body)
+        target_node_id, flags, _ = RENAME2_IN.unpack_from(body)
         if flags not in (0, kernel.NOREPLACE, kernel.EXCHANGE):
             raise OSError(errno.EINVAL, "not offered")
-        self._rename(unique, number, to, flags, body[RENAME2_IN.size :])
+        self._rename(unique, node_id, target_node_id, flags, body[RENAME2_IN.size :])
 
-    def _rename(self, unique: int, number: int, target: int, flags: int, names: memoryview) -> None:
-        parent, to = self._desk.node(number), self._desk.node(target)
-        name, new, _ = bytes(names).split(b"\0", 2)
-        self._refuse_reserved(to, new)
-        if self._desk.local(parent) != self._desk.local(to) or _special(parent, name) or _special(to, new):
+    def _rename(self, unique: int, node_id: int, target_node_id: int, flags: int, names: memoryview) -> None:
+        parent, new_parent = self._context.node(node_id), self._context.node(target_node_id)
+        name, new_name, _ = bytes(names).split(b"\0", 2)
+        self._refuse_reserved(new_parent, new_name)
+        if (
+            self._context.is_excluded(parent) != self._context.is_excluded(new_parent)
+            or _leads_to_excluded(parent, name)
+            or _leads_to_excluded(new_parent, new_name)
+        ):
             raise OSError(errno.EXDEV, "excluded")
-        above, below = self._tree.identify(parent), self._tree.identify(to)
+        parent_id, new_parent_id = self._tree.identify(parent), self._tree.identify(new_parent)
 
-        def do() -> Outcome:
-            node, _ = self._tree.look(parent, name)
-            id, over = self._tree.identify(node), b""
+        def apply() -> ChangeResult:
+            node, _ = self._tree.lookup(parent, name)
+            id, replaced_id = self._tree.identify(node), b""
             try:
-                there = self._tree.look(to, new)
-                over = self._tree.identify(there[0])
+                existing = self._tree.lookup(new_parent, new_name)
+                replaced_id = self._tree.identify(existing[0])
             except FileNotFoundError:
-                there = None
-            naming.rename(self._tree, (parent, name, node), (to, new, there), flags)
-            if over == id:
+                existing = None
+            naming.rename(self._tree, (parent, name, node), (new_parent, new_name, existing), flags)
+            if replaced_id == id:
                 return (), b""
             changes: tuple[Change, ...] = (
-                Renamed(above, name, below, new, id, over, flags == kernel.EXCHANGE),
-                self._desk.time(parent),
+                Renamed(parent_id, name, new_parent_id, new_name, id, replaced_id, flags == kernel.EXCHANGE),
+                self._context.mtime_change(parent),
             )
-            return changes if to is parent else (*changes, self._desk.time(to)), b""
+            return changes if new_parent is parent else (*changes, self._context.mtime_change(new_parent)), b""
 
-        touched: tuple[Names, ...] = (Names(above),) if to is parent else (Names(above), Names(below))
-        self._desk.change(unique, self._desk.within(parent), touched, do)
+        touched: tuple[TouchedDirectory, ...] = (
+            (TouchedDirectory(parent_id),)
+            if new_parent is parent
+            else (TouchedDirectory(parent_id), TouchedDirectory(new_parent_id))
+        )
+        self._context.run_change(unique, self._context.replicator_in(parent), touched, apply)
 
 
-def _special(parent: Node, name: bytes) -> bool:
+def _leads_to_excluded(parent: Node, name: bytes) -> bool:
     """Whether this is an excluded directory, or leads to one."""
     return isinstance(parent.inner, dict) and name in parent.inner
 
@@ -333,10 +354,10 @@ def _create_as(
     owner: tuple[int, int], umask: int, directory: int, name: bytes, mode: int, device: int, target: bytes
 ) -> None:
     """The kernel of the directory below decides on group, mode and access list, as it would without us."""
-    before = os.umask(umask)
-    kernel.become(*owner)
+    old_umask = os.umask(umask)
+    kernel.set_fs_identity(*owner)
     try:
         naming.create(directory, name, mode, device, target)
     finally:
-        kernel.become(0, 0)
-        os.umask(before)
+        kernel.set_fs_identity(0, 0)
+        os.umask(old_umask)

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from hasys.directories import kernel
 from hasys.directories.tree import DIRECTORY, Node, Tree
-from hasys.replication.port import Cannot
+from hasys.replication.port import ApplyError
 
 
 def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -> None:
@@ -21,19 +21,19 @@ def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -
         os.mknod(name, mode, device, dir_fd=directory)
 
 
-def undo(tree: Tree, parent: Node, name: bytes) -> None:
+def undo_create(tree: Tree, parent: Node, name: bytes) -> None:
     """What was made just now could not be finished."""
     with suppress(OSError):
-        remove(tree, parent, name, *tree.look(parent, name))
+        remove(tree, parent, name, *tree.lookup(parent, name))
 
 
 def remove(tree: Tree, parent: Node, name: bytes, node: Node, stat: os.stat_result) -> None:
     """A name, and with the last one the object."""
     tree.open(node)  # whoever uses it goes on having it
-    directory = node.kind == DIRECTORY
-    (os.rmdir if directory else os.unlink)(name, dir_fd=tree.open(parent))
-    tree.unnamed(node, parent, name, directory or stat.st_nlink == 1)
-    tree.drop(node)
+    is_dir = node.kind == DIRECTORY
+    (os.rmdir if is_dir else os.unlink)(name, dir_fd=tree.open(parent))
+    tree.remove_name(node, parent, name, is_dir or stat.st_nlink == 1)
+    tree.drop_if_unused(node)
 
 
 def rename(
@@ -43,33 +43,33 @@ def rename(
     flags: int,
 ) -> None:
     """What is at the new place, if anything, is gone; or at the old one, if they are exchanged."""
-    (parent, name, node), (to, new, there) = source, target
-    if there is not None:
-        tree.open(there[0])
-        if there[0].inode == node.inode:  # two names of one file: nothing happens
+    (parent, name, node), (new_parent, new_name, existing) = source, target
+    if existing is not None:
+        tree.open(existing[0])
+        if existing[0].inode == node.inode:  # two names of one file: nothing happens
             return
     if flags:
-        kernel.rename(tree.open(parent), name, tree.open(to), new, flags)
+        kernel.rename(tree.open(parent), name, tree.open(new_parent), new_name, flags)
     else:
-        os.rename(name, new, src_dir_fd=tree.open(parent), dst_dir_fd=tree.open(to))
-    if there is not None:
-        over, stat = there
+        os.rename(name, new_name, src_dir_fd=tree.open(parent), dst_dir_fd=tree.open(new_parent))
+    if existing is not None:
+        replaced, stat = existing
         if flags == kernel.EXCHANGE:
-            tree.moved(over, to, new, parent, name)
+            tree.move_name(replaced, new_parent, new_name, parent, name)
         else:
-            tree.unnamed(over, to, new, over.kind == DIRECTORY or stat.st_nlink == 1)
-            tree.drop(over)
-    tree.moved(node, parent, name, to, new)
-    tree.drop(node)
+            tree.remove_name(replaced, new_parent, new_name, replaced.kind == DIRECTORY or stat.st_nlink == 1)
+            tree.drop_if_unused(replaced)
+    tree.move_name(node, parent, name, new_parent, new_name)
+    tree.drop_if_unused(node)
 
 
-def proper(name: bytes) -> bytes:
-    """A name that an entry can have. Raises :class:`Cannot`."""
+def check_name(name: bytes) -> bytes:
+    """A name that an entry can have. Raises :class:`ApplyError`."""
     if not name or b"/" in name or b"\0" in name or name in (b".", b".."):
-        raise Cannot(f"{shown(name)} is no name")
+        raise ApplyError(f"{format_name(name)} is no name")
     return name
 
 
-def shown(name: bytes) -> str:
+def format_name(name: bytes) -> str:
     """For messages."""
     return repr(os.fsdecode(name))

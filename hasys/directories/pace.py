@@ -10,48 +10,50 @@ from __future__ import annotations
 import socket
 import struct
 
-QUEUE = 30_000
+MAX_QUEUE_DELAY_US = 30_000
 """Microseconds that its packets may stand behind each other."""
-LOOK = 0.5
+SAMPLE_SECONDS = 0.5
 """Seconds between two looks."""
-LEAST = 8_000
+MIN_RATE = 8_000
 """Bytes per second: so much goes out on any line."""
-LESS, MORE = 0.8, 1.1
-ANY = 0xFFFF_FFFF
+DECREASE_FACTOR, INCREASE_FACTOR = 0.8, 1.1
+UNLIMITED = 0xFFFF_FFFF
 _SO_MAX_PACING_RATE = 47
 """socket(7)."""
-_INFO = struct.Struct("=68xI48xQ16xII")
+_TCP_INFO = struct.Struct("=68xI48xQ16xII")
 """struct tcp_info (linux/tcp.h): tcpi_rtt, tcpi_bytes_acked, tcpi_notsent_bytes, tcpi_min_rtt (of five minutes)."""
 
 
-class Pace:
+class RateLimiter:
     """Of one connection."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.rate = ANY
+        self.rate = UNLIMITED
         """Bytes per second."""
         self._sock = sock
-        self._looked = 0.0
-        self._before = 0
+        self._sampled_at = 0.0
+        self._acked_before = 0
 
-    def look(self, now: float) -> None:
+    def adjust(self, now: float) -> None:
         """Called often. Raises OSError."""
-        took = now - self._looked
-        if took < LOOK:
+        elapsed = now - self._sampled_at
+        if elapsed < SAMPLE_SECONDS:
             return
-        rtt, acked, waits, alone = _INFO.unpack(self._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size))
-        arrived, self._looked, self._before = (acked - self._before) / took, now, acked
-        rate = paced(self.rate, arrived, rtt - alone, waits > 0)
+        rtt, acked, unsent, min_rtt = _TCP_INFO.unpack(
+            self._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        )
+        delivery_rate, self._sampled_at, self._acked_before = (acked - self._acked_before) / elapsed, now, acked
+        rate = next_rate(self.rate, delivery_rate, rtt - min_rtt, unsent > 0)
         if rate != self.rate:
             self.rate = rate
             self._sock.setsockopt(socket.SOL_SOCKET, _SO_MAX_PACING_RATE, rate)
 
 
-def paced(rate: int, arrived: float, queue: int, waits: bool) -> int:
-    """The next rate. ``arrived``: bytes per second since the last look; ``queue``: microseconds; ``waits``: there is
+def next_rate(rate: int, delivery_rate: float, queue_delay: int, has_backlog: bool) -> int:
+    """The next rate. ``delivery_rate``: bytes per second since the last look; ``queue_delay``: microseconds; ``has_backlog``: there is
     more to send than may go out."""
-    if not waits:
+    if not has_backlog:
         return rate
-    if queue > QUEUE:
-        return round(max(LEAST, arrived * LESS))
-    return min(ANY, round(rate * MORE))
+    if queue_delay > MAX_QUEUE_DELAY_US:
+        return round(max(MIN_RATE, delivery_rate * DECREASE_FACTOR))
+    return min(UNLIMITED, round(rate * INCREASE_FACTOR))

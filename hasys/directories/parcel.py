@@ -8,34 +8,34 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from hasys.directories.scribe import Scribe
+from hasys.directories.scribe import MetadataWriter
 from hasys.replication.messages import ToReceiver
-from hasys.replication.outside import Done
-from hasys.replication.wire import Frames, pack
+from hasys.replication.outside import Callback
+from hasys.replication.wire import FrameDecoder, pack
 
-_PIECE = 1 << 20
+_CHUNK_BYTES = 1 << 20
 """Bytes that are read together, and written between two looks at the room that is left."""
 
 
-class ParcelFile:
-    """Fits :class:`hasys.replication.outside.Parcel`. Until it is sealed it has another name."""
+class SpoolFile:
+    """Fits :class:`hasys.replication.outside.Spool`. Until it is sealed it has another name."""
 
-    def __init__(self, folder: int, name: str, scribe: Scribe, share: float, most: int) -> None:
-        """``folder``: descriptor of the copy's own directory; ``share``: of the free space, and no more than ``most``
+    def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:
+        """``dir_fd``: descriptor of the copy's own directory; ``share``: of the free space, and no more than ``max_bytes``
         bytes. Raises OSError."""
         self.size = 0
-        self._folder = folder
-        self._name, self._open_name = name, f"{name}.new"
-        self._scribe = scribe
-        self._share, self._most = share, most
-        self._looked = 0
+        self._dir_fd = dir_fd
+        self._name, self._temp_name = name, f"{name}.new"
+        self._writer = writer
+        self._share, self._max_bytes = share, max_bytes
+        self._checked_size = 0
         self._fd = -1
         with suppress(FileNotFoundError):
-            os.unlink(self._open_name, dir_fd=folder)  # nobody knows how much of it is on the disk
+            os.unlink(self._temp_name, dir_fd=dir_fd)  # nobody knows how much of it is on the disk
         with suppress(FileNotFoundError):
-            self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=folder)
+            self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
             self.size = os.fstat(self._fd).st_size
-        self.whole = self._fd >= 0
+        self.sealed = self._fd >= 0
 
     def close(self) -> None:
         """Of the descriptor; what was sealed stays."""
@@ -43,69 +43,69 @@ class ParcelFile:
             os.close(self._fd)
             self._fd = -1
 
-    def room(self) -> int:
+    def free_bytes(self) -> int:
         """See the port."""
-        disk = os.fstatvfs(self._folder)
+        disk = os.fstatvfs(self._dir_fd)
         free = disk.f_bavail * disk.f_frsize
-        return min(self._most, int(self._share * (free + self.size))) - self.size
+        return min(self._max_bytes, int(self._share * (free + self.size))) - self.size
 
     def add(self, message: ToReceiver) -> bool:
         """See the port."""
         try:
             if self._fd < 0:
                 flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
-                self._fd = os.open(self._open_name, flags, 0o600, dir_fd=self._folder)
+                self._fd = os.open(self._temp_name, flags, 0o600, dir_fd=self._dir_fd)
             parts = [memoryview(part) for part in pack(message)]
             while parts:
-                done = os.pwritev(self._fd, parts, self.size)
-                self.size += done
-                while parts and done >= len(parts[0]):
-                    done -= len(parts.pop(0))
+                count = os.pwritev(self._fd, parts, self.size)
+                self.size += count
+                while parts and count >= len(parts[0]):
+                    count -= len(parts.pop(0))
                 if parts:
-                    parts[0] = parts[0][done:]
+                    parts[0] = parts[0][count:]
         except OSError:  # the disk is full
             return False
-        if self.size - self._looked < _PIECE:
+        if self.size - self._checked_size < _CHUNK_BYTES:
             return True
-        self._looked = self.size
-        return self.room() >= 0
+        self._checked_size = self.size
+        return self.free_bytes() >= 0
 
     def read(self) -> Iterator[ToReceiver]:
         """See the port."""
-        frames, at = Frames(), 0
-        while at < self.size and self._fd >= 0:
-            room = frames.room(_PIECE)
-            size = os.preadv(self._fd, [room[:_PIECE]], at)
-            del room
+        decoder, offset = FrameDecoder(), 0
+        while offset < self.size and self._fd >= 0:
+            buffer = decoder.get_buffer(_CHUNK_BYTES)
+            size = os.preadv(self._fd, [buffer[:_CHUNK_BYTES]], offset)
+            del buffer
             if not size:
                 return
-            at += size
-            for _, message in frames.filled(size):
+            offset += size
+            for _, message in decoder.decode(size):
                 yield cast(ToReceiver, message)
 
-    def seal(self, then: Done) -> None:
+    def seal(self, on_done: Callback) -> None:
         """See the port."""
-        self.whole = True
-        self._scribe.do(lambda: partial(self._sync, self._fd), lambda _: then())
+        self.sealed = True
+        self._writer.submit(lambda: partial(self._sync, self._fd), lambda _: on_done())
 
     def _sync(self, fd: int) -> None:
         os.fsync(fd)
-        os.rename(self._open_name, self._name, src_dir_fd=self._folder, dst_dir_fd=self._folder)
-        os.fsync(self._folder)
+        os.rename(self._temp_name, self._name, src_dir_fd=self._dir_fd, dst_dir_fd=self._dir_fd)
+        os.fsync(self._dir_fd)
 
-    def clear(self, then: Done = lambda: None) -> None:
+    def clear(self, on_done: Callback = lambda: None) -> None:
         """See the port."""
         if self._fd < 0:
-            return then()
-        if not self.whole:
-            os.unlink(self._open_name, dir_fd=self._folder)
-        job = partial(self._remove, self._fd, self.whole)
-        self._fd, self.size, self._looked, self.whole = -1, 0, 0, False
-        return self._scribe.do(lambda: job, lambda _: then())
+            return on_done()
+        if not self.sealed:
+            os.unlink(self._temp_name, dir_fd=self._dir_fd)
+        job = partial(self._remove, self._fd, self.sealed)
+        self._fd, self.size, self._checked_size, self.sealed = -1, 0, 0, False
+        return self._writer.submit(lambda: job, lambda _: on_done())
 
-    def _remove(self, fd: int, was_whole: bool) -> None:
+    def _remove(self, fd: int, was_sealed: bool) -> None:
         """In the scribe's thread: it takes a while until the room of a large file is free."""
         os.close(fd)
-        if was_whole:
-            os.unlink(self._name, dir_fd=self._folder)
-            os.fsync(self._folder)
+        if was_sealed:
+            os.unlink(self._name, dir_fd=self._dir_fd)
+            os.fsync(self._dir_fd)

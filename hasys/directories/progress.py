@@ -7,80 +7,84 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.directories.notes import FOLDER
+from hasys.directories.notes import METADATA_DIR
 
-STEADY = 0.3
+SMOOTHING_WEIGHT = 0.3
 """Weight of the newest second in the rate."""
-FILE = 1 << 16
+FILE_COST_BYTES = 1 << 16
 """A small file takes as long as so many bytes of a large one."""
 
-MANY, SAMPLE = 100_000, 16
+MAX_EXACT_FILES, SAMPLE_INTERVAL = 100_000, 16
 """After so many files only one of some is asked for its size."""
 
 
 @dataclass(slots=True)
-class Size:
+class TreeSize:
     """Of all that lies in some directories."""
 
     size: int = 0
     files: int = 0
 
 
-class Progress:
+class ResyncProgress:
     """Of one join."""
 
     def __init__(self, now: float) -> None:
         """``now``: seconds of a clock that never jumps."""
-        self.whole: Size | None = None
+        self.total: TreeSize | None = None
         """None: it is not known how much there is."""
         self.rate = 0.0
         """Bytes a second."""
-        self._pace = 0.0
+        self._weighted_rate = 0.0
         """The same, with what each file takes."""
         self._done = (0, 0)
-        self._looked = self._moved = now
+        self._sampled_at = self._progressed_at = now
 
-    def look(self, size: int, files: int, now: float) -> None:
+    def update(self, size: int, files: int, now: float) -> None:
         """So much is done in all."""
-        passed = now - self._looked
-        if passed < 0.5:
+        elapsed = now - self._sampled_at
+        if elapsed < 0.5:
             return
-        rate, more = (size - self._done[0]) / passed, (files - self._done[1]) / passed
-        self.rate += (rate - self.rate) * (STEADY if self.rate else 1)
-        self._pace += (rate + FILE * more - self._pace) * (STEADY if self._pace else 1)
+        rate, file_rate = (size - self._done[0]) / elapsed, (files - self._done[1]) / elapsed
+        self.rate += (rate - self.rate) * (SMOOTHING_WEIGHT if self.rate else 1)
+        self._weighted_rate += (rate + FILE_COST_BYTES * file_rate - self._weighted_rate) * (
+            SMOOTHING_WEIGHT if self._weighted_rate else 1
+        )
         if (size, files) != self._done:
-            self._moved = now
-        self._done, self._looked = (size, files), now
+            self._progressed_at = now
+        self._done, self._sampled_at = (size, files), now
 
-    def left(self) -> Size:
+    def remaining(self) -> TreeSize:
         """Zeros: nobody knows."""
-        whole, (size, files) = self.whole, self._done
-        return Size(max(0, whole.size - size), max(0, whole.files - files)) if whole is not None else Size()
+        total, (size, files) = self.total, self._done
+        return TreeSize(max(0, total.size - size), max(0, total.files - files)) if total is not None else TreeSize()
 
-    def seconds(self) -> float:
+    def seconds_left(self) -> float:
         """Seconds until it is done; 0: nobody knows."""
-        left = self.left()
-        return (left.size + FILE * left.files) / self._pace if self._pace else 0.0
+        remaining = self.remaining()
+        return (
+            (remaining.size + FILE_COST_BYTES * remaining.files) / self._weighted_rate if self._weighted_rate else 0.0
+        )
 
-    def still(self, now: float) -> float:
+    def seconds_stalled(self, now: float) -> float:
         """Seconds without any progress."""
-        return now - self._moved
+        return now - self._progressed_at
 
 
-def measure(directories: Iterable[str]) -> Size:
+def measure_trees(directories: Iterable[str]) -> TreeSize:
     """Reads all directories, and no file: of very many it asks some for their size. For a thread."""
-    found, left = Size(), [(directory, True) for directory in directories]
-    while left:
-        directory, top = left.pop()
+    total, stack = TreeSize(), [(directory, True) for directory in directories]
+    while stack:
+        directory, is_root = stack.pop()
         with suppress(OSError), os.scandir(directory) as entries:  # it has gone meanwhile
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False):
-                    if not top or entry.name != FOLDER:
-                        left.append((entry.path, False))
+                    if not is_root or entry.name != METADATA_DIR:
+                        stack.append((entry.path, False))
                     continue
-                found.files += 1
-                each = 1 if found.files <= MANY else SAMPLE
-                if found.files % each == 0:
+                total.files += 1
+                weight = 1 if total.files <= MAX_EXACT_FILES else SAMPLE_INTERVAL
+                if total.files % weight == 0:
                     with suppress(OSError):
-                        found.size += each * entry.stat(follow_symlinks=False).st_size
-    return found
+                        total.size += weight * entry.stat(follow_symlinks=False).st_size
+    return total

@@ -11,23 +11,23 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories import custody, exposure, forms
-from hasys.files import private_folder, replace_file
+from hasys.files import ensure_private_directory, replace_file
 
 
 def record_paths(run_dir: Path, group: str, paths: Iterable[str]) -> None:
     """Record where the group's worker may have mounted something. Raises ``OSError``."""
     file = run_dir / "directories" / f"{group}.paths"
-    private_folder(file.parent)
-    replace_file(file, forms.written(sorted(paths)))
+    ensure_private_directory(file.parent)
+    replace_file(file, forms.encode(sorted(paths)))
 
 
 def recorded_paths(run_dir: Path) -> Mapping[str, tuple[str, ...]]:
     """Return the recorded paths by group."""
-    found = {}
+    paths = {}
     for file in (run_dir / "directories").glob("*.paths"):
-        with suppress(OSError, forms.BadForm):
-            found[file.stem] = forms.read(tuple[str, ...], file.read_bytes())
-    return found
+        with suppress(OSError, forms.DecodeError):
+            paths[file.stem] = forms.decode(tuple[str, ...], file.read_bytes())
+    return paths
 
 
 def unmount_all(run_dir: Path) -> None:
@@ -36,4 +36,4 @@ def unmount_all(run_dir: Path) -> None:
         custody.release(run_dir, group, paths)
         for path in paths:
             with suppress(OSError):
-                exposure.uncover(path)
+                exposure.unmount(path)

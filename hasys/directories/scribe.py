@@ -7,46 +7,46 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from hasys.fuse.loop import Loop
+from hasys.fuse.loop import EventLoop
 
 T = TypeVar("T")
 
 
-class Scribe:
+class MetadataWriter:
     """Nothing is written after something failed: the life of the copy is over."""
 
-    def __init__(self, loop: Loop, failed: Callable[[str], None]) -> None:
+    def __init__(self, loop: EventLoop, on_failed: Callable[[str], None]) -> None:
         self._loop = loop
-        self._failed = failed
+        self._on_failed = on_failed
         self._jobs: deque[tuple[Callable[[], Callable[[], Any]], Callable[[Any], None]]] = deque()
         self._busy = False
         self._broken = False
 
-    def do(self, turn: Callable[[], Callable[[], T]], then: Callable[[T], None]) -> None:
-        """When its turn comes, ``turn`` says in the loop what the thread is to write. That may raise OSError; ``then``
+    def submit(self, prepare: Callable[[], Callable[[], T]], on_done: Callable[[T], None]) -> None:
+        """When its turn comes, ``prepare`` says in the loop what the thread is to write. That may raise OSError; ``on_done``
         hears in the loop what it returned."""
-        self._jobs.append((turn, then))
-        self._next()
+        self._jobs.append((prepare, on_done))
+        self._start_next()
 
-    def _next(self) -> None:
+    def _start_next(self) -> None:
         if self._busy or self._broken or not self._jobs:
             return
-        turn, then = self._jobs.popleft()
+        prepare, on_done = self._jobs.popleft()
         self._busy = True
-        self._loop.work(partial(_tried, turn()), partial(self._done, then))
+        self._loop.run_in_thread(partial(_run_job, prepare()), partial(self._on_job_done, on_done))
 
-    def _done(self, then: Callable[[Any], None], result: tuple[Any, str]) -> None:
+    def _on_job_done(self, on_done: Callable[[Any], None], result: tuple[Any, str]) -> None:
         self._busy = False
         value, error = result
         if error:
             self._broken = True
-            self._failed(error)
+            self._on_failed(error)
         else:
-            then(value)
-            self._next()
+            on_done(value)
+            self._start_next()
 
 
-def _tried(job: Callable[[], Any]) -> tuple[Any, str]:
+def _run_job(job: Callable[[], Any]) -> tuple[Any, str]:
     try:
         return job(), ""
     except OSError as e:

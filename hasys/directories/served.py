@@ -8,58 +8,68 @@ from functools import partial
 
 from hasys import fastpath
 from hasys.directories import kernel
-from hasys.directories.attributes import AttributesOf
-from hasys.directories.bound import Bound
-from hasys.directories.contents import Contents
-from hasys.directories.desk import Desk
-from hasys.directories.disk import Disk
-from hasys.directories.handles import Handles, Inodes
-from hasys.directories.names import NamesIn
-from hasys.fuse.connection import Connection
-from hasys.fuse.loop import Loop
-from hasys.fuse.mount import mount, read_ahead
+from hasys.directories.attributes import AttributeHandlers
+from hasys.directories.bound import CacheLimiter
+from hasys.directories.contents import FileHandlers
+from hasys.directories.desk import RequestContext
+from hasys.directories.disk import DiskStore
+from hasys.directories.handles import LocalInodeNumbers, StableInodeNumbers
+from hasys.directories.names import NamespaceHandlers
+from hasys.fuse.connection import FuseConnection
+from hasys.fuse.loop import EventLoop
+from hasys.fuse.mount import mount, raise_read_ahead
 from hasys.fuse.protocol import STATFS_OUT, Op
-from hasys.replication.port import Others
-from hasys.replication.writer import Writer
+from hasys.replication.port import Replicator
+from hasys.replication.writer import Primary
 
 
-class Served:
+class FuseFileSystem:
     """One mount, from its beginning to its end. A writer that begins anew makes another one."""
 
     def __init__(
         self,
         path: str,
-        disk: Disk,
-        others: Others,
-        loop: Loop,
-        ended: Callable[[], None],
-        failed: Callable[[str], bool] = lambda _why: False,
+        disk: DiskStore,
+        replicator: Replicator,
+        loop: EventLoop,
+        on_ended: Callable[[], None],
+        on_disk_error: Callable[[str], bool] = lambda _reason: False,
         name: str = "hasys",
-        lasting: bool = False,
+        stable_inodes: bool = False,
     ) -> None:
         """Mounted when this returns; requests wait until the loop runs.
 
-        ``ended``: it was unmounted or aborted. ``failed`` hears of an error of this disk; True: another copy takes
-        over, so nobody is answered. ``lasting``: files have the same numbers on every copy, for an NFS server.
+        ``on_ended``: it was unmounted or aborted. ``on_disk_error`` hears of an error of this disk; True: another copy takes
+        over, so nobody is answered. ``stable_inodes``: files have the same numbers on every copy, for an NFS server.
         """
         self._tree = disk.tree
         self._loop = loop
-        self._ended = ended
+        self._on_ended = on_ended
         root = disk.tree.root.file
         assert root is not None
-        kernel.act_for_others()
-        self.connection = Connection(mount(path, root, name), self._end)
-        self.connection.begun = partial(read_ahead, path)
-        numbers = Handles(disk.tree, loop) if lasting else Inodes(disk.tree)
-        desk = Desk(disk, others, self.connection, failed, numbers)
-        for part in (NamesIn(desk, Bound(desk, loop)), AttributesOf(desk), Contents(desk, loop)):
-            self.connection.handlers.update(part.handlers)
-        self.connection.handlers[Op.STATFS] = self._statistics
+        kernel.enable_impersonation()
+        self.connection = FuseConnection(mount(path, root, name), self._on_unmounted)
+        self.connection.on_initialized = partial(raise_read_ahead, path)
+        inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
+        context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
+        for group in (
+            NamespaceHandlers(context, CacheLimiter(context, loop)),
+            AttributeHandlers(context),
+            FileHandlers(context, loop),
+        ):
+            self.connection.handlers.update(group.handlers)
+        self.connection.handlers[Op.STATFS] = self._statfs
         ready = self.connection.ready
-        if isinstance(others, Writer) and not fastpath.MISSING:
-            syncs = loop.syncs if isinstance(loop.syncs, fastpath.native.Syncs) else None
-            ready = fastpath.native.Requests(
-                self.connection, numbers.nodes, disk.written, others, others.stream, others.pending, syncs
+        if isinstance(replicator, Primary) and not fastpath.DISABLED_REASON:
+            syncs = loop.syncs if isinstance(loop.syncs, fastpath.extension.Syncs) else None
+            ready = fastpath.extension.Requests(
+                self.connection,
+                inode_numbers.nodes,
+                disk.written,
+                replicator,
+                replicator.stream,
+                replicator.pending,
+                syncs,
             ).ready
         loop.watch(self.connection.fd, ready)
 
@@ -68,11 +78,11 @@ class Served:
         self._loop.unwatch(self.connection.fd)
         self.connection.close()
 
-    def _end(self) -> None:
+    def _on_unmounted(self) -> None:
         self.close()
-        self._ended()
+        self._on_ended()
 
-    def _statistics(self, unique: int, _number: int, _body: memoryview, _user: int, _group: int) -> None:
+    def _statfs(self, unique: int, _node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
         s = os.fstatvfs(self._tree.open(self._tree.root))
         self.connection.answer(
             unique,

@@ -15,16 +15,16 @@ from typing import Any, TypeAlias
 from hasys.directories import forms
 from hasys.model.copyset import Change, CopySet, Notes
 
-MAX_LINE = 1 << 20
+MAX_LINE_BYTES = 1 << 20
 """Bytes."""
 
 
-def talk_socket(run_dir: Path, group: str) -> Path:
+def control_socket(run_dir: Path, group: str) -> Path:
     """Where a group's worker listens for the agent."""
     return run_dir / "directories" / f"{group}.sock"
 
 
-def door_socket(run_dir: Path, group: str) -> Path:
+def handoff_socket(run_dir: Path, group: str) -> Path:
     """Where it takes connections of other nodes, one a datagram (:mod:`.door`)."""
     return run_dir / "directories" / f"{group}.door"
 
@@ -108,14 +108,14 @@ class Write:
     won: bool = False
     """See :attr:`hasys.model.copyset.Begin.won`."""
 
-    def is_refused(self, node: str, notes: Notes | None) -> bool:
+    def is_refused(self, node: str, metadata: Notes | None) -> bool:
         """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""
-        return notes is not None and notes.modified and not (self.on_oath or self.copies.is_chosen(node))
+        return metadata is not None and metadata.modified and not (self.on_oath or self.copies.is_chosen(node))
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """To the :class:`Ask` of that number; the fields are those of :class:`hasys.replication.outside.Answer`."""
+    """To the :class:`Ask` of that number; the fields are those of :class:`hasys.replication.outside.StoreResponse`."""
 
     number: int
     copies: CopySet | None = None
@@ -235,9 +235,9 @@ ToWorker: TypeAlias = Settings | Write | Answer | End | Compare | Hold | GoOn
 ToAgent: TypeAlias = State | Ask | Event
 
 
-def line(message: ToWorker | ToAgent) -> bytes:
+def encode_line(message: ToWorker | ToAgent) -> bytes:
     """With its end."""
-    return forms.written(message) + b"\n"
+    return forms.encode(message) + b"\n"
 
 
 class Lines:
@@ -251,6 +251,6 @@ class Lines:
     def feed(self, data: bytes) -> list[Any]:
         """Those that are complete now. Raises :class:`.forms.BadForm`."""
         *lines, self._rest = (self._rest + data).split(b"\n")
-        if len(self._rest) > MAX_LINE:
-            raise forms.BadForm(f"a line of more than {MAX_LINE} bytes")
-        return [forms.read(self._kind, line) for line in lines]
+        if len(self._rest) > MAX_LINE_BYTES:
+            raise forms.DecodeError(f"a line of more than {MAX_LINE_BYTES} bytes")
+        return [forms.decode(self._kind, line) for line in lines]

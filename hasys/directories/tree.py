@@ -16,36 +16,36 @@ from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
 from hasys.directories import kernel
-from hasys.replication.changes import ROOT, Id
-from hasys.replication.ids import found
+from hasys.replication.changes import ROOT, ObjectId
+from hasys.replication.ids import preexisting_id
 
-HIDDEN = b".hasys"
-OWN = frozenset({HIDDEN, b"lost+found"})
+METADATA_NAME = b".hasys"
+RESERVED_NAMES = frozenset({METADATA_NAME, b"lost+found"})
 """In the root: what belongs to the copy itself, or to its file system. Nobody sees it, no other copy gets it."""
-MARK = "trusted.hasys.id"
-DIRECTORY, FILE, LINK = modes.S_IFDIR >> 12, modes.S_IFREG >> 12, modes.S_IFLNK >> 12
+ID_XATTR = "trusted.hasys.id"
+DIRECTORY, FILE, SYMLINK = modes.S_IFDIR >> 12, modes.S_IFREG >> 12, modes.S_IFLNK >> 12
 
-LACKS = {b"security.capability": 1, b"system.posix_acl_access": 2, b"system.posix_acl_default": 4}
+ABSENT_XATTR_BITS = {b"security.capability": 1, b"system.posix_acl_access": 2, b"system.posix_acl_default": 4}
 
-_FLAGS = {DIRECTORY: os.O_RDONLY | os.O_DIRECTORY, FILE: os.O_RDWR}
-_READ_ONLY = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
+_OPEN_FLAGS = {DIRECTORY: os.O_RDONLY | os.O_DIRECTORY, FILE: os.O_RDWR}
+_READ_ONLY_ERRNOS = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
 
 
-class _Word:
+class _ExclusionMarker:
     """One of two words for :attr:`Node.inner`."""
 
 
-TOP, INSIDE = _Word(), _Word()
+EXCLUDED_ROOT, EXCLUDED = _ExclusionMarker(), _ExclusionMarker()
 """An excluded directory, and what lies in one."""
-Inner: TypeAlias = "dict[bytes, Inner] | _Word | None"
+Exclusion: TypeAlias = "dict[bytes, Exclusion] | _ExclusionMarker | None"
 
 
 class Node:
     """An object that somebody may name."""
 
-    __slots__ = ("file", "id", "inner", "inode", "kind", "lacks", "lookups", "name", "parent", "uses")
+    __slots__ = ("absent_xattrs", "file", "id", "inner", "inode", "kind", "lookups", "name", "parent", "refs")
 
-    def __init__(self, inode: int, kind: int, parent: Node | None, name: bytes, inner: Inner) -> None:
+    def __init__(self, inode: int, kind: int, parent: Node | None, name: bytes, inner: Exclusion) -> None:
         self.inode: Final = inode
         self.kind: Final = kind
         """The type, as in a directory's entry."""
@@ -56,58 +56,58 @@ class Node:
         self.inner = inner
         """How it lies to excluded directories: a dict has the names that lead to some."""
         self.file: int | None = None
-        self.id: Id | None = None
-        self.lacks = 0
+        self.id: ObjectId | None = None
+        self.absent_xattrs = 0
         """Extended attributes that it does not have, of those that the kernel asks for all the time: bits of LACKS."""
         self.lookups = 0
         """What the kernel knows."""
-        self.uses = 0
+        self.refs = 0
         """What else may name it: what lies in it, and other copies."""
 
 
 class Tree:
     """All calls come from one thread."""
 
-    def __init__(self, directory: int, exclude: Iterable[bytes] = (), id: Id = ROOT) -> None:
+    def __init__(self, directory: int, exclude: Iterable[bytes] = (), id: ObjectId = ROOT) -> None:
         """``exclude``: paths of directories that stay local, from the root on."""
         stat = os.fstat(directory)
         self.device = stat.st_dev
-        self.root = Node(stat.st_ino, DIRECTORY, None, b"", _inner(exclude))
-        self.root.file, self.root.id, self.root.uses = directory, id, 1
+        self.root = Node(stat.st_ino, DIRECTORY, None, b"", _build_exclusions(exclude))
+        self.root.file, self.root.id, self.root.refs = directory, id, 1
         self.nodes = {stat.st_ino: self.root}
         self.ids = {id: self.root}
-        self.birth = 0
+        self.birth_time = 0
         """Of this copy: objects of no other one have its marks."""
-        self.closing: Callable[[Node, int], bool] = lambda _node, _fd: False
+        self.on_close: Callable[[Node, int], bool] = lambda _node, _fd: False
         """Asked before a descriptor is closed; True: it is taken over."""
-        self.dropped: Callable[[Node], None] = lambda _node: None
+        self.on_dropped: Callable[[Node], None] = lambda _node: None
         """Hears of each object that nobody needs any more."""
-        self._names: dict[Node, set[tuple[Node, bytes]]] = {}
+        self._hard_links: dict[Node, set[tuple[Node, bytes]]] = {}
         """Of objects that have several, as far as they were seen."""
         self._opened: dict[Node, None] = {}
         self._recent: deque[Node] = deque(maxlen=8)
-        self._limit = min(4096, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4)
+        self._max_open = min(4096, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4)
 
     # ---- finding ----
 
-    def look(self, parent: Node, name: bytes) -> tuple[Node, os.stat_result]:
+    def lookup(self, parent: Node, name: bytes) -> tuple[Node, os.stat_result]:
         """What has this name. Raises FileNotFoundError."""
-        if name in OWN and parent is self.root:
+        if name in RESERVED_NAMES and parent is self.root:
             raise _error(errno.ENOENT)
         directory = parent.file if parent.file is not None else self.open(parent)
         stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         node = self.nodes.get(stat.st_ino)
-        if node is not None and not node.lookups and not node.uses:
-            self.drop(node)  # nobody named it after all
+        if node is not None and not node.lookups and not node.refs:
+            self.drop_if_unused(node)  # nobody named it after all
             node = None
         if node is None:
             if stat.st_dev != self.device:
                 raise _error(errno.EXDEV)
-            node = Node(stat.st_ino, stat.st_mode >> 12, parent, name, _below(parent.inner, name))
-            parent.uses += 1
+            node = Node(stat.st_ino, stat.st_mode >> 12, parent, name, _child_exclusion(parent.inner, name))
+            parent.refs += 1
             self.nodes[stat.st_ino] = node
         elif (node.parent is not parent or node.name != name) and node is not self.root:
-            self.named(node, parent, name)
+            self.add_name(node, parent, name)
         return node, stat
 
     def stat(self, node: Node) -> os.stat_result:
@@ -121,30 +121,30 @@ class Tree:
     def open(self, node: Node) -> int:
         """A descriptor that lasts until the next call: of a file to read and write, of the rest to name it."""
         self._recent.append(node)
-        way = []
-        above = node
-        while above.file is None:
-            if above.parent is None:
+        unopened = []
+        ancestor = node
+        while ancestor.file is None:
+            if ancestor.parent is None:
                 raise _error(errno.ESTALE)
-            way.append(above)
-            above = above.parent
-        for each in reversed(way):
-            assert above.file is not None
-            assert each.name is not None
-            each.file = _open(above.file, each.name, each.kind)
-            self._opened[each] = None
-            above = each
-        if len(self._opened) > self._limit:
-            self._close_some()
+            unopened.append(ancestor)
+            ancestor = ancestor.parent
+        for child in reversed(unopened):
+            assert ancestor.file is not None
+            assert child.name is not None
+            child.file = _open(ancestor.file, child.name, child.kind)
+            self._opened[child] = None
+            ancestor = child
+        if len(self._opened) > self._max_open:
+            self._close_oldest()
         assert node.file is not None
         return node.file
 
-    def reach(self, node: Node) -> int | bytes:
+    def fd_or_path(self, node: Node) -> int | bytes:
         """For calls that take a descriptor or a path, and follow links."""
         fd = self.open(node)
-        return fd if node.kind in _FLAGS else b"/proc/self/fd/%d" % fd
+        return fd if node.kind in _OPEN_FLAGS else b"/proc/self/fd/%d" % fd
 
-    def identify(self, node: Node) -> Id:
+    def identify(self, node: Node) -> ObjectId:
         """Its id; what nobody gave one gets it."""
         if node.id is not None:
             return node.id
@@ -153,84 +153,84 @@ class Tree:
         else:
             path, follow = b"/proc/self/fd/%d" % self.open(node), True
         try:
-            id = os.getxattr(path, MARK, follow_symlinks=follow)
+            id = os.getxattr(path, ID_XATTR, follow_symlinks=follow)
         except OSError as error:
             if error.errno != errno.ENODATA:
                 raise
             id = b""
-        id, seal = id[: len(ROOT)], id[len(ROOT) :]
-        if seal != self.seal(node.inode) or self.ids.get(id, node) is not node:
-            id = found(os.urandom(11))
-            kernel.set_mark(path, MARK, self.mark(node, id), follow)
+        id, suffix = id[: len(ROOT)], id[len(ROOT) :]
+        if suffix != self.id_suffix(node.inode) or self.ids.get(id, node) is not node:
+            id = preexisting_id(os.urandom(11))
+            kernel.set_private_xattr(path, ID_XATTR, self.id_xattr_value(node, id), follow)
         node.id = id
         self.ids[id] = node
         return id
 
-    def mark(self, node: Node, id: Id) -> bytes:
+    def id_xattr_value(self, node: Node, id: ObjectId) -> bytes:
         """What marks an object with this id. `cp -a` and backups bring it to others: there it means nothing."""
-        return id + self.seal(node.inode)
+        return id + self.id_suffix(node.inode)
 
-    def seal(self, inode: int) -> bytes:
+    def id_suffix(self, inode: int) -> bytes:
         """Ends its mark."""
-        return (inode ^ self.birth).to_bytes(8, "big")
+        return (inode ^ self.birth_time).to_bytes(8, "big")
 
-    def search(self, node: Node) -> None:
+    def find_other_name(self, node: Node) -> None:
         """Another name of a file that lost the one by which we knew it: rare, and as long as it takes."""
         directories = [self.root]
         while directories:
             directory = directories.pop()
-            directory.uses += 1
-            for inode, _, kind, name in list(kernel.names(self.open(directory), 0, 0)):
+            directory.refs += 1
+            for inode, _, kind, name in list(kernel.read_directory(self.open(directory), 0, 0)):
                 if inode == node.inode:
-                    self.look(directory, name)
-                elif kind == DIRECTORY and name not in (b".", b"..", *OWN):
-                    directories.append(self.look(directory, name)[0])
-            self.let(directory)
+                    self.lookup(directory, name)
+                elif kind == DIRECTORY and name not in (b".", b"..", *RESERVED_NAMES):
+                    directories.append(self.lookup(directory, name)[0])
+            self.unref(directory)
             if node.parent is not None:
                 break
         for directory in directories:
-            self.drop(directory)
+            self.drop_if_unused(directory)
 
     # ---- names that come and go ----
 
-    def named(self, node: Node, parent: Node, name: bytes) -> None:
+    def add_name(self, node: Node, parent: Node, name: bytes) -> None:
         """It has this name, too."""
         if node.parent is None:
             node.parent, node.name = parent, name
-            parent.uses += 1
+            parent.refs += 1
             self._opened[node] = None
             return
         assert node.name is not None
-        names = self._names.setdefault(node, {(node.parent, node.name)})
+        names = self._hard_links.setdefault(node, {(node.parent, node.name)})
         if (parent, name) not in names:
             names.add((parent, name))
-            parent.uses += 1
+            parent.refs += 1
 
-    def unnamed(self, node: Node, parent: Node, name: bytes, last: bool) -> None:
+    def remove_name(self, node: Node, parent: Node, name: bytes, is_last: bool) -> None:
         """This name is gone. Whoever still uses the object goes on having it, since :meth:`open` was called before."""
-        names = self._names.get(node)
+        names = self._hard_links.get(node)
         if names is not None:
             names.discard((parent, name))
             if len(names) < 2:
-                del self._names[node]
+                del self._hard_links[node]
         if node.parent is parent and node.name == name:
             if names:
                 node.parent, node.name = next(iter(names))
             else:
-                node.parent, node.name = None, None if last else b""
+                node.parent, node.name = None, None if is_last else b""
                 self._opened.pop(node, None)  # it stays open: nothing else leads to it
-        self.let(parent)
+        self.unref(parent)
 
-    def moved(self, node: Node, parent: Node, name: bytes, to: Node, new: bytes) -> None:
+    def move_name(self, node: Node, parent: Node, name: bytes, new_parent: Node, new_name: bytes) -> None:
         """Renamed, with all that lies in it."""
-        to.uses += 1
-        names = self._names.get(node)
+        new_parent.refs += 1
+        names = self._hard_links.get(node)
         if names is not None:
             names.discard((parent, name))
-            names.add((to, new))
+            names.add((new_parent, new_name))
         if node.parent is parent and node.name == name:
-            node.parent, node.name = to, new
-        self.let(parent)
+            node.parent, node.name = new_parent, new_name
+        self.unref(parent)
 
     def detach(self, top: Node) -> None:
         """Treat every known name below a directory as removed, because the directory is about to leave the tree.
@@ -240,88 +240,90 @@ class Tree:
         """
         children: dict[Node, list[tuple[Node, Node, bytes]]] = {}
         for node in self.nodes.values():
-            for parent, name in self._names.get(node) or ((node.parent, node.name),):
+            for parent, name in self._hard_links.get(node) or ((node.parent, node.name),):
                 if parent is not None and name is not None:
                     children.setdefault(parent, []).append((node, parent, name))
-        below = list(children.get(top, ()))
-        for node, _, _ in below:  # the list grows while it is read
-            below.extend(children.get(node, ()))
-        for node, parent, name in reversed(below):
+        descendants = list(children.get(top, ()))
+        for node, _, _ in descendants:  # the list grows while it is read
+            descendants.extend(children.get(node, ()))
+        for node, parent, name in reversed(descendants):
             if self.nodes.get(node.inode) is node:
                 links = os.fstat(self.open(node)).st_nlink
-                self.unnamed(node, parent, name, node.kind == DIRECTORY or links == 1)
-                self.drop(node)
+                self.remove_name(node, parent, name, node.kind == DIRECTORY or links == 1)
+                self.drop_if_unused(node)
 
     # ---- who needs it ----
 
-    def let(self, node: Node) -> None:
+    def unref(self, node: Node) -> None:
         """One use less."""
-        node.uses -= 1
-        self.drop(node)
+        node.refs -= 1
+        self.drop_if_unused(node)
 
-    def drop(self, node: Node) -> None:
+    def drop_if_unused(self, node: Node) -> None:
         """Forgets it if nobody needs it, and what lay above it for its sake alone."""
-        while not node.uses and not node.lookups and node.inode in self.nodes:
+        while not node.refs and not node.lookups and node.inode in self.nodes:
             del self.nodes[node.inode]
-            self.dropped(node)
+            self.on_dropped(node)
             if node.id is not None:
                 self.ids.pop(node.id, None)
             self._opened.pop(node, None)
             self._close(node)
-            for parent, name in self._names.pop(node, ()):
+            for parent, name in self._hard_links.pop(node, ()):
                 if parent is not node.parent or name != node.name:
-                    self.let(parent)
+                    self.unref(parent)
             if node.parent is None:
                 return
             node = node.parent
-            node.uses -= 1
+            node.refs -= 1
 
-    def _close_some(self) -> None:
+    def _close_oldest(self) -> None:
         """The half that was opened first, but for what the present call may use."""
-        for node in [one for one in list(self._opened)[: self._limit // 2] if one not in self._recent]:
+        for node in [
+            candidate for candidate in list(self._opened)[: self._max_open // 2] if candidate not in self._recent
+        ]:
             del self._opened[node]
             self._close(node)
 
     def _close(self, node: Node) -> None:
         if node.file is not None:
-            if not self.closing(node, node.file):
+            if not self.on_close(node, node.file):
                 os.close(node.file)
             node.file = None
 
 
 def _open(directory: int, name: bytes, kind: int) -> int:
     try:
-        return kernel.open_beneath(directory, name, _FLAGS.get(kind, os.O_PATH))
+        return kernel.open_beneath(directory, name, _OPEN_FLAGS.get(kind, os.O_PATH))
     except OSError as error:
-        if kind != FILE or error.errno not in _READ_ONLY:
+        if kind != FILE or error.errno not in _READ_ONLY_ERRNOS:
             raise
         fd = kernel.open_beneath(directory, name, os.O_RDONLY)
-        if error.errno != errno.EPERM or not kernel.unlock(fd):
+        if error.errno != errno.EPERM or not kernel.clear_immutable(fd):
             return fd
         os.close(fd)
         return kernel.open_beneath(directory, name, os.O_RDWR)
 
 
-def _inner(exclude: Iterable[bytes]) -> Inner:
-    ways: dict[bytes, Inner] = {}
+def _build_exclusions(exclude: Iterable[bytes]) -> Exclusion:
+    root: dict[bytes, Exclusion] = {}
     for path in exclude:
-        *above, last = path.split(b"/")
-        at = ways
-        for name in above:
-            below = at.setdefault(name, {})
-            if not isinstance(below, dict):
+        *parents, last = path.split(b"/")
+        level = root
+        for name in parents:
+            child = level.setdefault(name, {})
+            if not isinstance(child, dict):
                 break  # it lies in another excluded one
-            at = below
+            level = child
         else:
-            at[last] = TOP
-    return ways or None
+            level[last] = EXCLUDED_ROOT
+    return root or None
 
 
-def _below(inner: Inner, name: bytes) -> Inner:
+def _child_exclusion(inner: Exclusion, name: bytes) -> Exclusion:
     if inner is None:
         return None
-    return inner.get(name) if isinstance(inner, dict) else INSIDE
+    return inner.get(name) if isinstance(inner, dict) else EXCLUDED
 
 
-def _error(number: int) -> OSError:
-    return OSError(number, os.strerror(number))
+def _error(code: int) -> OSError:
+    return OSError(code, os.strerror(code))

@@ -19,10 +19,10 @@ from zlib import crc32
 from hasys import procfs
 from hasys.directories import life
 
-SECOND = 10**9
-INTERVAL = 0.2
+SECOND_NS = 10**9
+INTERVAL_SECONDS = 0.2
 """Seconds between two updates of the watermark."""
-FINISH_TIMEOUT = 3.0
+FINISH_TIMEOUT_SECONDS = 3.0
 """Seconds that an ending worker waits for its final watermark. A busy disk can delay it by a journal commit."""
 _ATTRIBUTE = "trusted.hasys.watermark"
 _FORMAT = Struct(">qqI?")
@@ -57,7 +57,7 @@ class Boot:
 def current_boot() -> Boot:
     """Describe the current boot. In a container, that is the start of the container."""
     ticks, now = procfs.started_at(1) or 0, time.time_ns()
-    start = now - time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ticks * SECOND // os.sysconf("SC_CLK_TCK")
+    start = now - time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ticks * SECOND_NS // os.sysconf("SC_CLK_TCK")
     return Boot(crc32(f"{procfs.boot_id()} {ticks}".encode()) or 1, start, _creation_of_run() or start, now)
 
 
@@ -67,7 +67,7 @@ def _creation_of_run() -> int:
         if os.path.ismount("/run"):
             run = os.open("/run", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                return life.birth(run, "")
+                return life.birth_time(run, "")
             finally:
                 os.close(run)
     return 0
@@ -120,10 +120,10 @@ class Heartbeat:
         if self._thread.is_alive() and not self._stopped.is_set():
             self._final = True
             self._stopped.set()
-            self._thread.join(FINISH_TIMEOUT)
+            self._thread.join(FINISH_TIMEOUT_SECONDS)
 
     def _run(self) -> None:
-        while not self._stopped.wait(INTERVAL):
+        while not self._stopped.wait(INTERVAL_SECONDS):
             self._advance()
         if self._final:
             self._advance(final=True)

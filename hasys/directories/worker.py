@@ -18,26 +18,26 @@ from typing import TypeVar
 
 from hasys import fastpath
 from hasys.directories import exposure, kept, talk
-from hasys.directories.agent import Agent, listening
-from hasys.directories.disk import BROKEN
-from hasys.directories.holding import Holding
+from hasys.directories.agent import AgentChannel, bind_private_socket
+from hasys.directories.disk import DISK_FAILURE_ERRNOS
+from hasys.directories.holding import OpenReplica
 from hasys.directories.inspection import Finding
-from hasys.directories.links import Link, Signs, Unreached, accept
-from hasys.directories.mounts import Mounts
-from hasys.directories.secured import Secured, Short
-from hasys.directories.talk import Role, Settings, State, ToWorker, door_socket, talk_socket
-from hasys.directories.writing import Writing
-from hasys.fuse.loop import Loop
+from hasys.directories.links import ConnectError, KeepaliveSender, TlsLink, accept
+from hasys.directories.mounts import MountWatcher
+from hasys.directories.secured import FastPathHooks, TlsSocket
+from hasys.directories.talk import Role, Settings, State, ToWorker, control_socket, handoff_socket
+from hasys.directories.writing import PrimaryRole
+from hasys.fuse.loop import EventLoop
 from hasys.model.errors import Refused
 from hasys.replication.receiver import Receiver
 
-AGAIN = 1.0
+OPEN_RETRY_SECONDS = 1.0
 """Seconds until a copy that could not be used is tried again."""
-REPORT = 1.0
+REPORT_INTERVAL_SECONDS = 1.0
 """Seconds between two looks at what the agent should know."""
-REGISTER_AGAIN = 30.0
+REGISTER_RETRY_SECONDS = 30.0
 """Seconds until a failed update of the quarantine index is retried."""
-SLOW_INSPECTION = 2.0
+SLOW_INSPECTION_SECONDS = 2.0
 """Seconds after which the status shows that the replica is being inspected."""
 
 T = TypeVar("T")
@@ -49,349 +49,366 @@ class Worker:
     def __init__(self, run_dir: Path, group: str) -> None:
         """Hold the group's lock first."""
         self._run_dir = run_dir
-        self._loop = Loop()
-        self._agent = Agent(self._loop, talk_socket(run_dir, group), self._heard)
-        self._door = listening(door_socket(run_dir, group), socket.SOCK_DGRAM)
-        self._loop.watch(self._door.fileno(), lambda _: self._let_in())
+        self._loop = EventLoop()
+        self._agent = AgentChannel(self._loop, control_socket(run_dir, group), self._on_agent_message)
+        self._handoff_socket = bind_private_socket(handoff_socket(run_dir, group), socket.SOCK_DGRAM)
+        self._loop.watch(self._handoff_socket.fileno(), lambda _: self._on_handoff())
         self._settings: Settings | None = None
-        self._holding: Holding | None = None
+        self._opened: OpenReplica | None = None
         self._receiver: Receiver | None = None
-        self._writing: Writing | None = None
-        self._signs: Signs | None = None
-        self._trouble = ""
+        self._primary: PrimaryRole | None = None
+        self._keepalives: KeepaliveSender | None = None
+        self._error = ""
         self._finding: Finding | None = None
-        self._wanted: tuple[talk.Directory, ...] = ()
+        self._configured_directories: tuple[talk.Directory, ...] = ()
         """As the agent said last; the copy that is held may have others."""
-        self._differs = False
+        self._layout_mismatch = False
         """The writer has other directories than this copy."""
-        self._mounts = Mounts(self._loop, self._look_at_views)
-        self._order: talk.Write | None = None
+        self._mount_watcher = MountWatcher(self._loop, self._check_views)
+        self._deferred_start: talk.Write | None = None
         """It has to wait until a round is the copy's state."""
-        self._held = False
+        self._frozen = False
         """The copy was still until the agent said something."""
-        self._said: State | None = None
-        self._status = 0
-        self._over = False
-        if fastpath.MISSING:
-            note(f"the fast path is not used: {fastpath.MISSING}")
-        self._report()
+        self._last_state: State | None = None
+        self._exit_status = 0
+        self._exiting = False
+        if fastpath.DISABLED_REASON:
+            log(f"the fast path is not used: {fastpath.DISABLED_REASON}")
+        self._tick()
 
     def run(self) -> int:
         """0: it was told to end, and has."""
         self._loop.run()
-        if self._holding is not None and not self._status:
-            self._holding.custody.finish()
-        return self._status
+        if self._opened is not None and not self._exit_status:
+            self._opened.write_tracker.finish()
+        return self._exit_status
 
     # ------------------------------------------------------------ the agent
-    def _heard(self, message: ToWorker) -> None:
-        if self._held:
-            self._held = False
-            self._agent.say(
+    def _on_agent_message(self, message: ToWorker) -> None:
+        if self._frozen:
+            self._frozen = False
+            self._agent.send(
                 talk.Event("GoesOn", "" if isinstance(message, talk.GoOn) else "the group changed meanwhile")
             )
         match message:
             case talk.Settings():
-                self._set(message)
+                self._configure(message)
             case talk.Write():
-                self._write(message)
+                self._become_primary(message)
             case talk.Answer():
-                self._agent.answered(message)
-            case talk.Compare() if self._writing is not None:
-                self._writing.compare()
+                self._agent.on_response(message)
+            case talk.Compare() if self._primary is not None:
+                self._primary.verify()
             case talk.Hold():
-                self._hold_still(message.seconds)
-            case talk.End(to):
-                self._end_orderly(to)
-        self._tell()
+                self._freeze(message.seconds)
+            case talk.End(handover_node):
+                self._shut_down(handover_node)
+        self._report_state()
 
-    def _hold_still(self, seconds: float) -> None:
+    def _freeze(self, seconds: float) -> None:
         """For somebody who clones the copy. A writer waits meanwhile; signs of life come from another thread."""
-        if self._receiver is None or self._writing is not None or self._receiver.over:
-            self._agent.say(talk.Event("GoesOn", "the copy does not follow another one"))
+        if self._receiver is None or self._primary is not None or self._receiver.stop_reason:
+            self._agent.send(talk.Event("GoesOn", "the copy does not follow another one"))
             return
-        if self._receiver.behind is not None and self._receiver.behind.busy:
-            self._agent.say(talk.Event("GoesOn", "its next state is being made"))
+        if self._receiver.async_receiver is not None and self._receiver.async_receiver.is_applying:
+            self._agent.send(talk.Event("GoesOn", "its next state is being made"))
             return
-        self._agent.say(talk.Event("Holds", ""))
-        if self._agent.is_silent(seconds):
-            self._agent.say(talk.Event("GoesOn", f"it took more than {seconds:g} s"))
+        self._agent.send(talk.Event("Holds", ""))
+        if self._agent.wait_times_out(seconds):
+            self._agent.send(talk.Event("GoesOn", f"it took more than {seconds:g} s"))
         else:
-            self._held = True
+            self._frozen = True
 
-    def _report(self) -> None:
-        if self._receiver is not None and self._receiver.behind is not None:
-            self._receiver.behind.retry()
-            self._catch_up()
-            self._remember_state()
-        self._tell()
-        self._loop.later(REPORT, self._report)
+    def _tick(self) -> None:
+        if self._receiver is not None and self._receiver.async_receiver is not None:
+            self._receiver.async_receiver.retry()
+            self._apply_batch()
+            self._record_lag()
+        self._report_state()
+        self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
 
-    def _remember_state(self) -> None:
+    def _record_lag(self) -> None:
         """For the day on which the other site is lost: nobody else may be there to say it."""
-        holding, behind = self._holding, self._receiver.behind if self._receiver is not None else None
-        if holding is not None and behind is not None and not behind.busy:
-            holding.remember_state()
+        opened, async_receiver = self._opened, self._receiver.async_receiver if self._receiver is not None else None
+        if opened is not None and async_receiver is not None and not async_receiver.is_applying:
+            opened.record_lag()
 
-    def _catch_up(self) -> None:
+    def _apply_batch(self) -> None:
         """A copy at another site makes its next state, piece by piece."""
         receiver = self._receiver
-        if receiver is None or receiver.behind is None or self._writing is not None or receiver.over:
+        if receiver is None or receiver.async_receiver is None or self._primary is not None or receiver.stop_reason:
             return
         if receiver.work():
-            self._loop.soon(self._catch_up)
-        elif self._order is not None and not receiver.behind.busy:
-            order, self._order = self._order, None
-            self._write(order)
+            self._loop.call_soon(self._apply_batch)
+        elif self._deferred_start is not None and not receiver.async_receiver.is_applying:
+            request, self._deferred_start = self._deferred_start, None
+            self._become_primary(request)
 
-    def _tell(self) -> None:
+    def _report_state(self) -> None:
         """What the agent should know, if it is not what was said last."""
-        if self._holding is not None:
-            self._holding.remember()
-        state = self._state()
-        if state != self._said:
-            self._said = state
-            self._agent.say(state)
+        if self._opened is not None:
+            self._opened.write_marker()
+        state = self._build_state()
+        if state != self._last_state:
+            self._last_state = state
+            self._agent.send(state)
 
-    def _state(self) -> State:
-        holding, writing = self._holding, self._writing
-        if holding is None or self._receiver is None:
-            return State(Role.IDLE, trouble=self._trouble)
-        notes = holding.notes.notes if holding.notes.known else None
-        held = holding.settings.directories
-        if writing is None:
-            late = self._receiver.behind.trouble if self._receiver.behind else ""
-            trouble = self._trouble or (late and f"the last round from the other site waits: {late}")
-            if notes is not None and notes.modified and not notes.joining:
-                trouble = trouble or _modified(holding.settings, self._finding)
-            return State(Role.RECEIVING, holding.copy.life, notes, trouble, directories=held)
-        copies, nodes = writing.standing()
-        trouble, listed = self._trouble or writing.trouble, writing.listed()
-        return State(writing.role, holding.copy.life, notes, trouble, copies, nodes, held, listed)
+    def _build_state(self) -> State:
+        opened, primary = self._opened, self._primary
+        if opened is None or self._receiver is None:
+            return State(Role.IDLE, trouble=self._error)
+        metadata = opened.metadata_file.metadata if opened.metadata_file.initialized else None
+        directories = opened.settings.directories
+        if primary is None:
+            apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""
+            error = self._error or (apply_error and f"the last round from the other site waits: {apply_error}")
+            if metadata is not None and metadata.modified and not metadata.joining:
+                error = error or _describe_modified(opened.settings, self._finding)
+            return State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
+        in_sync_set, nodes = primary.status()
+        error, record_count = self._error or primary.error, primary.logged_record_count()
+        return State(
+            primary.role, opened.replica.incarnation, metadata, error, in_sync_set, nodes, directories, record_count
+        )
 
     # ------------------------------------------------------------ the copy
-    def _set(self, settings: Settings) -> None:
+    def _configure(self, settings: Settings) -> None:
         """The same again comes from each new agent."""
-        is_first, self._said = self._settings is None, None
-        self._wanted = settings.directories
-        if self._holding is not None:  # the next worker takes others
-            self._holding.forest.shown(one.name for one in settings.directories)
-            settings = replace(settings, directories=self._holding.settings.directories)
+        is_first, self._last_state = self._settings is None, None
+        self._configured_directories = settings.directories
+        if self._opened is not None:  # the next worker takes others
+            self._opened.virtual_root.set_visible(directory.name for directory in settings.directories)
+            settings = replace(settings, directories=self._opened.settings.directories)
         self._settings = settings
-        self._agent.repeat()
+        self._agent.resend_requests()
         if is_first:  # Otherwise the replica is held, or a retry is scheduled and will use these settings.
-            self._hold()
-        elif self._writing is not None:
-            self._writing.configure(settings)
-        self._look_at_writer()
+            self._open_replica()
+        elif self._primary is not None:
+            self._primary.configure(settings)
+        self._exit_if_layout_changed()
 
-    def _differ(self) -> None:
-        self._differs = True
-        self._loop.soon(self._look_at_writer)
+    def _on_layout_mismatch(self) -> None:
+        self._layout_mismatch = True
+        self._loop.call_soon(self._exit_if_layout_changed)
 
-    def _look_at_writer(self) -> None:
+    def _exit_if_layout_changed(self) -> None:
         """It began with other directories: so does the next worker, if the agent knows of others."""
-        held = self._holding
-        if self._differs and self._writing is None and held is not None and held.settings.directories != self._wanted:
-            self._end_orderly()
+        opened = self._opened
+        if (
+            self._layout_mismatch
+            and self._primary is None
+            and opened is not None
+            and opened.settings.directories != self._configured_directories
+        ):
+            self._shut_down()
 
-    def _hold(self) -> None:
+    def _open_replica(self) -> None:
         """Take the copy; until that works it is tried again and again."""
         settings = self._settings
         if self._receiver is not None or settings is None:
             return
         try:
-            if self._holding is None:
-                self._holding = Holding(settings, self._loop, self._run_dir, self._failed, self._differ)
+            if self._opened is None:
+                self._opened = OpenReplica(
+                    settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
+                )
             for directory in settings.directories:
-                exposure.show(directory.path, directory.hidden)
+                exposure.mount_view(directory.path, directory.hidden)
         except (Refused, OSError) as e:
-            self._retry(e)
+            self._retry_open(e)
             return
-        self._mounts.begin()
-        holding = self._holding
-        if holding.custody.is_doubtful:
-            self._loop.later(SLOW_INSPECTION, self._show_inspection)
-            self._in_thread(holding.custody.inspect, partial(self._inspected, holding))
+        self._mount_watcher.begin()
+        opened = self._opened
+        if opened.write_tracker.needs_inspection:
+            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._show_inspection)
+            self._in_thread(opened.write_tracker.inspect, partial(self._on_inspected, opened))
         else:
-            self._inspected(holding, None)
+            self._on_inspected(opened, None)
 
-    def _retry(self, error: Refused | OSError) -> None:
+    def _retry_open(self, error: Refused | OSError) -> None:
         assert self._settings is not None
-        paths = " and ".join(one.path for one in self._settings.directories)
-        self._trouble = str(error) if isinstance(error, Refused) else f"the disk of {paths}: {_mended(error)}"
-        self._loop.later(AGAIN, self._hold)
+        paths = " and ".join(directory.path for directory in self._settings.directories)
+        self._error = (
+            str(error) if isinstance(error, Refused) else f"the disk of {paths}: {_describe_disk_error(error)}"
+        )
+        self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
 
-    def _in_thread(self, job: Callable[[], T], then: Callable[[T], None]) -> None:
+    def _in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run one step of taking the replica. If it fails, taking the replica is retried."""
 
         def attempt() -> Callable[[], None]:
             try:
-                return partial(then, job())
+                return partial(on_done, job())
             except (Refused, OSError) as e:
-                return partial(self._retry, e)
+                return partial(self._retry_open, e)
 
-        self._loop.work(attempt, lambda proceed: None if self._over else proceed())
+        self._loop.run_in_thread(attempt, lambda proceed: None if self._exiting else proceed())
 
     def _show_inspection(self) -> None:
-        if self._receiver is None and not self._trouble:
-            self._trouble = "hasys is checking whether files changed while it was not running"
-            self._tell()
+        if self._receiver is None and not self._error:
+            self._error = "hasys is checking whether files changed while it was not running"
+            self._report_state()
 
-    def _inspected(self, holding: Holding, finding: Finding | None) -> None:
+    def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
         """Record a finding durably. Only then may the watermark pass it."""
-        resume = partial(self._in_thread, holding.custody.resume, lambda _: self._receive(holding))
+        resume = partial(self._in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened))
         if finding is None:
             return resume()
         self._finding = finding
-        if not holding.notes.notes.released:  # After a group was deleted, its files are meant to be ordinary ones.
-            self._agent.say(talk.Event("ReplicaModified", str(finding)))
+        if (
+            not opened.metadata_file.metadata.released
+        ):  # After a group was deleted, its files are meant to be ordinary ones.
+            self._agent.send(talk.Event("ReplicaModified", str(finding)))
         try:
-            return holding.invalidate(finding, resume)
+            return opened.invalidate(finding, resume)
         except OSError as e:
-            return self._retry(e)
+            return self._retry_open(e)
 
-    def _receive(self, holding: Holding) -> None:
-        self._look_at_views()  # The view may have disappeared during the inspection.
-        if self._over:
+    def _start_receiving(self, opened: OpenReplica) -> None:
+        self._check_views()  # The view may have disappeared during the inspection.
+        if self._exiting:
             return
-        holding.custody.confirm()
-        self._trouble = ""
-        self._receiver = Receiver(holding.copy, self._lost, holding.collected())
-        self._receiver.kept = self._kept
-        self._signs = Signs(holding.settings.loss_timeout, holding.disks_below())
-        self._remember_state()
-        self._register_kept()
-        self._tell()
+        opened.write_tracker.mark_protected()
+        self._error = ""
+        self._receiver = Receiver(opened.replica, self._on_replica_lost, opened.incoming_spool())
+        self._receiver.on_backup = self._on_backup
+        self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
+        self._record_lag()
+        self._register_backups()
+        self._report_state()
 
-    def _register_kept(self) -> None:
-        if self._holding is not None:
-            register = partial(kept.register, self._holding.settings, self._holding.roots)
-            self._loop.work(register, self._registered)
+    def _register_backups(self) -> None:
+        if self._opened is not None:
+            register = partial(kept.register_backups, self._opened.settings, self._opened.roots)
+            self._loop.run_in_thread(register, self._on_registered)
 
-    def _registered(self, error: str) -> None:
+    def _on_registered(self, error: str) -> None:
         if error:
-            note(f"files that were set aside are not in the quarantine index yet: {error}")
-            self._loop.later(REGISTER_AGAIN, self._register_kept)
+            log(f"files that were set aside are not in the quarantine index yet: {error}")
+            self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
 
-    def _kept(self, folders: Sequence[str]) -> None:
+    def _on_backup(self, backups: Sequence[str]) -> None:
         """A join has set aside what only this copy had: somebody may want it."""
-        held = self._holding
-        paths = {one.name: one.path for one in held.settings.directories} if held is not None else {}
-        found = [(paths.get(name, name), folder) for name, _, folder in (one.partition("/") for one in folders)]
-        self._agent.say(talk.Event("FilesSetAside", " and ".join(f"{path}/{folder}" for path, folder in found)))
-        self._register_kept()
+        opened = self._opened
+        paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
+        resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
+        self._agent.send(talk.Event("FilesSetAside", " and ".join(f"{path}/{backup}" for path, backup in resolved)))
+        self._register_backups()
 
-    def _look_at_views(self) -> None:
+    def _check_views(self) -> None:
         """Nobody else may write to a copy that follows."""
-        if self._writing is not None or self._holding is None or self._over:
+        if self._primary is not None or self._opened is None or self._exiting:
             return
-        held = self._holding.settings.directories
-        if gone := [one for one in held if not exposure.is_shown(one.path, one.hidden)]:
-            self._holding.distrust()
-            for one in gone:
+        directories = self._opened.settings.directories
+        if broken := [
+            directory for directory in directories if not exposure.is_view_intact(directory.path, directory.hidden)
+        ]:
+            self._opened.mark_untrusted()
+            for directory in broken:
                 with suppress(OSError):  # the next worker says what is wrong
-                    exposure.restore(one.path, one.hidden)
-            paths = " and ".join(one.path for one in gone)
-            why = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
+                    exposure.restore_view(directory.path, directory.hidden)
+            paths = " and ".join(directory.path for directory in broken)
+            reason = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
             if self._receiver is not None:
-                self._receiver.failed(why)
+                self._receiver.on_failed(reason)
             else:
-                self._lost(why)
+                self._on_replica_lost(reason)
 
-    def _failed(self, why: str) -> None:
+    def _on_disk_failed(self, reason: str) -> None:
         """The disk: what was not written back may be gone."""
-        if self._holding is not None:
-            self._holding.life.end()
-        if self._writing is not None:
-            self._writing.failed(why)
+        if self._opened is not None:
+            self._opened.incarnation.end()
+        if self._primary is not None:
+            self._primary.on_failed(reason)
         elif self._receiver is not None:
-            self._receiver.failed(why)
+            self._receiver.on_failed(reason)
         else:
-            self._lost(why)
+            self._on_replica_lost(reason)
 
-    def _lost(self, why: str) -> None:
+    def _on_replica_lost(self, reason: str) -> None:
         """This copy's life is over; the next worker begins another one."""
-        if self._writing is None:
-            self._finish(1, f"the copy on this node has failed: {why}")
+        if self._primary is None:
+            self._exit(1, f"the copy on this node has failed: {reason}")
 
     # ------------------------------------------------------------ links of writers elsewhere
-    def _let_in(self) -> None:
-        _, descriptors, _, _ = socket.recv_fds(self._door, 16, 1)
+    def _on_handoff(self) -> None:
+        _, descriptors, _, _ = socket.recv_fds(self._handoff_socket, 16, 1)
         for descriptor in descriptors:
             sock = socket.socket(fileno=descriptor)
             settings = self._settings
-            if settings is None or self._receiver is None or self._receiver.over:
+            if settings is None or self._receiver is None or self._receiver.stop_reason:
                 sock.close()
             else:
-                self._loop.work(partial(_accepted, sock, settings), self._accepted)
+                self._loop.run_in_thread(partial(_handshake, sock, settings), self._on_handshake_done)
 
-    def _accepted(self, found: Secured | str) -> None:
+    def _on_handshake_done(self, result: TlsSocket | str) -> None:
         receiver = self._receiver
-        if isinstance(found, str):
-            note(f"a connection was refused: {found}")
-        elif receiver is None or receiver.over:
-            found.close()
+        if isinstance(result, str):
+            log(f"a connection was refused: {result}")
+        elif receiver is None or receiver.stop_reason:
+            result.close()
         else:
-            assert self._holding is not None
-            files = tuple((disk.tree.ids, disk.written) for disk in self._holding.disks.values())
-            short = Short(files, receiver.direct)
-            link = Link(self._loop, found, receiver.received, receiver.rest, self._broken, short=short)
-            if self._signs is not None:
-                self._signs.links = (*(one for one in self._signs.links if one.open), link)
-            receiver.connected(link)
+            assert self._opened is not None
+            files = tuple((disk.tree.ids, disk.written) for disk in self._opened.disks.values())
+            hooks = FastPathHooks(files, receiver.fast_path_session)
+            link = TlsLink(
+                self._loop, result, receiver.on_message, receiver.on_idle, self._on_disconnected, hooks=hooks
+            )
+            if self._keepalives is not None:
+                self._keepalives.links = (*(existing for existing in self._keepalives.links if existing.open), link)
+            receiver.on_connected(link)
 
-    def _broken(self, link: Link, why: str) -> None:
+    def _on_disconnected(self, link: TlsLink, reason: str) -> None:
         if self._receiver is not None:
-            self._receiver.broken(link)
+            self._receiver.on_disconnected(link)
 
     # ------------------------------------------------------------ writing
-    def _write(self, order: talk.Write) -> None:
-        holding, receiver = self._holding, self._receiver
-        if holding is None or receiver is None or self._writing is not None:
+    def _become_primary(self, request: talk.Write) -> None:
+        opened, receiver = self._opened, self._receiver
+        if opened is None or receiver is None or self._primary is not None:
             return  # the state says why
-        if not holding.notes.known and order.copies.members.get(holding.copy.node):
-            self._trouble = "there is no copy here, though the cluster knows of one: mount its disk"
+        if not opened.metadata_file.initialized and request.copies.members.get(opened.replica.node):
+            self._error = "there is no copy here, though the cluster knows of one: mount its disk"
             return
-        if order.is_refused(holding.copy.node, holding.notes.notes):
+        if request.is_refused(opened.replica.node, opened.metadata_file.metadata):
             return  # The state says why.
-        if receiver.behind is not None and receiver.behind.busy:
-            self._order = order
+        if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
+            self._deferred_start = request
             return
-        receiver.end(f"{holding.copy.node} writes from now on")
-        receiver.keep_leftovers()
+        receiver.stop(f"{opened.replica.node} writes from now on")
+        receiver.back_up_staged()
         assert self._settings is not None
-        self._writing = Writing(self._settings, holding, self._loop, self._agent, self._finish, self._tell)
-        self._writing.begin(order)
+        self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
+        self._primary.begin(request)
 
-    def _end_orderly(self, to: str = "") -> None:
-        if self._writing is not None:
-            self._writing.end(to)
+    def _shut_down(self, handover_node: str = "") -> None:
+        if self._primary is not None:
+            self._primary.shut_down(handover_node)
         else:
             if self._receiver is not None:
-                self._receiver.end("the worker ends")
-            self._finish(0, "")
+                self._receiver.stop("the worker ends")
+            self._exit(0, "")
 
-    def _finish(self, status: int, why: str) -> None:
+    def _exit(self, status: int, reason: str) -> None:
         """The process ends after this turn."""
-        if self._over:
+        if self._exiting:
             return
-        self._over, self._status = True, status
-        if why:
-            note(why)
-            self._agent.say(talk.Event("DirectoriesEnded", why, self._settings.node if self._settings else ""))
+        self._exiting, self._exit_status = True, status
+        if reason:
+            log(reason)
+            self._agent.send(talk.Event("DirectoriesEnded", reason, self._settings.node if self._settings else ""))
         self._loop.stop()
 
 
-def _accepted(sock: socket.socket, settings: Settings) -> Secured | str:
+def _handshake(sock: socket.socket, settings: Settings) -> TlsSocket | str:
     """In a thread."""
     try:
         return accept(sock, settings, [node for node, peer in settings.peers.items() if peer.may_write])
-    except Unreached as e:
+    except ConnectError as e:
         return str(e)
 
 
-def _modified(settings: Settings, finding: Finding | None) -> str:
+def _describe_modified(settings: Settings, finding: Finding | None) -> str:
     """Explain why a modified replica does not serve."""
     return (
         f"{finding or 'files changed while hasys did not protect them'}; it is resynced when the group runs on another "
@@ -399,13 +416,13 @@ def _modified(settings: Settings, finding: Finding | None) -> str:
     )
 
 
-def _mended(error: OSError) -> str:
+def _describe_disk_error(error: OSError) -> str:
     """What is wrong with a disk, and what to do."""
-    how = ": unmount it, check it with fsck, and mount it again" if error.errno in BROKEN else ""
-    return f"{error.strerror}{how}"
+    remedy = ": unmount it, check it with fsck, and mount it again" if error.errno in DISK_FAILURE_ERRNOS else ""
+    return f"{error.strerror}{remedy}"
 
 
-def note(text: str) -> None:
+def log(text: str) -> None:
     """For the log."""
     sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
     sys.stderr.flush()

@@ -10,346 +10,375 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.directories import exposure
-from hasys.directories.agent import Agent
-from hasys.directories.disk import DISK
-from hasys.directories.holding import Holding
-from hasys.directories.links import Link, Unreached, dial
-from hasys.directories.parcel import ParcelFile
-from hasys.directories.progress import Progress, Size, measure
-from hasys.directories.secured import Secured, Short
-from hasys.directories.served import Served
+from hasys.directories.agent import AgentChannel
+from hasys.directories.disk import DISK_ERROR_PREFIX
+from hasys.directories.holding import OpenReplica
+from hasys.directories.links import ConnectError, TlsLink, dial
+from hasys.directories.parcel import SpoolFile
+from hasys.directories.progress import ResyncProgress, TreeSize, measure_trees
+from hasys.directories.secured import FastPathHooks, TlsSocket
+from hasys.directories.served import FuseFileSystem
 from hasys.directories.talk import Event, Peer, Role, Settings, Standing, Write
 from hasys.fuse import mount
-from hasys.fuse.loop import Loop
+from hasys.fuse.loop import EventLoop
 from hasys.model.copyset import CopySet
-from hasys.model.timing import show
-from hasys.replication.look import SAME
-from hasys.replication.messages import ToWriter
-from hasys.replication.peer import Limits, State
-from hasys.replication.writer import Writer
+from hasys.model.timing import format_seconds
+from hasys.replication.look import VERIFIED_SUFFIX
+from hasys.replication.messages import ToPrimary
+from hasys.replication.peer import PeerState, ReplicationLimits
+from hasys.replication.writer import Primary
 
-OLD = 600.0
+OUTDATED_SECONDS = 600.0
 """Seconds after which the last whole state of a copy at another site is too old for nobody to be told."""
-TICK = 0.25
+TICK_SECONDS = 0.25
 """Seconds."""
-SHARE = 2
+APP_TIME_FACTOR = 2
 """The application has so much more time than the joins, if it needs it."""
-BACKOFF_FIRST, BACKOFF_LAST = 0.1, 2.0
+MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.1, 2.0
 
 
-class Writing:
+class PrimaryRole:
     """From the order to write to the end of the process."""
 
     def __init__(
         self,
         settings: Settings,
-        holding: Holding,
-        loop: Loop,
-        agent: Agent,
-        finish: Callable[[int, str], None],
-        changed: Callable[[], None],
+        opened: OpenReplica,
+        loop: EventLoop,
+        agent: AgentChannel,
+        exit_process: Callable[[int, str], None],
+        on_state_changed: Callable[[], None],
     ) -> None:
-        """``finish`` ends the process; ``changed``: the agent should hear of it."""
+        """``exit_process`` ends the process; ``on_state_changed``: the agent should hear of it."""
         self.settings = settings
         self.role = Role.BEGINNING
-        self.trouble = ""
-        self._holding = holding
+        self.error = ""
+        self._opened = opened
         self._loop = loop
         self._agent = agent
-        self._finish = finish
-        self._changed = changed
+        self._exit = exit_process
+        self._on_state_changed = on_state_changed
         nodes, limits = (settings.node, *settings.peers), _limits(settings)
-        self._writer = Writer(holding.copy, agent, nodes, os.urandom, self._ended, self._told, limits, time.time_ns)
-        self._parcels: dict[str, ParcelFile] = {}
+        self._primary = Primary(
+            opened.replica, agent, nodes, os.urandom, self._on_ended, self._on_event, limits, time.time_ns
+        )
+        self._spools: dict[str, SpoolFile] = {}
         """Of rounds for copies at another site."""
-        self._settle_far()
-        self._to = ""
-        self._old: set[str] = set()
+        self._configure_remote()
+        self._handover_node = ""
+        self._outdated: set[str] = set()
         """Of these copies that was told."""
-        self._began = time.time()
-        self._served: list[Served] = []
-        self._links: dict[str, Link] = {}
-        self._pauses: dict[str, float] = {}
-        self._worked = False
-        self._changes = 0, 0.0
+        self._started_at = time.time()
+        self._file_systems: list[FuseFileSystem] = []
+        self._links: dict[str, TlsLink] = {}
+        self._redial_delays: dict[str, float] = {}
+        self._work_scheduled = False
+        self._last_change = 0, 0.0
         """How many the application had made when that changed last, and when it did."""
-        self._compared = time.monotonic() - holding.compared()
+        self._verified_at = time.monotonic() - opened.seconds_since_verification()
         """When everything was compared last, or the first turn for it came nearer."""
-        self._since: dict[str, tuple[bool, float]] = {}
-        self._why: dict[str, str] = {}
-        self._progress: dict[str, Progress] = {}
+        self._membership_since: dict[str, tuple[bool, float]] = {}
+        self._connection_errors: dict[str, str] = {}
+        self._progress: dict[str, ResyncProgress] = {}
 
     def configure(self, settings: Settings) -> None:
         """Nodes may have come, gone, or moved."""
-        earlier, self.settings = self.settings, settings
-        self._writer.settle((settings.node, *settings.peers), _limits(settings))
-        self._settle_far()
-        for node in earlier.peers.keys() - settings.peers.keys():
+        previous, self.settings = self.settings, settings
+        self._primary.configure((settings.node, *settings.peers), _limits(settings))
+        self._configure_remote()
+        for node in previous.peers.keys() - settings.peers.keys():
             if node in self._links:
                 self._links[node].close("it is no node of the group any more")
-                self._writer.broken(node, self._links[node])
-            self._writer.absent(node)
+                self._primary.on_disconnected(node, self._links[node])
+            self._primary.mark_dead(node)
         if self.role == Role.WRITING:
-            for node in settings.peers.keys() - earlier.peers.keys():
+            for node in settings.peers.keys() - previous.peers.keys():
                 self._dial(node, settings.peers[node])
 
-    def _settle_far(self) -> None:
-        far = {node for node, peer in self.settings.peers.items() if peer.far}
-        for node in far - self._parcels.keys():
-            self._parcels[node] = self._holding.packed(node)
-            self._parcels[node].clear()
-        self._parcels = {node: parcel for node, parcel in self._parcels.items() if node in far}
-        self._writer.settle_far(self._parcels)
+    def _configure_remote(self) -> None:
+        remote = {node for node, peer in self.settings.peers.items() if peer.far}
+        for node in remote - self._spools.keys():
+            self._spools[node] = self._opened.outgoing_spool(node)
+            self._spools[node].clear()
+        self._spools = {node: spool for node, spool in self._spools.items() if node in remote}
+        self._primary.configure_remote(self._spools)
 
-    def begin(self, order: Write) -> None:
+    def begin(self, request: Write) -> None:
         """Ask the store; then mount, and dial the others."""
-        begun = partial(self._begun, order.absent)
-        self._writer.begin(order.copies, order.epoch, begun, order.on_oath, order.keeps, order.won)
+        on_started = partial(self._on_started, request.absent)
+        self._primary.begin(request.copies, request.epoch, on_started, request.on_oath, request.keeps, request.won)
         self._tick()
 
-    def _begun(self, absent: Sequence[str]) -> None:
-        holding = self._holding
+    def _on_started(self, absent: Sequence[str]) -> None:
+        opened = self._opened
         try:
-            holding.remember()
+            opened.write_marker()
             for directory in self.settings.directories:
-                exposure.uncover(directory.path, keep=True)
-                self._served.append(
-                    Served(
+                exposure.unmount(directory.path, keep_view=True)
+                self._file_systems.append(
+                    FuseFileSystem(
                         directory.path,
-                        holding.disks[directory.name],
-                        self._writer,
+                        opened.disks[directory.name],
+                        self._primary,
                         self._loop,
-                        self._unmounted,
-                        self._disk_failed,
+                        self._on_unmounted,
+                        self._on_disk_error,
                         f"hasys:{self.settings.group}",
                         directory.exported,
                     )
                 )
         except OSError as e:
-            self._ended(f"the directories cannot be mounted: {e}")
+            self._on_ended(f"the directories cannot be mounted: {e}")
             return
         self.role = Role.WRITING
         for node in absent:
-            self._writer.absent(node)
+            self._primary.mark_dead(node)
         for node, peer in self.settings.peers.items():
             self._dial(node, peer)
-        self._changed()
+        self._on_state_changed()
 
     # ------------------------------------------------------------ the end
-    def end(self, to: str = "") -> None:
-        """Unmount, make all copies equal, end. Said again while a program uses the directory. ``to``: see
+    def shut_down(self, handover_node: str = "") -> None:
+        """Unmount, make all copies equal, end. Said again while a program uses the directory. ``handover_node``: see
         :class:`talk.End`."""
-        self._to = to
+        self._handover_node = handover_node
         if self.role == Role.WRITING:
             self.role = Role.ENDING
-            self._loop.work(partial(_unmount, [d.path for d in self.settings.directories]), self._let_go)
+            self._loop.run_in_thread(
+                partial(_unmount, [directory.path for directory in self.settings.directories]), self._on_unmount_done
+            )
 
-    def _let_go(self, busy: str) -> None:
-        self.trouble = busy
-        if busy:
+    def _on_unmount_done(self, error: str) -> None:
+        self.error = error
+        if error:
             self.role = Role.WRITING
         else:
-            self._writer.stop(lambda: self._finish(0, ""), self._to)
-        self._changed()
+            self._primary.stop(lambda: self._exit(0, ""), self._handover_node)
+        self._on_state_changed()
 
-    def compare(self) -> None:
+    def verify(self) -> None:
         """Everything, with all copies that are in step."""
-        self._compared = time.monotonic()
-        self._writer.look()
+        self._verified_at = time.monotonic()
+        self._primary.verify()
         self._work()
 
-    def failed(self, why: str) -> None:
+    def on_failed(self, reason: str) -> None:
         """This node's disk."""
-        self._writer.failed(why)
+        self._primary.on_failed(reason)
 
-    def _disk_failed(self, why: str) -> bool:
+    def _on_disk_error(self, reason: str) -> bool:
         """Another whole copy takes over, if there is one; else the application hears of it."""
-        if len(self._writer.agreement.copies.members) == 1:
+        if len(self._primary.in_sync_set.record.members) == 1:
             return False
-        self._holding.life.end()
-        self._writer.failed(why)
+        self._opened.incarnation.end()
+        self._primary.on_failed(reason)
         return True
 
-    def _unmounted(self) -> None:
+    def _on_unmounted(self) -> None:
         if self.role != Role.ENDING:
-            self._ended("somebody unmounted the directory")
+            self._on_ended("somebody unmounted the directory")
 
-    def _ended(self, why: str) -> None:
+    def _on_ended(self, reason: str) -> None:
         """Nothing is answered any more. The end of the process aborts what still waits, and whoever takes the copy next
         takes away the dead mount."""
-        self._finish(1, why)
+        self._exit(1, reason)
 
     # ------------------------------------------------------------ the other nodes
     def _dial(self, node: str, peer: Peer) -> None:
         settings = self.settings
 
-        def job() -> Secured | str:
+        def job() -> TlsSocket | str:
             try:
                 return dial(peer.addresses, peer.port, settings.group, node, settings)
-            except Unreached as e:
+            except ConnectError as e:
                 return str(e)
 
-        self._loop.work(job, partial(self._dialled, node))
+        self._loop.run_in_thread(job, partial(self._on_dialed, node))
 
-    def _dialled(self, node: str, found: Secured | str) -> None:
-        if isinstance(found, str):
-            self._why[node] = found
-            self._again(node)
+    def _on_dialed(self, node: str, result: TlsSocket | str) -> None:
+        if isinstance(result, str):
+            self._connection_errors[node] = result
+            self._schedule_redial(node)
             return
-        received = partial(self._received, node)
-        short = Short(confirmed=partial(self._writer.confirmed, node), pending=self._writer.pending)
-        link = Link(self._loop, found, received, self._rested, partial(self._broken, node), self._work, short)
+        on_message = partial(self._on_message, node)
+        hooks = FastPathHooks(confirmed=partial(self._primary.confirmed, node), pending=self._primary.pending)
+        link = TlsLink(
+            self._loop, result, on_message, self._on_idle, partial(self._on_disconnected, node), self._work, hooks
+        )
         self._links[node] = link
-        if node in self._parcels:
-            link.pace = found.pace()
-        self._writer.connected(node, link)
+        if node in self._spools:
+            link.rate_limiter = result.create_rate_limiter()
+        self._primary.on_connected(node, link)
 
-    def _received(self, node: str, link: Link, number: int, message: ToWriter) -> None:
-        self._pauses[node] = BACKOFF_FIRST
-        self._writer.received(node, link, number, message)
+    def _on_message(self, node: str, link: TlsLink, number: int, message: ToPrimary) -> None:
+        self._redial_delays[node] = MIN_REDIAL_SECONDS
+        self._primary.on_message(node, link, number, message)
 
-    def _rested(self, link: Link) -> None:
+    def _on_idle(self, link: TlsLink) -> None:
         self._work()
 
-    def _broken(self, node: str, link: Link, why: str) -> None:
-        self._why[node] = why
-        self._writer.broken(node, link)
+    def _on_disconnected(self, node: str, link: TlsLink, reason: str) -> None:
+        self._connection_errors[node] = reason
+        self._primary.on_disconnected(node, link)
 
-    def _again(self, node: str) -> None:
-        pause = self._pauses.get(node, BACKOFF_FIRST)
-        self._pauses[node] = min(2 * pause, BACKOFF_LAST)
-        self._loop.later(pause, partial(self._redial, node))
+    def _schedule_redial(self, node: str) -> None:
+        delay = self._redial_delays.get(node, MIN_REDIAL_SECONDS)
+        self._redial_delays[node] = min(2 * delay, MAX_REDIAL_SECONDS)
+        self._loop.call_later(delay, partial(self._redial, node))
 
     def _redial(self, node: str) -> None:
         peer = self.settings.peers.get(node)
         if peer is not None:
             self._dial(node, peer)
 
-    def _look_at_age(self) -> None:
+    def _check_remote_lag(self) -> None:
         """Of the copies at another site: somebody has to hear when one of them gets old."""
-        for node in self._parcels:
-            seen, now = self._standing(node, self._writer.agreement.copies), time.time()
-            if seen.current or now - (seen.until or self._began) < OLD:
-                self._old.discard(node)
-            elif node not in self._old:
-                self._old.add(node)
-                how = f"is {show(round(now - seen.until))} behind" if seen.until else "has no whole state yet"
-                why = f": {seen.why}" if seen.why else ""
-                self._agent.say(Event("CopyOutdated", f"the copy on {node} {how}{why}", node))
+        for node in self._spools:
+            status, now = self._replica_status(node, self._primary.in_sync_set.record), time.time()
+            if status.current or now - (status.until or self._started_at) < OUTDATED_SECONDS:
+                self._outdated.discard(node)
+            elif node not in self._outdated:
+                self._outdated.add(node)
+                lag = (
+                    f"is {format_seconds(round(now - status.until))} behind"
+                    if status.until
+                    else "has no whole state yet"
+                )
+                detail = f": {status.why}" if status.why else ""
+                self._agent.send(Event("CopyOutdated", f"the copy on {node} {lag}{detail}", node))
 
-    def _look(self) -> None:
+    def _maintain_links(self) -> None:
         """Dial anew what ended, whoever closed it."""
         for node, link in list(self._links.items()):
             if not link.open:
                 del self._links[node]
-                self._again(node)
-            elif link.pace is not None:
-                link.pace.look(time.monotonic())
+                self._schedule_redial(node)
+            elif link.rate_limiter is not None:
+                link.rate_limiter.adjust(time.monotonic())
 
     # ------------------------------------------------------------ time
     def _tick(self) -> None:
-        self._writer.tick(time.monotonic())
-        self._look()
-        self._look_at_age()
-        every = self.settings.compare_every
-        members = [peer for peer in self._writer.peers.values() if peer.state == State.MEMBER]
-        if every and members and self.role == Role.WRITING and time.monotonic() - self._compared >= every:
-            self.compare()
+        self._primary.tick(time.monotonic())
+        self._maintain_links()
+        self._check_remote_lag()
+        interval = self.settings.compare_every
+        members = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
+        if interval and members and self.role == Role.WRITING and time.monotonic() - self._verified_at >= interval:
+            self.verify()
         self._work()
-        self._loop.later(TICK, self._tick)
+        self._loop.call_later(TICK_SECONDS, self._tick)
 
     def _work(self) -> None:
         """One piece of each join in a turn: requests of the application stand behind little. While it changes
         something, it gets more of the time than the joins."""
-        if self._worked:
+        if self._work_scheduled:
             return
-        began, changes = time.monotonic(), self._writer.changes
-        if changes != self._changes[0]:
-            self._changes = changes, began
-        rests = began - self._changes[1] > TICK
-        if self._writer.work(gently=not rests):
-            self._worked = True
-            if rests:
-                self._loop.soon(self._worked_on)
+        started, changes = time.monotonic(), self._primary.change_count
+        if changes != self._last_change[0]:
+            self._last_change = changes, started
+        idle = started - self._last_change[1] > TICK_SECONDS
+        if self._primary.work(under_load=not idle):
+            self._work_scheduled = True
+            if idle:
+                self._loop.call_soon(self._resume_work)
             else:
-                self._loop.later(SHARE * (time.monotonic() - began), self._worked_on)
+                self._loop.call_later(APP_TIME_FACTOR * (time.monotonic() - started), self._resume_work)
 
-    def _worked_on(self) -> None:
-        self._worked = False
+    def _resume_work(self) -> None:
+        self._work_scheduled = False
         self._work()
 
     # ------------------------------------------------------------ what the agent hears
-    def _told(self, text: str) -> None:
-        if text.endswith(SAME):
-            self._holding.note_comparison()
-        self._agent.say(Event("DirectoryCopies", text))
-        self._changed()
+    def _on_event(self, text: str) -> None:
+        if text.endswith(VERIFIED_SUFFIX):
+            self._opened.record_verification()
+        self._agent.send(Event("DirectoryCopies", text))
+        self._on_state_changed()
 
-    def standing(self) -> tuple[CopySet, Mapping[str, Standing]]:
+    def status(self) -> tuple[CopySet, Mapping[str, Standing]]:
         """The set, and how the other copies are."""
-        copies = self._writer.agreement.copies
-        return copies, {node: self._standing(node, copies) for node in self.settings.peers}
+        in_sync_set = self._primary.in_sync_set.record
+        return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
 
-    def listed(self) -> int:
+    def logged_record_count(self) -> int:
         """Places where a copy that is not in step may differ, to one digit: who reads it wants to see it grow."""
-        if self._writer.agreement.copies.members.keys() >= self.settings.peers.keys():
+        if self._primary.in_sync_set.record.members.keys() >= self.settings.peers.keys():
             return 0
-        return int(float(f"{self._holding.lists.places():.0e}"))
+        return int(float(f"{self._opened.log.record_count():.0e}"))
 
-    def _standing(self, node: str, copies: CopySet) -> Standing:
-        found, rounds = self._standing_here(node, copies), self._writer.rounds(node)
-        if rounds is None:
-            return found
-        peer, until = self._writer.peers.get(node), round(rounds.until / 1e9)
-        if peer is None or peer.state != State.ROUNDS:
-            return replace(found, in_step=False, far=True, until=until)
-        return Standing(False, found.since, rounds.why, rounds.left, far=True, until=until, current=rounds.is_current())
+    def _replica_status(self, node: str, in_sync_set: CopySet) -> Standing:
+        status, sender = self._sync_status(node, in_sync_set), self._primary.async_sender(node)
+        if sender is None:
+            return status
+        peer, until = self._primary.peers.get(node), round(sender.replicated_until / 1e9)
+        if peer is None or peer.state != PeerState.ASYNC:
+            return replace(status, in_step=False, far=True, until=until)
+        return Standing(
+            False,
+            status.since,
+            sender.last_error,
+            sender.bytes_left,
+            far=True,
+            until=until,
+            current=sender.is_current(),
+        )
 
-    def _standing_here(self, node: str, copies: CopySet) -> Standing:
-        inside, why = node in copies.members, self._writer.why(node) or self._why.get(node, "not connected yet")
-        since = self._since.get(node)
-        if since is None or since[0] != inside:
-            since = self._since[node] = inside, round(time.time(), 1)
-        peer = self._writer.peers.get(node)
-        if inside and (peer is None or peer.state < State.JOINING):
-            return Standing(True, since[1], why)
-        if inside:
+    def _sync_status(self, node: str, in_sync_set: CopySet) -> Standing:
+        is_member, reason = (
+            node in in_sync_set.members,
+            self._primary.drop_reason(node) or self._connection_errors.get(node, "not connected yet"),
+        )
+        since = self._membership_since.get(node)
+        if since is None or since[0] != is_member:
+            since = self._membership_since[node] = is_member, round(time.time(), 1)
+        peer = self._primary.peers.get(node)
+        if is_member and (peer is None or peer.state < PeerState.RESYNCING):
+            return Standing(True, since[1], reason)
+        if is_member:
             return Standing(True, since[1])
         if peer is None or peer.join is None:
             self._progress.pop(node, None)
-            return Standing(False, since[1], why)
-        now, join = time.monotonic(), peer.join
+            return Standing(False, since[1], reason)
+        now, resync = time.monotonic(), peer.join
         progress = self._progress.get(node)
         if progress is None:
-            progress = self._progress[node] = Progress(now)
-            if not peer.common:  # all of it is compared
-                self._measure(progress)
-        if peer.common:
-            progress.whole = Size(join.count.wanted, join.count.taken + len(join.plan.work))
-        progress.look(join.count.size, join.count.files, now)
-        left, doing = progress.left(), join.why if join.why.startswith(DISK) else "it is brought up to date"
-        rate, still = round(progress.rate), round(progress.still(now))
-        return Standing(False, since[1], doing, left.size, left.files, rate, still, True, progress.seconds())
+            progress = self._progress[node] = ResyncProgress(now)
+            if not peer.common_checkpoint:  # all of it is compared
+                self._measure_total(progress)
+        if peer.common_checkpoint:
+            progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
+        progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
+        remaining, activity = (
+            progress.remaining(),
+            resync.last_error if resync.last_error.startswith(DISK_ERROR_PREFIX) else "it is brought up to date",
+        )
+        rate, stalled = round(progress.rate), round(progress.seconds_stalled(now))
+        return Standing(
+            False, since[1], activity, remaining.size, remaining.files, rate, stalled, True, progress.seconds_left()
+        )
 
-    def _measure(self, progress: Progress) -> None:
-        roots = [disk.tree.root.file for disk in self._holding.disks.values()]
+    def _measure_total(self, progress: ResyncProgress) -> None:
+        roots = [disk.tree.root.file for disk in self._opened.disks.values()]
 
-        def done(whole: Size) -> None:
-            progress.whole = whole
+        def on_measured(total: TreeSize) -> None:
+            progress.total = total
 
-        self._loop.work(lambda: measure([f"/proc/self/fd/{root}/." for root in roots]), done)
+        self._loop.run_in_thread(lambda: measure_trees([f"/proc/self/fd/{root}/." for root in roots]), on_measured)
 
 
-def _limits(settings: Settings) -> Limits:
-    return Limits(
-        silent=settings.loss_timeout, slow=settings.slow_timeout, rate=settings.join_limit, round=settings.round_every
+def _limits(settings: Settings) -> ReplicationLimits:
+    return ReplicationLimits(
+        loss_timeout=settings.loss_timeout,
+        slow_timeout=settings.slow_timeout,
+        max_rate=settings.join_limit,
+        batch_interval=settings.round_every,
     )
 
 
 def _unmount(paths: list[str]) -> str:
     """In a thread: the kernel may still ask something. Who uses one of them, or nothing."""
     for path in paths:
-        if path not in mount.mounted(path):
+        if path not in mount.mount_points(path):
             continue  # an earlier try got so far
         try:
             mount.unmount(path)

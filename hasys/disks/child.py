@@ -16,32 +16,32 @@ from typing import NoReturn, TypeAlias
 
 MAX_FD = 1 << 20
 """Above any descriptor of the process that forks."""
-LONGEST = 2000
+MAX_LINE_BYTES = 2000
 """Bytes of one line."""
 
-Say: TypeAlias = Callable[[str], None]
+ProgressCallback: TypeAlias = Callable[[str], None]
 
 
-class Child:
+class ForkedWorker:
     """``work`` gets a function that tells its parent a line while it goes on; what it returns is the answer."""
 
-    def __init__(self, work: Callable[[Say], str], clock: Callable[[], float] = time.monotonic) -> None:
-        self.answer: str | None = None
+    def __init__(self, work: Callable[[ProgressCallback], str], clock: Callable[[], float] = time.monotonic) -> None:
+        self.result: str | None = None
         """None: there is none yet, or it failed."""
-        self.said = ""
+        self.progress = ""
         self.ended = False
-        self.begun = self.heard = clock()
+        self.started_at = self.last_output_at = clock()
         """When it began, and when it last said something."""
         self._clock = clock
-        self._rest = b""
-        self._pipe, end = os.pipe2(os.O_CLOEXEC)
+        self._partial_line = b""
+        self._pipe, write_end = os.pipe2(os.O_CLOEXEC)
         self._pid = os.fork()
         if self._pid == 0:
-            _live(work, end)
-        os.close(end)
+            _child_main(work, write_end)
+        os.close(write_end)
         os.set_blocking(self._pipe, False)
 
-    def look(self) -> bool:
+    def poll(self) -> bool:
         """Take what it has said; True once it has ended."""
         while not self.ended:
             try:
@@ -50,27 +50,27 @@ class Child:
                 return False
             if not data:
                 self._reap()
-            self._take(data)
+            self._consume(data)
         return self.ended
 
     def wait(self, seconds: float) -> bool:
-        """As :meth:`look`, waiting no longer than this for its end."""
-        end = time.monotonic() + seconds
-        while not self.look() and (left := end - time.monotonic()) > 0:
-            waiting = select.poll()
-            waiting.register(self._pipe, select.POLLIN)
-            waiting.poll(left * 1000)
+        """As :meth:`poll`, waiting no longer than this for its end."""
+        deadline = time.monotonic() + seconds
+        while not self.poll() and (remaining := deadline - time.monotonic()) > 0:
+            poller = select.poll()
+            poller.register(self._pipe, select.POLLIN)
+            poller.poll(remaining * 1000)
         return self.ended
 
-    def _take(self, data: bytes) -> None:
-        *lines, self._rest = (self._rest + data).split(b"\n")
+    def _consume(self, data: bytes) -> None:
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         for line in lines:
-            self.heard = self._clock()
+            self.last_output_at = self._clock()
             kind, text = line[:1], line[1:].decode(errors="replace")
             if kind == b"=":
-                self.answer = text
+                self.result = text
             else:
-                self.said = text
+                self.progress = text
 
     def _reap(self) -> None:
         """Its end of the pipe is closed: it is at its last instruction."""
@@ -80,24 +80,24 @@ class Child:
             os.waitpid(self._pid, 0)
 
 
-def answer_within(seconds: float, work: Callable[[], str]) -> str | None:
+def run_with_timeout(seconds: float, work: Callable[[], str]) -> str | None:
     """What ``work`` returns; None when it takes longer."""
-    child = Child(lambda _: work())
-    child.wait(seconds)
-    return child.answer
+    worker = ForkedWorker(lambda _: work())
+    worker.wait(seconds)
+    return worker.result
 
 
-def _live(work: Callable[[Say], str], pipe: int) -> NoReturn:
+def _child_main(work: Callable[[ProgressCallback], str], pipe: int) -> NoReturn:
     status = 1
     try:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, signal.SIG_DFL)
+        for signum in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(signum, signal.SIG_DFL)
         os.dup2(pipe, 3) if pipe != 3 else os.set_inheritable(3, False)
         os.closerange(4, MAX_FD)
-        nothing = os.open("/dev/null", os.O_RDWR)
-        for standard in (0, 1, 2):
-            os.dup2(nothing, standard)
-        os.close(nothing)
+        devnull = os.open("/dev/null", os.O_RDWR)
+        for fd in (0, 1, 2):
+            os.dup2(devnull, fd)
+        os.close(devnull)
         _write(b"=", work(lambda line: _write(b"-", line)))
         status = 0
     finally:
@@ -105,4 +105,4 @@ def _live(work: Callable[[Say], str], pipe: int) -> NoReturn:
 
 
 def _write(kind: bytes, line: str) -> None:
-    os.write(3, kind + line.replace("\n", " ").encode(errors="replace")[:LONGEST] + b"\n")
+    os.write(3, kind + line.replace("\n", " ").encode(errors="replace")[:MAX_LINE_BYTES] + b"\n")

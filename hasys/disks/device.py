@@ -16,9 +16,9 @@ from pathlib import Path
 
 SYS = Path("/sys")
 DEV = Path("/dev")
-WORLDWIDE = ("naa.", "eui.", "nvme.", "uuid.")
+UNIQUE_WWID_PREFIXES = ("naa.", "eui.", "nvme.", "uuid.")
 """How a ``wwid`` begins that no other disk in the world has; others are made of model names."""
-_AFTER_THE_CLAIM = frozenset({errno.EMEDIUMTYPE, errno.ENOMEDIUM, errno.EROFS, errno.EIO})
+_UNCLAIMED_ERRNOS = frozenset({errno.EMEDIUMTYPE, errno.ENOMEDIUM, errno.EROFS, errno.EIO})
 """What a driver answers once nobody else's claim was found: a Secondary of DRBD, an empty drive, a broken disk."""
 _NOT_THERE = frozenset({errno.ENXIO, errno.ENODEV, errno.ENOENT})
 
@@ -34,15 +34,15 @@ class Disk:
     """The kernel's serial number of the disk (``diskseq``): tells it from a later one with the same number."""
 
     @property
-    def now(self) -> str:
+    def current_number(self) -> str:
         """Its number; empty when there is none."""
         return self.number or number_of(self.path)
 
     @property
-    def replaced(self) -> bool:
+    def is_replaced(self) -> bool:
         """Another disk has its number now."""
-        found = seq_of(self.number) if self.number and self.seq else 0
-        return bool(found) and found != self.seq
+        current_seq = seq_of(self.number) if self.number and self.seq else 0
+        return bool(current_seq) and current_seq != self.seq
 
 
 def disk_at(path: str) -> Disk:
@@ -54,15 +54,15 @@ def disk_at(path: str) -> Disk:
 def number_of(path: str) -> str:
     """``major:minor`` of a block device, links followed; empty when there is none."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return ""
-    return f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}" if stat.S_ISBLK(found.st_mode) else ""
+    return f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}" if stat.S_ISBLK(status.st_mode) else ""
 
 
 def seq_of(number: str) -> int:
     """The serial number of the disk, or of that which a partition lies on; 0: unknown (before Linux 5.15)."""
-    text = _of_whole(number, "diskseq")
+    text = _disk_attribute(number, "diskseq")
     return int(text) if text.isdecimal() else 0
 
 
@@ -78,59 +78,59 @@ def size_of(number: str) -> int:
     return int(_read(SYS / "dev/block" / number / "size") or 0) * 512
 
 
-def gone(number: str) -> bool:
+def is_removed(number: str) -> bool:
     """Was the disk below a mount taken out? The kernel keeps the mount, and its table says nothing."""
     return not number.startswith("0:") and not name_of(number) and (SYS / "dev/block").is_dir()
 
 
-def node_of(number: str) -> str:
+def node_path(number: str) -> str:
     """The file that usually leads to it."""
     return f"{DEV}/{name_of(number)}"
 
 
 def holders(number: str) -> tuple[str, ...]:
     """Numbers of the devices that are made of this one: volumes of LVM, multipath, RAID."""
-    return _numbers(SYS / "dev/block" / number / "holders")
+    return _device_numbers(SYS / "dev/block" / number / "holders")
 
 
-def same_disk(number: str) -> tuple[str, ...]:
+def aliases(number: str) -> tuple[str, ...]:
     """Numbers of other devices that lead to the same data: other paths to one LUN, and loop devices on the device."""
-    found = set(_paths_to(number))
+    numbers = set(_paths_to_same_lun(number))
     for loop in (SYS / "block").glob("loop*"):
-        behind = _read(loop / "loop/backing_file")
-        if behind.startswith(f"{DEV}/") and number_of(behind) == number:
-            found.add(_read(loop / "dev"))
-    return tuple(sorted(found - {number, ""}))
+        backing_file = _read(loop / "loop/backing_file")
+        if backing_file.startswith(f"{DEV}/") and number_of(backing_file) == number:
+            numbers.add(_read(loop / "dev"))
+    return tuple(sorted(numbers - {number, ""}))
 
 
-def in_use(number: str) -> bool:
+def is_in_use(number: str) -> bool:
     """Does anything on this machine use the disk, under whatever name? Raises ``OSError`` when it cannot be asked,
     ``ENXIO`` when the device is gone. May wait for a disk that hangs."""
-    return any(_in_use(one, frozenset()) for one in (number, *same_disk(number)))
+    return any(_is_stack_in_use(alias, frozenset()) for alias in (number, *aliases(number)))
 
 
-def claimed(number: str, path: str = "") -> bool:
+def is_claimed(number: str, path: str = "") -> bool:
     """Has anything claimed this very device? ``path``: where it may be found. Raises ``OSError`` as above."""
-    with _node(number, path) as node:
+    with _device_node(number, path) as node:
         try:
             os.close(os.open(node, os.O_RDONLY | os.O_EXCL | os.O_CLOEXEC | os.O_NONBLOCK))
         except OSError as e:
             if e.errno == errno.EBUSY:
                 return True
-            if e.errno not in _AFTER_THE_CLAIM:
+            if e.errno not in _UNCLAIMED_ERRNOS:
                 raise
     return False
 
 
-def _in_use(number: str, seen: frozenset[str]) -> bool:
+def _is_stack_in_use(number: str, seen: frozenset[str]) -> bool:
     """A device that a volume manager has claimed carries no mount of its own: its volumes are asked instead."""
-    if not claimed(number):
+    if not is_claimed(number):
         return False
-    above = [one for one in holders(number) if one not in seen]
-    return any(_in_use(one, seen | {number}) for one in above) if above else True
+    stacked = [holder for holder in holders(number) if holder not in seen]
+    return any(_is_stack_in_use(holder, seen | {number}) for holder in stacked) if stacked else True
 
 
-def _paths_to(number: str) -> Iterator[str]:
+def _paths_to_same_lun(number: str) -> Iterator[str]:
     """Devices with the same worldwide name; of a partition the same partition of them."""
     wwid = wwid_of(number)
     if not wwid:
@@ -144,27 +144,27 @@ def _paths_to(number: str) -> Iterator[str]:
 
 def wwid_of(number: str) -> str:
     """The name that no other disk in the world has; empty when there is none."""
-    return _wwid(whole(number))
+    return _wwid(disk_directory(number))
 
 
 def _wwid(disk: Path) -> str:
     wwid = _read(disk / "device/wwid") or _read(disk / "wwid")
-    return wwid if wwid.startswith(WORLDWIDE) else ""
+    return wwid if wwid.startswith(UNIQUE_WWID_PREFIXES) else ""
 
 
-def whole(number: str) -> Path:
+def disk_directory(number: str) -> Path:
     """The folder of the disk; of a partition that of the disk it lies on."""
-    folder = Path(os.path.realpath(SYS / "dev/block" / number))
-    return folder.parent if (folder / "partition").exists() else folder
+    directory = Path(os.path.realpath(SYS / "dev/block" / number))
+    return directory.parent if (directory / "partition").exists() else directory
 
 
-def _of_whole(number: str, attribute: str) -> str:
-    return _read(whole(number) / attribute)
+def _disk_attribute(number: str, attribute: str) -> str:
+    return _read(disk_directory(number) / attribute)
 
 
-def _numbers(folder: Path) -> tuple[str, ...]:
+def _device_numbers(directory: Path) -> tuple[str, ...]:
     with suppress(OSError):
-        return tuple(sorted(filter(None, (_read(one / "dev") for one in folder.iterdir()))))
+        return tuple(sorted(filter(None, (_read(entry / "dev") for entry in directory.iterdir()))))
     return ()
 
 
@@ -176,19 +176,19 @@ def _read(path: Path) -> str:
 
 
 @contextmanager
-def _node(number: str, path: str = "") -> Iterator[str]:
+def _device_node(number: str, path: str = "") -> Iterator[str]:
     """A file that leads to the device of this number, whatever it is called. Raises ``OSError``."""
     name = name_of(number)
     if not name:
         raise OSError(errno.ENXIO, os.strerror(errno.ENXIO))
-    for known in filter(None, (path, f"{DEV}/{name}", f"{DEV}/block/{number}")):
-        if number_of(known) == number:
-            yield known
+    for candidate in filter(None, (path, f"{DEV}/{name}", f"{DEV}/block/{number}")):
+        if number_of(candidate) == number:
+            yield candidate
             return
-    made = f"{DEV}/.hasys-{os.getpid()}-{number}"
+    temporary = f"{DEV}/.hasys-{os.getpid()}-{number}"
     major, minor = map(int, number.split(":"))
-    os.mknod(made, stat.S_IFBLK | 0o600, os.makedev(major, minor))
+    os.mknod(temporary, stat.S_IFBLK | 0o600, os.makedev(major, minor))
     try:
-        yield made
+        yield temporary
     finally:
-        os.unlink(made)
+        os.unlink(temporary)

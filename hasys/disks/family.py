@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Sequence
 
 from hasys.model.mounts import Mount
 
-_LAYERS = frozenset({"lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir"})
+_LAYER_OPTIONS = frozenset({"lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir"})
 """Options of overlay file systems that name folders of others: Linux Documentation/filesystems/overlayfs.rst."""
 
 
-def shows(mount: Mount, numbers: Collection[str], number_of: Callable[[str], str]) -> bool:
+def is_mount_of(mount: Mount, numbers: Collection[str], number_of: Callable[[str], str]) -> bool:
     """Is it a mount of one of these devices? Some types (btrfs) have a number of their own: their source is asked."""
     if mount.device in numbers or not mount.device.startswith("0:") or not mount.source.startswith("/dev/"):
         return mount.device in numbers
@@ -18,43 +18,43 @@ def shows(mount: Mount, numbers: Collection[str], number_of: Callable[[str], str
     return bool(source) and source in numbers
 
 
-def keeping(
+def find_related_mounts(
     table: Sequence[Mount], numbers: Collection[str], number_of: Callable[[str], str], point: str = ""
 ) -> tuple[Mount, ...]:
     """The mounts of the devices, what stands on them, and overlays that have a layer there, in the order in which they
     can be unmounted. ``point``: where the disk was mounted, if it is not any more."""
-    found = {m.id for m in table if shows(m, numbers, number_of)}
+    related = {m.id for m in table if is_mount_of(m, numbers, number_of)}
     while True:
-        overlays = {m.device for m in table if m.type == "overlay" and _has_layer(m, table, found, point)}
-        more = {m.id for m in table if m.parent in found or m.device in overlays} - found
-        if not more:
+        overlays = {m.device for m in table if m.type == "overlay" and _has_layer(m, table, related, point)}
+        added = {m.id for m in table if m.parent in related or m.device in overlays} - related
+        if not added:
             break
-        found |= more
+        related |= added
     depth = _depths(table)
-    return tuple(sorted((m for m in reversed(table) if m.id in found), key=lambda m: -depth[m.id]))
+    return tuple(sorted((m for m in reversed(table) if m.id in related), key=lambda m: -depth[m.id]))
 
 
-def is_below(path: str, folder: str) -> bool:
+def is_below(path: str, directory: str) -> bool:
     """Is it the folder, or in it?"""
-    return f"{path}/".startswith(f"{folder.rstrip('/')}/")
+    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
-def _has_layer(overlay: Mount, table: Sequence[Mount], found: Collection[int], point: str) -> bool:
-    return any(_lies_on(path, table, found, point) for path in layers(overlay))
+def _has_layer(overlay: Mount, table: Sequence[Mount], mount_ids: Collection[int], point: str) -> bool:
+    return any(_is_on_mounts(path, table, mount_ids, point) for path in layers(overlay))
 
 
 def layers(overlay: Mount) -> tuple[str, ...]:
     """The folders that an overlay is made of."""
     pairs = (option.partition("=") for option in overlay.options)
-    return tuple(path for key, _, value in pairs if key in _LAYERS for path in value.split(":") if path)
+    return tuple(path for key, _, value in pairs if key in _LAYER_OPTIONS for path in value.split(":") if path)
 
 
-def _lies_on(path: str, table: Sequence[Mount], found: Collection[int], point: str) -> bool:
+def _is_on_mounts(path: str, table: Sequence[Mount], mount_ids: Collection[int], point: str) -> bool:
     """By the table alone: asking the path could wait for a file system that hangs."""
-    over = max((m for m in table if is_below(path, m.point)), key=lambda m: len(m.point), default=None)
-    if over is not None and over.id in found:
+    containing = max((m for m in table if is_below(path, m.point)), key=lambda m: len(m.point), default=None)
+    if containing is not None and containing.id in mount_ids:
         return True
-    return bool(point) and is_below(path, point) and (over is None or not is_below(over.point, point))
+    return bool(point) and is_below(path, point) and (containing is None or not is_below(containing.point, point))
 
 
 def _depths(table: Sequence[Mount]) -> dict[int, int]:
@@ -62,12 +62,12 @@ def _depths(table: Sequence[Mount]) -> dict[int, int]:
     parents = {m.id: m.parent for m in table}
     depths: dict[int, int] = {}
     for start in parents:
-        way, one = [], start
-        while one in parents and one not in depths and one not in way:
-            way.append(one)
-            one = parents[one]
-        below = depths.get(one, -1)
-        for passed in reversed(way):
-            below += 1
-            depths[passed] = below
+        chain, current = [], start
+        while current in parents and current not in depths and current not in chain:
+            chain.append(current)
+            current = parents[current]
+        depth = depths.get(current, -1)
+        for mount_id in reversed(chain):
+            depth += 1
+            depths[mount_id] = depth
     return depths

@@ -11,26 +11,26 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
 
-PAUSE = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25)
+RETRY_DELAYS_SECONDS = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25)
 """Seconds between two rounds; the last one repeats."""
-STOP_WRITING_AFTER = 2.0
+SHUTDOWN_AFTER_SECONDS = 2.0
 """Seconds of a fence after which a file system that does not go is shut down in the kernel."""
 
 
-class Kernel(Protocol):
+class DiskOperations(Protocol):
     """What the ladder asks of the machine, for one disk. Each call may wait for a disk that hangs."""
 
-    def in_use(self) -> bool: ...
+    def is_in_use(self) -> bool: ...
 
     def unmount(self) -> None:
         """What can go, in every mount namespace."""
         ...
 
-    def kill(self) -> None:
+    def kill_holders(self) -> None:
         """The processes that are in the way."""
         ...
 
-    def in_the_way(self) -> str:
+    def find_holders(self) -> str:
         """Who uses it, in words for people."""
         ...
 
@@ -39,55 +39,55 @@ class Kernel(Protocol):
         ...
 
 
-class End(Enum):
+class ReleaseResult(Enum):
     """How a disk was let go of."""
 
     FREE = "free"
     """Nothing uses it."""
-    STOPPED = "stopped"
+    SHUT_DOWN = "stopped"
     """It is still mounted, and nothing of it reaches the disk any more."""
     IN_USE = "in use"
 
 
 @dataclass(frozen=True, slots=True)
-class How:
+class ReleasePolicy:
     """How far the ladder may go."""
 
     kill: bool
-    patience: float | None
+    timeout: float | None
     """Seconds after which it ends unfinished; None: never."""
     shut_down_after: float | None = None
     """Seconds; None: an orderly stop never does that."""
 
 
-ASK = How(kill=False, patience=0.0)
-KILL = How(kill=True, patience=2.0)
-FENCE = How(kill=True, patience=None, shut_down_after=STOP_WRITING_AFTER)
+UNMOUNT_ONLY = ReleasePolicy(kill=False, timeout=0.0)
+KILL = ReleasePolicy(kill=True, timeout=2.0)
+FENCE = ReleasePolicy(kill=True, timeout=None, shut_down_after=SHUTDOWN_AFTER_SECONDS)
 
 
-def let_go(
-    kernel: Kernel,
-    how: How,
-    say: Callable[[str], None] = lambda _: None,
+def release(
+    disk: DiskOperations,
+    policy: ReleasePolicy,
+    report: Callable[[str], None] = lambda _: None,
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
-) -> tuple[End, str]:
-    """Go on until the kernel has let go, or as far as ``how`` says; then also who is in the way. ``say``: each time
+) -> tuple[ReleaseResult, str]:
+    """Go on until the kernel has let go, or as far as ``policy`` says; then also who is in the way. ``report``: each time
     that it is known anew."""
-    begun, rounds = clock(), 0
+    started, rounds = clock(), 0
     while True:
-        kernel.unmount()
-        if not kernel.in_use():
-            return End.FREE, ""
-        blocker = kernel.in_the_way()
-        say(blocker)
-        if how.kill:
-            kernel.kill()
-        passed = clock() - begun
-        if how.shut_down_after is not None and passed >= how.shut_down_after and kernel.shut_down():
-            kernel.unmount()  # its last user may have gone while it wrote back
-            return (End.STOPPED, blocker) if kernel.in_use() else (End.FREE, "")
-        if how.patience is not None and passed >= how.patience:
-            return End.IN_USE, blocker
-        sleep(PAUSE[min(rounds, len(PAUSE) - 1)])
+        disk.unmount()
+        if not disk.is_in_use():
+            return ReleaseResult.FREE, ""
+        blocker = disk.find_holders()
+        report(blocker)
+        if policy.kill:
+            disk.kill_holders()
+        elapsed = clock() - started
+        if policy.shut_down_after is not None and elapsed >= policy.shut_down_after and disk.shut_down():
+            disk.unmount()  # its last user may have gone while it wrote back
+            return (ReleaseResult.SHUT_DOWN, blocker) if disk.is_in_use() else (ReleaseResult.FREE, "")
+        if policy.timeout is not None and elapsed >= policy.timeout:
+            return ReleaseResult.IN_USE, blocker
+        sleep(RETRY_DELAYS_SECONDS[min(rounds, len(RETRY_DELAYS_SECONDS) - 1)])
         rounds += 1

@@ -7,9 +7,9 @@ from pathlib import Path
 from hasys.disks.device import number_of
 
 BY_ID = Path("/dev/disk/by-id")
-WORLDWIDE = ("wwn-", "nvme-eui.", "nvme-uuid.", "scsi-3", "dm-uuid-mpath-", "virtio-")
+STABLE_PREFIXES = ("wwn-", "nvme-eui.", "nvme-uuid.", "scsi-3", "dm-uuid-mpath-", "virtio-")
 """How the names begin there that every node gives to the same disk."""
-BEGINNING = 1 << 20
+EMPTY_PREFIX_BYTES = 1 << 20
 """Bytes that are zero on an empty disk."""
 
 
@@ -18,8 +18,8 @@ def stable_name(path: str, number: str) -> str:
     if path.startswith(f"{BY_ID}/"):
         return path
     links = sorted(BY_ID.iterdir()) if BY_ID.is_dir() else []
-    for beginning in WORLDWIDE:
+    for prefix in STABLE_PREFIXES:
         for link in links:
-            if link.name.startswith(beginning) and number_of(str(link)) == number:
+            if link.name.startswith(prefix) and number_of(str(link)) == number:
                 return str(link)
     return path

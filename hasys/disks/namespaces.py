@@ -15,54 +15,54 @@ from typing import TypeAlias
 from hasys.model import mounts
 from hasys.model.mounts import Mount
 
-Read: TypeAlias = Callable[[], tuple[Mount, ...]]
+TableReader: TypeAlias = Callable[[], tuple[Mount, ...]]
 
 PROC = Path("/proc")
 _UMOUNT_NOFOLLOW = 8
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def all_of_them() -> Mapping[str, str]:
+def list_namespaces() -> Mapping[str, str]:
     """``mnt:[NUMBER]`` -> a file to enter it by. Also those that only a file keeps alive."""
-    found: dict[str, str] = {}
+    namespaces: dict[str, str] = {}
     for process in PROC.iterdir():
         if process.name.isdecimal():
             with suppress(OSError):
-                found.setdefault(os.readlink(process / "ns/mnt"), f"{process}/ns/mnt")
-    for mount in table():
+                namespaces.setdefault(os.readlink(process / "ns/mnt"), f"{process}/ns/mnt")
+    for mount in mount_table():
         if mount.type == "nsfs" and mount.root.startswith("mnt:["):
-            found.setdefault(mount.root, mount.point)
-    return found
+            namespaces.setdefault(mount.root, mount.point)
+    return namespaces
 
 
-def table() -> tuple[Mount, ...]:
+def mount_table() -> tuple[Mount, ...]:
     """What is mounted where this process is."""
-    return mounts.parse((PROC / "self/mountinfo").read_text(errors="surrogateescape"))
+    return mounts.parse_mountinfo((PROC / "self/mountinfo").read_text(errors="surrogateescape"))
 
 
 @contextmanager
-def inside(file: str) -> Iterator[Read]:
+def enter(file: str) -> Iterator[TableReader]:
     """Be in the namespace, at its root. Gives what reads its table: all of it, whatever a chroot hides from others.
 
     Raises ``OSError``.
     """
-    handles = [os.open(path, flags) for path, flags in _WAY_BACK]
-    home, proc, root = handles
+    fds = [os.open(path, flags) for path, flags in _RETURN_PATHS]
+    own_namespace, proc, root = fds
     try:
-        handles.append(os.open(file, os.O_RDONLY))
-        _enter(handles[-1])
+        fds.append(os.open(file, os.O_RDONLY))
+        _setns(fds[-1])
         try:
-            yield lambda: _table(proc)
+            yield lambda: _read_table(proc)
         finally:
-            _enter(home)
+            _setns(own_namespace)
             os.fchdir(root)
             os.chroot(".")
     finally:
-        for handle in handles:
-            os.close(handle)
+        for fd in fds:
+            os.close(fd)
 
 
-_WAY_BACK = (("/proc/self/ns/mnt", os.O_RDONLY), ("/proc", os.O_RDONLY | os.O_DIRECTORY), ("/", os.O_PATH))
+_RETURN_PATHS = (("/proc/self/ns/mnt", os.O_RDONLY), ("/proc", os.O_RDONLY | os.O_DIRECTORY), ("/", os.O_PATH))
 
 
 def unmount(point: str) -> int:
@@ -70,12 +70,12 @@ def unmount(point: str) -> int:
     return 0 if _libc.umount2(os.fsencode(point), _UMOUNT_NOFOLLOW) == 0 else ctypes.get_errno()
 
 
-def _table(proc: int) -> tuple[Mount, ...]:
+def _read_table(proc: int) -> tuple[Mount, ...]:
     with open(os.open("self/mountinfo", os.O_RDONLY, dir_fd=proc), errors="surrogateescape") as lines:
-        return mounts.parse(lines.read())
+        return mounts.parse_mountinfo(lines.read())
 
 
-def _enter(handle: int) -> None:
-    if _libc.setns(handle, 0):
+def _setns(fd: int) -> None:
+    if _libc.setns(fd, 0):
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))

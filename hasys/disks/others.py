@@ -16,7 +16,7 @@ from pathlib import Path
 from hasys.disks import device
 from hasys.disks.device import holders, name_of, number_of
 from hasys.disks.family import is_below
-from hasys.disks.users import seen
+from hasys.disks.users import stat_link
 from hasys.model.mounts import Mount
 
 BLOCK = Path("/sys/block")
@@ -26,107 +26,109 @@ EXPORTS = Path("/proc/fs/nfsd/exports")
 _LOOP_GET_STATUS64 = 0x4C05  # linux/loop.h
 
 
-def loops(number: str, points: Collection[str]) -> Iterator[str]:
+def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
     """Images on the disk that are attached as loop devices."""
     for name in sorted(os.listdir(BLOCK)):
         if name.startswith("loop"):
-            image = _image(name)
-            if _on(image, points) and _lies_on(name, number):
+            image = _backing_file(name)
+            if _is_below_any(image, points) and _is_backed_by(name, number):
                 yield f"{os.path.basename(image)} on this disk is /dev/{name}: losetup -d /dev/{name}"
 
 
 def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
     """Swap on the disk. A swap file is written past its file system."""
-    for path in _second_line_on(SWAPS):
-        if number and _device(path) == number:
+    for path in _first_column(SWAPS):
+        if number and _device_number(path) == number:
             yield f"it is swap: swapoff {path}"
-        found = seen(path) if _on(path, points) else None
-        if found is not None and (not number or found.device == number):
+        file = stat_link(path) if _is_below_any(path, points) else None
+        if file is not None and (not number or file.device == number):
             yield f"{path} is swap: swapoff {path}"
 
 
-def exports(points: Collection[str]) -> Iterator[str]:
+def nfs_exports(points: Collection[str]) -> Iterator[str]:
     """Folders that this kernel's NFS server exports."""
-    for path in _second_line_on(EXPORTS):
-        if not path.startswith("#") and _on(path, points):
+    for path in _first_column(EXPORTS):
+        if not path.startswith("#") and _is_below_any(path, points):
             yield f"{path} is exported by NFS: exportfs -u, then exportfs -f"
 
 
-def volumes(number: str) -> Iterator[str]:
+def stacked_devices(number: str) -> Iterator[str]:
     """Devices that are made of this one."""
-    for one in holders(number):
-        yield f"/dev/{name_of(one)}{_called(one)} is made of it"
+    for holder in holders(number):
+        yield f"/dev/{name_of(holder)}{_mapper_name_suffix(holder)} is made of it"
 
 
-def upper(number: str) -> str:
+def claiming_device(number: str) -> str:
     """How the device is to be named that has claimed this one: a volume of LVM, multipath. Empty: none has."""
-    for one in holders(number):
-        called = _called(one)
-        return f"/dev/mapper/{called[2:-1]}" if called else f"/dev/{name_of(one)}"
+    for holder in holders(number):
+        suffix = _mapper_name_suffix(holder)
+        return f"/dev/mapper/{suffix[2:-1]}" if suffix else f"/dev/{name_of(holder)}"
     return ""
 
 
-def mounted_by_others(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
+def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
     """What on this machine mounts the disk by itself: at boot, or as soon as somebody looks at the folder."""
     for line in _lines(FSTAB):
-        source, folder, _, options = (*line.split(), "", "", "", "")[:4]
-        words = options.split(",")
-        if source.startswith("#") or ("noauto" in words and "x-systemd.automount" not in words):
+        source, directory, _, options = (*line.split(), "", "", "", "")[:4]
+        option_list = options.split(",")
+        if source.startswith("#") or ("noauto" in option_list and "x-systemd.automount" not in option_list):
             continue
-        if _plain(folder).rstrip("/") == point or (number and _device(_file_of(source)) == number):
+        if _unescape(directory).rstrip("/") == point or (
+            number and _device_number(_fstab_device_path(source)) == number
+        ):
             yield f"{source} is in {FSTAB}: take that line out"
     if any(m.type == "autofs" and m.point == point for m in table):
         yield f"{point} is an automount: stop and disable it"
 
 
-def _device(path: str) -> str:
+def _device_number(path: str) -> str:
     """Its number; empty for what lies elsewhere, as an image or a folder on a file server that may not answer."""
     return number_of(path) if is_below(path, str(device.DEV)) else ""
 
 
-def _file_of(source: str) -> str:
+def _fstab_device_path(source: str) -> str:
     """Of a device in fstab(5), which may be named by a mark of its own."""
-    mark, equals, value = source.partition("=")
-    return f"/dev/disk/by-{mark.lower()}/{value.strip(chr(34))}" if equals and not mark.startswith("/") else source
+    tag, equals, value = source.partition("=")
+    return f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals and not tag.startswith("/") else source
 
 
-def _called(number: str) -> str:
+def _mapper_name_suffix(number: str) -> str:
     with suppress(OSError):
         return f" ({(device.SYS / 'dev/block' / number / 'dm/name').read_text().strip()})"
     return ""
 
 
-def _image(loop: str) -> str:
+def _backing_file(loop: str) -> str:
     try:
         return (BLOCK / loop / "loop/backing_file").read_text(errors="surrogateescape").rstrip("\n")
     except OSError:
         return ""
 
 
-def _lies_on(loop: str, number: str) -> bool:
+def _is_backed_by(loop: str, number: str) -> bool:
     """Asked of the loop device itself: another machine's view of the same path is another file."""
     info = bytearray(232)
     try:
-        handle = os.open(f"/dev/{loop}", os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        fd = os.open(f"/dev/{loop}", os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         try:
-            fcntl.ioctl(handle, _LOOP_GET_STATUS64, info)
+            fcntl.ioctl(fd, _LOOP_GET_STATUS64, info)
         finally:
-            os.close(handle)
+            os.close(fd)
     except OSError:
         return True  # cannot be asked: the path speaks
-    lies_on = struct.unpack_from("Q", info)[0]
-    return f"{os.major(lies_on)}:{os.minor(lies_on)}" == number
+    backing_device = struct.unpack_from("Q", info)[0]
+    return f"{os.major(backing_device)}:{os.minor(backing_device)}" == number
 
 
-def _second_line_on(file: Path) -> Iterator[str]:
+def _first_column(file: Path) -> Iterator[str]:
     """The first word of each line but the heading."""
     for line in _lines(file)[1:]:
-        yield _plain(line.split()[0])
+        yield _unescape(line.split()[0])
 
 
-def _plain(word: str) -> str:
+def _unescape(field: str) -> str:
     """As it was before the kernel, or whoever wrote fstab(5), put an octal number for each space."""
-    return word.replace("\\040", " ")
+    return field.replace("\\040", " ")
 
 
 def _lines(file: Path) -> list[str]:
@@ -136,5 +138,5 @@ def _lines(file: Path) -> list[str]:
         return []
 
 
-def _on(path: str, points: Collection[str]) -> bool:
+def _is_below_any(path: str, points: Collection[str]) -> bool:
     return bool(path) and any(is_below(path, point) for point in points)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.disks import device
-from hasys.procfs import text
+from hasys.procfs import read_value
 
 _LOOP_SET_CAPACITY = 0x4C07  # linux/loop.h
 
@@ -24,39 +24,39 @@ def main() -> int:
     """See the module."""
     number = device.number_of(sys.argv[1])
     before = device.size_of(number)
-    look_anew(number)
+    rescan(number)
     after = device.size_of(number)
     sys.stdout.write(f"{after}\n")
     return 0 if after != before else 1
 
 
-def look_anew(number: str) -> None:
+def rescan(number: str) -> None:
     """Ask the disk, or first those that it is made of."""
-    folder, whole = device.SYS / "dev/block" / number, device.whole(number)
-    for below in folder.glob("slaves/*/dev"):
-        look_anew(text(below))
-    for way in ("device/rescan", "device/rescan_controller"):  # SCSI, and iSCSI; NVMe
-        if (whole / way).exists():
+    directory, disk_directory = device.SYS / "dev/block" / number, device.disk_directory(number)
+    for lower in directory.glob("slaves/*/dev"):
+        rescan(read_value(lower))
+    for trigger in ("device/rescan", "device/rescan_controller"):  # SCSI, and iSCSI; NVMe
+        if (disk_directory / trigger).exists():
             with suppress(OSError):
-                (whole / way).write_text("1")
-    if (whole / "loop").exists():
-        _loop(Path(device.node_of(text(whole / "dev"))))
-    partition, kind, name = (text(folder / file) for file in ("partition", "dm/uuid", "dm/name"))
+                (disk_directory / trigger).write_text("1")
+    if (disk_directory / "loop").exists():
+        _rescan_loop(Path(device.node_path(read_value(disk_directory / "dev"))))
+    partition, kind, name = (read_value(directory / file) for file in ("partition", "dm/uuid", "dm/name"))
     if partition:
-        _run("partx", "--update", "--nr", partition, device.node_of(text(whole / "dev")))
+        _run("partx", "--update", "--nr", partition, device.node_path(read_value(disk_directory / "dev")))
     if kind.startswith("mpath-"):
         _run("multipathd", "resize", "map", name)
     if kind.startswith("LVM-"):
         _run("lvchange", "--refresh", f"/dev/mapper/{name}")
 
 
-def _loop(node: Path) -> None:
+def _rescan_loop(node: Path) -> None:
     with suppress(OSError):
-        handle = os.open(node, os.O_RDONLY | os.O_CLOEXEC)
+        fd = os.open(node, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            fcntl.ioctl(handle, _LOOP_SET_CAPACITY, 0)
+            fcntl.ioctl(fd, _LOOP_SET_CAPACITY, 0)
         finally:
-            os.close(handle)
+            os.close(fd)
 
 
 def _run(*command: str) -> None:

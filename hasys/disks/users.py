@@ -29,25 +29,25 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Sought:
+class HolderCriteria:
     """What a process must have open to be in the way."""
 
-    mounts: frozenset[int] = frozenset()
+    mount_ids: frozenset[int] = frozenset()
     """Mount ids."""
     devices: frozenset[str] = frozenset()
     """Numbers of file systems: also for mounts that are in no table any more."""
     namespaces: frozenset[str] = frozenset()
     """Mount namespaces whose mount only goes when they do."""
-    raw: frozenset[str] = frozenset()
+    raw_devices: frozenset[str] = frozenset()
     """Numbers of devices that a process has open themselves."""
 
 
 @dataclass(frozen=True, slots=True)
-class User:
-    """A process that is in the way. ``start`` tells it from a later one with the same number."""
+class HolderProcess:
+    """A process that is in the way. ``start_time`` tells it from a later one with the same number."""
 
     pid: int
-    start: int
+    start_time: int
     name: str
 
     def __str__(self) -> str:
@@ -55,149 +55,155 @@ class User:
 
 
 @dataclass(frozen=True, slots=True)
-class Open:
+class OpenFile:
     """A file that a process has open."""
 
     device: str
-    mount: int
-    raw: str
+    mount_id: int
+    raw_device: str
     """The number of the block device that it is; empty for any other file: characters have numbers of their own."""
 
 
-def users(sought: Sought) -> list[User]:
+def find_holders(criteria: HolderCriteria) -> list[HolderProcess]:
     """By process number."""
-    found = (_user(int(entry.name), sought) for entry in PROC.iterdir() if entry.name.isdecimal())
-    return sorted((user for user in found if user is not None), key=lambda user: user.pid)
+    candidates = (_match_process(int(entry.name), criteria) for entry in PROC.iterdir() if entry.name.isdecimal())
+    return sorted((process for process in candidates if process is not None), key=lambda process: process.pid)
 
 
-def mapped(sought: Sought) -> list[User]:
+def find_mapping_holders(criteria: HolderCriteria) -> list[HolderProcess]:
     """Those that have nothing open but map a file. May wait for a process that hangs: ask last."""
-    found = []
+    holders = []
     for entry in PROC.iterdir():
         try:
-            if entry.name.isdecimal() and any(_is(file, sought) for file in _mapped(entry, sought.devices)):
-                found.append(_named(int(entry.name)))
+            if entry.name.isdecimal() and any(
+                _matches(file, criteria) for file in _mapped_files(entry, criteria.devices)
+            ):
+                holders.append(_read_process(int(entry.name)))
         except (OSError, ValueError):
             continue  # it ended meanwhile
-    return found
+    return holders
 
 
-def named(pids: Iterable[int]) -> list[User]:
+def identify(pids: Iterable[int]) -> list[HolderProcess]:
     """The processes with these numbers that still live."""
-    found = []
+    processes = []
     for pid in pids:
         with suppress(OSError, ValueError):
-            found.append(_named(pid))
-    return found
+            processes.append(_read_process(pid))
+    return processes
 
 
-def links(pid: int, device: str) -> Iterator[str]:
+def open_file_links(pid: int, device: str) -> Iterator[str]:
     """Files below /proc that lead to what the process has open on the file system."""
     with suppress(OSError):
-        for link in _links(pid):
-            found = seen(link)
-            if found is not None and found.device == device:
+        for link in _proc_links(pid):
+            file = stat_link(link)
+            if file is not None and file.device == device:
                 yield link
 
 
-def spared() -> frozenset[int]:
+def protected_pids() -> frozenset[int]:
     """This process, those that it comes from, and process 1."""
-    found, pid = {1}, os.getpid()
+    pids, pid = {1}, os.getpid()
     while pid > 1:
-        found.add(pid)
+        pids.add(pid)
         rest = (PROC / str(pid) / "stat").read_text(errors="replace").rpartition(")")[2]
         pid = int(rest.split()[1])
-    return frozenset(found)
+    return frozenset(pids)
 
 
-def kill(user: User, sought: Sought | None) -> None:
+def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
     """SIGKILL, if it is still that process, and still in the way; None: the first is enough."""
     try:
-        handle = syscalls.pidfd_open(user.pid)
+        pidfd = syscalls.pidfd_open(process.pid)
     except OSError:
         return
     try:
         if (
-            _named(user.pid) if sought is None else _user(user.pid, sought)
-        ) == user:  # read after the handle was taken: it is what the handle holds
-            syscalls.pidfd_send_signal(handle, signal.SIGKILL)
+            _read_process(process.pid) if criteria is None else _match_process(process.pid, criteria)
+        ) == process:  # read after the handle was taken: it is what the handle holds
+            syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
     except (OSError, ValueError):
         return
     finally:
-        os.close(handle)
+        os.close(pidfd)
 
 
-def hangs(pid: int) -> bool:
+def is_hung(pid: int) -> bool:
     """It was killed and waits in the kernel: it will never run another instruction of its own."""
     threads = PROC / str(pid) / "task"
     try:
-        return all(_ended_or_hangs((threads / thread / "status").read_text()) for thread in os.listdir(threads))
+        return all(_is_dead_or_hung((threads / thread / "status").read_text()) for thread in os.listdir(threads))
     except OSError:
         return False
 
 
-def _ended_or_hangs(status: str) -> bool:
+def _is_dead_or_hung(status: str) -> bool:
     fields = dict(line.partition(":\t")[::2] for line in status.splitlines())
     state = fields.get("State", "")[:1]
     return state in ("Z", "X") or (state == "D" and bool(int(fields.get("SigPnd", "0"), 16) & _SIGKILL_PENDING))
 
 
-def _user(pid: int, sought: Sought) -> User | None:
+def _match_process(pid: int, criteria: HolderCriteria) -> HolderProcess | None:
     """The process, if it is in the way."""
     try:
-        if _in_namespace(pid, sought) or any(_is(file, sought) for file in opened(pid)):
-            return _named(pid)
+        if _is_in_namespace(pid, criteria) or any(_matches(file, criteria) for file in open_files(pid)):
+            return _read_process(pid)
     except (OSError, ValueError):
         return None  # it ended meanwhile
     return None
 
 
-def _in_namespace(pid: int, sought: Sought) -> bool:
-    return bool(sought.namespaces) and os.readlink(PROC / str(pid) / "ns/mnt") in sought.namespaces
+def _is_in_namespace(pid: int, criteria: HolderCriteria) -> bool:
+    return bool(criteria.namespaces) and os.readlink(PROC / str(pid) / "ns/mnt") in criteria.namespaces
 
 
-def _is(file: Open, sought: Sought) -> bool:
-    return file.mount in sought.mounts or file.device in sought.devices or file.raw in sought.raw
+def _matches(file: OpenFile, criteria: HolderCriteria) -> bool:
+    return (
+        file.mount_id in criteria.mount_ids
+        or file.device in criteria.devices
+        or file.raw_device in criteria.raw_devices
+    )
 
 
-def opened(pid: int) -> Iterator[Open]:
+def open_files(pid: int) -> Iterator[OpenFile]:
     """All that the process has open."""
-    return filter(None, map(seen, _links(pid)))
+    return filter(None, map(stat_link, _proc_links(pid)))
 
 
-def _links(pid: int) -> Iterator[str]:
-    folder = f"{PROC}/{pid}"
-    yield from (f"{folder}/{name}" for name in ("cwd", "root", "exe"))
-    yield from (f"{folder}/fd/{name}" for name in os.listdir(f"{folder}/fd"))
+def _proc_links(pid: int) -> Iterator[str]:
+    directory = f"{PROC}/{pid}"
+    yield from (f"{directory}/{name}" for name in ("cwd", "root", "exe"))
+    yield from (f"{directory}/fd/{name}" for name in os.listdir(f"{directory}/fd"))
 
 
-def _mapped(process: Path, devices: Collection[str]) -> Iterator[Open]:
-    asked = set()
+def _mapped_files(process: Path, devices: Collection[str]) -> Iterator[OpenFile]:
+    visited = set()
     for line in (process / "maps").read_text(errors="replace").splitlines():
         addresses, _, _, device, inode, *_ = line.split(None, 5)
-        if inode == "0" or (device, inode) in asked:
+        if inode == "0" or (device, inode) in visited:
             continue
-        asked.add((device, inode))
+        visited.add((device, inode))
         major, minor = (int(part, 16) for part in device.split(":"))
-        found = seen(f"{process}/map_files/{addresses}")
-        if found is not None:
-            yield found
+        file = stat_link(f"{process}/map_files/{addresses}")
+        if file is not None:
+            yield file
         elif f"{major}:{minor}" in devices:
-            yield Open(f"{major}:{minor}", -1, "")
+            yield OpenFile(f"{major}:{minor}", -1, "")
 
 
-def seen(link: str) -> Open | None:
+def stat_link(link: str) -> OpenFile | None:
     """What a link below /proc leads to, without asking its file system."""
-    found = ctypes.create_string_buffer(256)
-    if _libc.statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, _STATX_MNT_ID, found):
+    buffer = ctypes.create_string_buffer(256)
+    if _libc.statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, _STATX_MNT_ID, buffer):
         return None
-    raw, device = (":".join(map(str, struct.unpack_from("II", found, at))) for at in (_RDEV, _DEV))
-    if not stat.S_ISBLK(struct.unpack_from("H", found, _MODE)[0]):
+    raw, device = (":".join(map(str, struct.unpack_from("II", buffer, offset))) for offset in (_RDEV, _DEV))
+    if not stat.S_ISBLK(struct.unpack_from("H", buffer, _MODE)[0]):
         raw = ""
-    return Open(device, struct.unpack_from("Q", found, _MNT_ID)[0], raw)
+    return OpenFile(device, struct.unpack_from("Q", buffer, _MNT_ID)[0], raw)
 
 
-def _named(pid: int) -> User:
+def _read_process(pid: int) -> HolderProcess:
     text = (PROC / str(pid) / "stat").read_text(errors="replace")
     name, _, rest = text.partition("(")[2].rpartition(")")
-    return User(pid, int(rest.split()[19]), re.sub(r"[^ -~]", "?", name))
+    return HolderProcess(pid, int(rest.split()[19]), re.sub(r"[^ -~]", "?", name))

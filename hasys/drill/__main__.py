@@ -26,12 +26,12 @@ from hasys.drill import kernel
 from hasys.drill.report import Cloned, Over, Trouble
 from hasys.model.errors import HasysError
 
-SHORT = 0.05
+MIN_FREE_FRACTION = 0.05
 """Part of the memory, or of a directory's disk, below which a drill makes way."""
-LOOK = 1.0
+POLL_SECONDS = 1.0
 """Seconds between two looks at these."""
-_AT_HOME = kernel.NEWNS | kernel.NEWCGROUP | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
-_AS_USER = kernel.NEWUSER | kernel.NEWNS | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
+_SETUP_NAMESPACES = kernel.NEWNS | kernel.NEWCGROUP | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
+_USER_NAMESPACES = kernel.NEWUSER | kernel.NEWNS | kernel.NEWNET | kernel.NEWIPC | kernel.NEWUTS
 """What belongs to a user namespace may be changed by who is root in it: its network, not the mounts from before."""
 
 
@@ -43,164 +43,166 @@ def main() -> int:
         parser.add_argument(option, default="")
     parser.add_argument("--systemd", action="store_true")
     parser.add_argument("directories", nargs="*")
-    given = parser.parse_args()
+    args = parser.parse_args()
     try:
-        return {"clone": _clone, "play": _play, "inside": _inside, "remove": _remove}[given.do](given)
+        return {"clone": _clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
     except (HasysError, OSError) as e:
-        _say(Trouble(_told(e)))
+        _send(Trouble(_format_error(e)))
     except Exception as e:  # the agent shows it; what is behind it goes to the log
         traceback.print_exc()
-        _say(Trouble(f"internal error: {type(e).__name__}: {e}"))
+        _send(Trouble(f"internal error: {type(e).__name__}: {e}"))
     return 1
 
 
-def _clone(given: argparse.Namespace) -> int:
+def _clone(args: argparse.Namespace) -> int:
     from hasys.drill import walls
-    from hasys.drill.clone import Clone
+    from hasys.drill.clone import DirectoryClone
 
-    _step_aside(Path(given.cgroup))
-    walls.see_only(given.directories, given.folder)
-    clones = [Clone(path, given.last.split(",") if given.last else ()) for path in given.directories]
+    _lower_priority(Path(args.cgroup))
+    walls.restrict_view(args.directories, args.folder)
+    clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
     for _ in sys.stdin:
-        _say(Cloned(sum(clone.follow() for clone in clones)))
+        _send(Cloned(sum(clone.run_pass() for clone in clones)))
     return 0
 
 
-def _remove(given: argparse.Namespace) -> int:
+def _remove(args: argparse.Namespace) -> int:
     from hasys.drill import walls
-    from hasys.drill.clone import remove
+    from hasys.drill.clone import remove_clone
 
-    walls.see_only(given.directories, given.folder)
-    for path in given.directories:
-        remove(path)
+    walls.restrict_view(args.directories, args.folder)
+    for path in args.directories:
+        remove_clone(path)
     return 0
 
 
 # ------------------------------------------------------------ outside of the walls
-def _play(given: argparse.Namespace) -> int:
+def _run_sandbox(args: argparse.Namespace) -> int:
     """Starts the first process behind the walls, and ends it with whoever started this one."""
-    told = sys.stdin.buffer
-    objects = syscalls.memfd_create("objects")
-    with os.fdopen(os.dup(objects), "wb") as file:
-        file.write(told.read(int(told.readline())))
-    _step_aside(Path(given.cgroup))
-    asking, answered, playing = os.pipe(), os.pipe(), os.pipe()
+    stdin = sys.stdin.buffer
+    objects_fd = syscalls.memfd_create("objects")
+    with os.fdopen(os.dup(objects_fd), "wb") as file:
+        file.write(stdin.read(int(stdin.readline())))
+    _lower_priority(Path(args.cgroup))
+    map_request, map_reply, steps_alive = os.pipe(), os.pipe(), os.pipe()
     kernel.unshare(kernel.NEWPID)
-    if not (first := os.fork()):
-        os.close(asking[0])
-        os.close(answered[1])
-        _first(given, objects, asking[1], answered[0], playing[1])
-    os.close(asking[1])
-    os.close(answered[0])
-    os.close(playing[1])
-    if os.read(asking[0], 1):
-        _be_everybody(first)
-        os.write(answered[1], b"+")
-    ended = syscalls.pidfd_open(first)
+    if not (init_pid := os.fork()):
+        os.close(map_request[0])
+        os.close(map_reply[1])
+        _run_init(args, objects_fd, map_request[1], map_reply[0], steps_alive[1])
+    os.close(map_request[1])
+    os.close(map_reply[0])
+    os.close(steps_alive[1])
+    if os.read(map_request[0], 1):
+        _map_all_ids(init_pid)
+        os.write(map_reply[1], b"+")
+    init_pidfd = syscalls.pidfd_open(init_pid)
     while True:
-        ready = select.select([ended, playing[0], sys.stdin], [], [], LOOK)[0]
-        if ended in ready:
-            return os.waitstatus_to_exitcode(os.waitpid(first, 0)[1])
-        if playing[0] in ready:  # nobody plays any more: systemd would stay
-            os.kill(first, signal.SIGKILL)
-            os.waitpid(first, 0)
+        ready = select.select([init_pidfd, steps_alive[0], sys.stdin], [], [], POLL_SECONDS)[0]
+        if init_pidfd in ready:
+            return os.waitstatus_to_exitcode(os.waitpid(init_pid, 0)[1])
+        if steps_alive[0] in ready:  # nobody plays any more: systemd would stay
+            os.kill(init_pid, signal.SIGKILL)
+            os.waitpid(init_pid, 0)
             return 0
-        if ready or (short := _short(given.directories)):
-            os.kill(first, signal.SIGKILL)
-            os.waitpid(first, 0)
+        if ready or (shortage := _find_shortage(args.directories)):
+            os.kill(init_pid, signal.SIGKILL)
+            os.waitpid(init_pid, 0)
             if ready:
                 return 1
-            raise HasysError(f"stopped: {short}")
+            raise HasysError(f"stopped: {shortage}")
 
 
-def _step_aside(cgroup: Path) -> None:
+def _lower_priority(cgroup: Path) -> None:
     """Into a control group of its own, behind everything else of this machine."""
     cgroup.mkdir(parents=True, exist_ok=True)
     (cgroup / "cgroup.procs").write_text("0")
     for weight in ("cpu.weight", "io.weight"):
         with suppress(OSError):  # the controller is not used there
             (cgroup / weight).write_text("1")
-    os.setpriority(os.PRIO_PROCESS, 0, syscalls.LAST)
+    os.setpriority(os.PRIO_PROCESS, 0, syscalls.LOWEST_PRIORITY)
     Path("/proc/self/oom_score_adj").write_text("1000")
 
 
-def _be_everybody(pid: int) -> None:
+def _map_all_ids(pid: int) -> None:
     """In the new user namespace everybody has the number that he has here: files keep their owners."""
     for kind in ("uid_map", "gid_map"):
         ranges = [line.split() for line in Path(f"/proc/self/{kind}").read_text().splitlines()]
-        Path(f"/proc/{pid}/{kind}").write_text("".join(f"{own} {own} {count}\n" for own, _, count in ranges))
+        Path(f"/proc/{pid}/{kind}").write_text(
+            "".join(f"{first_id} {first_id} {count}\n" for first_id, _, count in ranges)
+        )
 
 
-def _short(directories: Sequence[str]) -> str:
+def _find_shortage(directories: Sequence[str]) -> str:
     """What there is too little of."""
-    figures = dict(line.split(":") for line in Path("/proc/meminfo").read_text().splitlines())
-    memory = [int(figures[name].split()[0]) for name in ("MemAvailable", "MemTotal")]
-    if memory[0] < memory[1] * SHORT:
+    meminfo = dict(line.split(":") for line in Path("/proc/meminfo").read_text().splitlines())
+    memory = [int(meminfo[name].split()[0]) for name in ("MemAvailable", "MemTotal")]
+    if memory[0] < memory[1] * MIN_FREE_FRACTION:
         return "the machine is short of memory"
     for path in directories:
         disk = os.statvfs(path)
-        if disk.f_bavail < disk.f_blocks * SHORT:
+        if disk.f_bavail < disk.f_blocks * MIN_FREE_FRACTION:
             return f"the disk of {path} is nearly full"
     return ""
 
 
 # ------------------------------------------------------------ behind them
-def _first(given: argparse.Namespace, objects: int, asking: int, answered: int, playing: int) -> None:
+def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_fd: int, alive_fd: int) -> None:
     """Process 1: makes the walls, starts the steps, and reaps what they leave, or becomes systemd, which does. Does not
-    return. ``playing``: open as long as the steps run."""
+    return. ``alive_fd``: open as long as the steps run."""
     from hasys.drill import init, walls
 
     status = 1
     try:
-        kernel.die_with_parent(signal.SIGKILL)
-        kernel.unshare(_AT_HOME & ~kernel.NEWNS)
-        kernel.own_mounts()
-        walls.build(given.folder, given.directories)
-        kernel.unshare(_AS_USER)
-        os.write(asking, b"?")
-        os.read(answered, 1)
-        kernel.die_with_parent(signal.SIGKILL)
-        steps = os.fork()
-        if not steps:
-            os.set_inheritable(playing, True)
-            os.set_inheritable(objects, True)
-            os.dup2(objects, 0)
-            words = ("inside", "--node", given.node, "--groups", given.groups, *(["--systemd"] * given.systemd))
+        kernel.set_parent_death_signal(signal.SIGKILL)
+        kernel.unshare(_SETUP_NAMESPACES & ~kernel.NEWNS)
+        kernel.unshare_mounts()
+        walls.build(args.folder, args.directories)
+        kernel.unshare(_USER_NAMESPACES)
+        os.write(request_fd, b"?")
+        os.read(reply_fd, 1)
+        kernel.set_parent_death_signal(signal.SIGKILL)
+        steps_pid = os.fork()
+        if not steps_pid:
+            os.set_inheritable(alive_fd, True)
+            os.set_inheritable(objects_fd, True)
+            os.dup2(objects_fd, 0)
+            argv = ("inside", "--node", args.node, "--groups", args.groups, *(["--systemd"] * args.systemd))
             if not os.path.exists(sys.executable):
                 raise HasysError(f"{sys.executable} is not seen in a drill: its disk must stand in /etc/fstab")
-            os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *words))  # noqa: S606  this very program
-        if given.systemd:
-            init.become_systemd()
-        while (ended := os.wait())[0] != steps:
+            os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *argv))  # noqa: S606  this very program
+        if args.systemd:
+            init.exec_systemd()
+        while (reaped := os.wait())[0] != steps_pid:
             continue
-        status = os.waitstatus_to_exitcode(ended[1])
+        status = os.waitstatus_to_exitcode(reaped[1])
     except (HasysError, OSError) as e:
-        _say(Trouble(_told(e)))
+        _send(Trouble(_format_error(e)))
     finally:
         os._exit(status if status >= 0 else 1)
 
 
-def _inside(given: argparse.Namespace) -> int:
+def _run_steps(args: argparse.Namespace) -> int:
     import anyio
 
-    from hasys.drill.inside import play
+    from hasys.drill.inside import run_drill
     from hasys.v1 import api_pb2
 
     os.lseek(0, 0, os.SEEK_SET)
     with open(0, "rb", closefd=False) as file:
-        known = api_pb2.ListResponse.FromString(file.read())
-    _say(Over(anyio.run(play, given.node, given.groups.split(","), known.objects, given.systemd)))
+        listing = api_pb2.ListResponse.FromString(file.read())
+    _send(Over(anyio.run(run_drill, args.node, args.groups.split(","), listing.objects, args.systemd)))
     return 0
 
 
-def _told(error: HasysError | OSError) -> str:
+def _format_error(error: HasysError | OSError) -> str:
     """In one line."""
-    named = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
-    return f"{named}{error.strerror}" if isinstance(error, OSError) and error.strerror else str(error)
+    prefix = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
+    return f"{prefix}{error.strerror}" if isinstance(error, OSError) and error.strerror else str(error)
 
 
-def _say(message: Cloned | Over | Trouble) -> None:
-    sys.stdout.buffer.write(forms.written(message) + b"\n")
+def _send(message: Cloned | Over | Trouble) -> None:
+    sys.stdout.buffer.write(forms.encode(message) + b"\n")
     sys.stdout.buffer.flush()
 
 

@@ -17,157 +17,161 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.directories.notes import FOLDER
+from hasys.directories.notes import METADATA_DIR
 from hasys.model.errors import Refused
-from hasys.model.rates import show_bytes
+from hasys.model.rates import format_bytes
 
-CLONE = f"{FOLDER}/drill"
+CLONE_SUBDIR = f"{METADATA_DIR}/drill"
 """Where the clone lies, in the directory itself: hidden, and on the same file system."""
-ROOM = 0.1
+RESERVED_FRACTION = 0.1
 """Part of a file system that a copy leaves free."""
 _FICLONE, _GET_FLAGS, _SET_FLAGS, _NO_COW = 0x40049409, 0x80086601, 0x40086602, 0x00800000
 """Of linux/fs.h."""
-_CANNOT = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
-_RECENT = 100_000_000
+_UNSUPPORTED_ERRNOS = (errno.EOPNOTSUPP, errno.ENOTTY, errno.EXDEV, errno.EINVAL, errno.ENOSYS)
+_CTIME_MARGIN_NS = 100_000_000
 """Nanoseconds: a file that changed so lately may change again with the same time."""
-_SPECIAL = (stat.S_IFSOCK, stat.S_IFBLK, stat.S_IFCHR)
+_SKIPPED_TYPES = (stat.S_IFSOCK, stat.S_IFBLK, stat.S_IFCHR)
 """Left out: a socket has nobody behind it, a device is the machine's."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _FileVersion:
     """A file or directory as it was when it was cloned."""
 
     inode: int
-    changed: int
+    ctime_ns: int
     size: int
 
 
-class Clone:
-    """Of one directory, in its folder :data:`CLONE`."""
+class DirectoryClone:
+    """Of one directory, in its folder :data:`CLONE_SUBDIR`."""
 
     def __init__(self, path: str, last: Sequence[str] = ()) -> None:
         """Throws an earlier clone away. ``last``: what is cloned after all else, in this order. Raises ``OSError``."""
         self.path = path
         self._last = last
-        self.folder = f"{path}/{CLONE}"
-        remove(path)
-        os.makedirs(self.folder, 0o700)
-        _write_elsewhere(self.folder)
-        self._seen: dict[str, _Seen] = {}
-        self._names: dict[int, str] = {}
+        self.clone_path = f"{path}/{CLONE_SUBDIR}"
+        remove_clone(path)
+        os.makedirs(self.clone_path, 0o700)
+        _enable_cow(self.clone_path)
+        self._cloned: dict[str, _FileVersion] = {}
+        self._hard_links: dict[int, str] = {}
         """Inode -> its first name, for files with several."""
-        self._reflinks: bool | None = None
+        self._has_reflinks: bool | None = None
 
-    def follow(self) -> int:
+    def run_pass(self) -> int:
         """One pass. Returns how many files were cloned. Raises :class:`Refused`, ``OSError``."""
-        self._names.clear()
-        done = self._directory("", os.lstat(self.path))
+        self._hard_links.clear()
+        count = self._clone_directory("", os.lstat(self.path))
         for name in self._last:
             with suppress(FileNotFoundError):
-                done += self._entry(name, os.lstat(f"{self.path}/{name}"))
-        return done
+                count += self._clone_entry(name, os.lstat(f"{self.path}/{name}"))
+        return count
 
-    def _directory(self, below: str, found: os.stat_result) -> int:
-        source, target, done = f"{self.path}/{below}", f"{self.folder}/{below}", 0
-        now = _Seen(found.st_ino, found.st_ctime_ns, found.st_size)
-        changed = self._seen.get(below) != now
+    def _clone_directory(self, prefix: str, info: os.stat_result) -> int:
+        source, target, count = f"{self.path}/{prefix}", f"{self.clone_path}/{prefix}", 0
+        version = _FileVersion(info.st_ino, info.st_ctime_ns, info.st_size)
+        has_changed = self._cloned.get(prefix) != version
         with suppress(FileNotFoundError):  # removed meanwhile: the next pass removes it here
-            there = {entry.name: entry for entry in os.scandir(source) if below or entry.name != FOLDER}
-            for name in set(os.listdir(target)) - there.keys() if changed else ():
+            entries = {entry.name: entry for entry in os.scandir(source) if prefix or entry.name != METADATA_DIR}
+            for name in set(os.listdir(target)) - entries.keys() if has_changed else ():
                 _remove(f"{target}{name}")
-            for name, entry in there.items():
+            for name, entry in entries.items():
                 with suppress(FileNotFoundError):
-                    done += self._entry(f"{below}{name}", entry.stat(follow_symlinks=False))
-            if changed or done:
-                _dress(source, target, found)
-            self._remember(below, now)
-        return done
+                    count += self._clone_entry(f"{prefix}{name}", entry.stat(follow_symlinks=False))
+            if has_changed or count:
+                _copy_attributes(source, target, info)
+            self._remember(prefix, version)
+        return count
 
-    def _entry(self, name: str, found: os.stat_result) -> int:
-        source, target, kind = f"{self.path}/{name}", f"{self.folder}/{name}", stat.S_IFMT(found.st_mode)
-        if kind in _SPECIAL:
+    def _clone_entry(self, name: str, info: os.stat_result) -> int:
+        source, target, kind = f"{self.path}/{name}", f"{self.clone_path}/{name}", stat.S_IFMT(info.st_mode)
+        if kind in _SKIPPED_TYPES:
             return 0
-        now = _Seen(found.st_ino, found.st_ctime_ns, found.st_size)
+        version = _FileVersion(info.st_ino, info.st_ctime_ns, info.st_size)
         with suppress(FileNotFoundError):
             if stat.S_IFMT(os.lstat(target).st_mode) != kind or (
-                kind != stat.S_IFDIR and name in self._seen and self._seen[name].inode != now.inode
+                kind != stat.S_IFDIR and name in self._cloned and self._cloned[name].inode != version.inode
             ):
                 _remove(target)
         if kind == stat.S_IFDIR:
             with suppress(FileExistsError):
                 os.mkdir(target, 0o700)
-            return self._directory(f"{name}/", found)
-        first = self._names.setdefault(found.st_ino, name) if found.st_nlink > 1 else name
-        if first != name:
+            return self._clone_directory(f"{name}/", info)
+        first_name = self._hard_links.setdefault(info.st_ino, name) if info.st_nlink > 1 else name
+        if first_name != name:
             _remove(target)
-            os.link(f"{self.folder}/{first}", target, follow_symlinks=False)
+            os.link(f"{self.clone_path}/{first_name}", target, follow_symlinks=False)
             return 0
-        if self._seen.get(name) == now and os.path.lexists(target):
+        if self._cloned.get(name) == version and os.path.lexists(target):
             return 0
         if kind == stat.S_IFREG:
-            self._bytes(source, target, found)
+            self._clone_data(source, target, info)
         else:
             _remove(target)
             if kind == stat.S_IFLNK:
                 os.symlink(os.readlink(source), target)
             else:
                 os.mkfifo(target)
-        _dress(source, target, found)
-        self._remember(name, now)
+        _copy_attributes(source, target, info)
+        self._remember(name, version)
         return 1
 
-    def _remember(self, name: str, now: _Seen) -> None:
+    def _remember(self, name: str, version: _FileVersion) -> None:
         """A directory's name ends with a slash."""
-        if time.time_ns() - now.changed > _RECENT:
-            self._seen[name] = now
+        if time.time_ns() - version.ctime_ns > _CTIME_MARGIN_NS:
+            self._cloned[name] = version
         else:
-            self._seen.pop(name, None)
+            self._cloned.pop(name, None)
 
-    def _bytes(self, source: str, target: str, found: os.stat_result) -> None:
-        with open(source, "rb", buffering=0) as old:
-            new = os.open(target, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    def _clone_data(self, source: str, target: str, info: os.stat_result) -> None:
+        with open(source, "rb", buffering=0) as source_file:
+            target_fd = os.open(target, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
             try:
-                if found.st_size and self._reflinks is not False and self._reflink(old.fileno(), new):
+                if (
+                    info.st_size
+                    and self._has_reflinks is not False
+                    and self._try_reflink(source_file.fileno(), target_fd)
+                ):
                     return
-                if found.st_size and self._reflinks is None:
-                    self._reflinks = False
-                    self._have_room()
-                _copy(old.fileno(), new)
+                if info.st_size and self._has_reflinks is None:
+                    self._has_reflinks = False
+                    self._check_free_space()
+                _copy_sparse(source_file.fileno(), target_fd)
             finally:
-                os.close(new)
+                os.close(target_fd)
 
-    def _reflink(self, old: int, new: int) -> bool:
-        for again in (True, False):
+    def _try_reflink(self, source_fd: int, target_fd: int) -> bool:
+        for can_retry in (True, False):
             try:
-                os.ftruncate(new, 0)
-                fcntl.ioctl(new, _FICLONE, old)
+                os.ftruncate(target_fd, 0)
+                fcntl.ioctl(target_fd, _FICLONE, source_fd)
             except OSError as e:
-                if e.errno not in _CANNOT:
+                if e.errno not in _UNSUPPORTED_ERRNOS:
                     raise
-                if not (again and e.errno == errno.EINVAL and _same_way(old, new)):
+                if not (can_retry and e.errno == errno.EINVAL and _match_cow_flag(source_fd, target_fd)):
                     return False
             else:
-                self._reflinks = True
+                self._has_reflinks = True
                 return True
         return False
 
-    def _have_room(self) -> None:
+    def _check_free_space(self) -> None:
         """For a copy of every byte. Raises :class:`Refused`."""
-        needed, disk = sum(_sizes(self.path)), os.statvfs(self.path)
-        free = disk.f_bavail * disk.f_frsize - int(disk.f_blocks * disk.f_frsize * ROOM)
+        needed, disk = sum(_allocated_sizes(self.path)), os.statvfs(self.path)
+        free = disk.f_bavail * disk.f_frsize - int(disk.f_blocks * disk.f_frsize * RESERVED_FRACTION)
         if needed > free:
             raise Refused(
-                f"{self.path}: no room for a copy of {show_bytes(needed)} that leaves a tenth of the disk free;"
+                f"{self.path}: no room for a copy of {format_bytes(needed)} that leaves a tenth of the disk free;"
                 " XFS and btrfs need none"
             )
 
 
-def remove(path: str) -> None:
+def remove_clone(path: str) -> None:
     """The clone of a directory; none is fine. Raises ``OSError``."""
-    _remove(f"{path}/{CLONE}")
+    _remove(f"{path}/{CLONE_SUBDIR}")
     with suppress(OSError):  # a replicated directory has more in it
-        os.rmdir(f"{path}/{FOLDER}")
+        os.rmdir(f"{path}/{METADATA_DIR}")
 
 
 def _remove(path: str) -> None:
@@ -180,65 +184,65 @@ def _remove(path: str) -> None:
         return
 
 
-def _sizes(path: str) -> Iterator[int]:
-    for folder, folders, files in os.walk(path):
-        if folder == path and FOLDER in folders:
-            folders.remove(FOLDER)
+def _allocated_sizes(path: str) -> Iterator[int]:
+    for directory, subdirectories, files in os.walk(path):
+        if directory == path and METADATA_DIR in subdirectories:
+            subdirectories.remove(METADATA_DIR)
         for name in files:
             with suppress(OSError):
-                yield os.lstat(f"{folder}/{name}").st_blocks * 512
+                yield os.lstat(f"{directory}/{name}").st_blocks * 512
 
 
-def _copy(old: int, new: int) -> None:
+def _copy_sparse(source_fd: int, target_fd: int) -> None:
     """Bytes and holes."""
-    size, at = os.fstat(old).st_size, 0
-    os.ftruncate(new, 0)
-    os.ftruncate(new, size)
-    while at < size:
+    size, offset = os.fstat(source_fd).st_size, 0
+    os.ftruncate(target_fd, 0)
+    os.ftruncate(target_fd, size)
+    while offset < size:
         try:
-            start = os.lseek(old, at, os.SEEK_DATA)
+            start = os.lseek(source_fd, offset, os.SEEK_DATA)
         except OSError as e:
             if e.errno == errno.ENXIO:  # nothing but a hole is left
                 return
             raise
-        at = os.lseek(old, start, os.SEEK_HOLE)
-        while start < at:
-            copied = os.copy_file_range(old, new, at - start, start, start)
+        offset = os.lseek(source_fd, start, os.SEEK_HOLE)
+        while start < offset:
+            copied = os.copy_file_range(source_fd, target_fd, offset - start, start, start)
             if not copied:  # it became shorter: the next pass copies it again
                 return
             start += copied
 
 
-def _dress(source: str, target: str, found: os.stat_result) -> None:
+def _copy_attributes(source: str, target: str, info: os.stat_result) -> None:
     """Owner, mode, access lists and times. The owner comes first: a change of it takes bits off the mode."""
-    os.chown(target, found.st_uid, found.st_gid, follow_symlinks=False)
+    os.chown(target, info.st_uid, info.st_gid, follow_symlinks=False)
     shutil.copystat(source, target, follow_symlinks=False)
 
 
-def _same_way(old: int, new: int) -> bool:
+def _match_cow_flag(source_fd: int, target_fd: int) -> bool:
     """btrfs clones between files that are both written in place, or both not."""
     try:
-        wanted, own = (_flags(fd) for fd in (old, new))
-        if (wanted ^ own) & _NO_COW:
-            _set_flags(new, own ^ _NO_COW)
+        source_flags, target_flags = (_get_flags(fd) for fd in (source_fd, target_fd))
+        if (source_flags ^ target_flags) & _NO_COW:
+            _set_flags(target_fd, target_flags ^ _NO_COW)
             return True
     except OSError:  # it knows no such flag
         return False
     return False
 
 
-def _write_elsewhere(folder: str) -> None:
+def _enable_cow(directory: str) -> None:
     """New files in the folder are not written in place, unlike those beside it."""
-    fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        _set_flags(fd, _flags(fd) & ~_NO_COW)
+        _set_flags(fd, _get_flags(fd) & ~_NO_COW)
     except OSError:  # it knows no such flag
         return
     finally:
         os.close(fd)
 
 
-def _flags(fd: int) -> int:
+def _get_flags(fd: int) -> int:
     raw = bytearray(8)
     fcntl.ioctl(fd, _GET_FLAGS, raw)
     return int.from_bytes(raw, sys.byteorder)

@@ -12,67 +12,70 @@ from anyio.abc import TaskGroup
 
 from hasys import netlink
 from hasys.api.schema import kinds
-from hasys.api.schema.addresses import gets
+from hasys.api.schema.addresses import applies_to_node
 from hasys.api.schema.convert import seconds
 from hasys.api.schema.kinds import Resource, kind_name
 from hasys.directories import forms
-from hasys.drill.init import Within
-from hasys.drill.report import Outcome, Said, Step
+from hasys.drill.init import SandboxSystemctl
+from hasys.drill.report import DrillMessage, Outcome, Step
 from hasys.model.errors import HasysError
-from hasys.model.reasons import reason
-from hasys.monitors.catalogue import Catalogue, complete
-from hasys.monitors.commands import Commands
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Found
-from hasys.monitors.port import Surroundings as Sight
-from hasys.monitors.trying import Now
-from hasys.monitors.watcher import one_look
+from hasys.model.reasons import best_error_line
+from hasys.monitors.catalogue import CheckFactory, with_defaults
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import CheckContext, CheckResult
+from hasys.monitors.trying import InterfaceSnapshot
+from hasys.monitors.watcher import run_check
 from hasys.placement import flow
 from hasys.placement.flow import Progress
-from hasys.resources.cgroup import AGENT, GROUPS, Cgroup, base_of
-from hasys.resources.output import Outputs
-from hasys.resources.port import Condition, Place, State, Surroundings
-from hasys.resources.records import Records
-from hasys.resources.rehearsal import rehearsed
-from hasys.resources.service import Home
+from hasys.resources.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import DriverContext, ResourceCondition, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.rehearsal import create_drill_driver
+from hasys.resources.service import ServicePaths
 from hasys.resources.settings import address_of
 from hasys.resources.systemctl import Systemctl
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 RUN_DIR = Path("/run/hasys-drill")
-STAYS = 3.0
+MIN_UPTIME_SECONDS = 3.0
 """Seconds that everything must stay up: a program that dies at once is seen to by then."""
-_LOOPBACK = 1
+_LOOPBACK_INDEX = 1
 """The number of the only interface."""
-_JUDGE = ("process", "process_count", "tcp", "http", "script")
+_DRILLED_CHECKS = ("process", "process_count", "tcp", "http", "script")
 """Monitors of what a group runs itself; the others watch the machine, its networks or other groups."""
-_PROGRESS = {State.RUNNING: Progress.UP, State.FAILED: Progress.FAILED}
+_PROGRESS_BY_STATE = {State.RUNNING: Progress.UP, State.FAILED: Progress.FAILED}
 
 
-class _Part:
+class _DrillRunner:
     """One resource."""
 
-    def __init__(self, resource: Resource, home: Home, news: _News, systemctl: Systemctl) -> None:
+    def __init__(self, resource: Resource, paths: ServicePaths, changes: _ChangeSignal, systemctl: Systemctl) -> None:
         self.resource = resource
-        self.begun = False
-        self._home, self._news = home, news
-        self._since = self._took = 0.0
-        around = Surroundings(home.place, _permitted, self._changed, lambda reason, cause, took=None: None)
-        self.driver = rehearsed(resource, around, home, systemctl)
+        self.started = False
+        self._paths, self._changes = paths, changes
+        self._started_at = self._duration = 0.0
+        context = DriverContext(
+            paths.instance, _always_permitted, self._on_change, lambda reason, cause, took=None: None
+        )
+        self.driver = create_drill_driver(resource, context, paths, systemctl)
 
     @property
     def step(self) -> flow.Step:
         """For the flow. What is left out holds nobody up."""
         spec, progress = self.resource.spec, Progress.UP
         if self.driver is not None:
-            progress = _PROGRESS.get(self.driver.condition.state, Progress.BUSY) if self.begun else Progress.WAITING
+            progress = (
+                _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY) if self.started else Progress.WAITING
+            )
         return flow.Step(
             self.resource.metadata.name, progress, frozenset(spec.after), spec.on_start_failure == pb.Continue
         )
 
-    def begin(self, tasks: TaskGroup) -> None:
-        self.begun, self._since = True, anyio.current_time()
+    def start(self, tasks: TaskGroup) -> None:
+        self.started, self._started_at = True, anyio.current_time()
         tasks.start_soon(self._run)
 
     async def _run(self) -> None:
@@ -80,39 +83,39 @@ class _Part:
         try:
             await self.driver.run()
         except HasysError as e:
-            self.driver.become(State.FAILED, str(e))
+            self.driver.set_state(State.FAILED, str(e))
 
-    def _changed(self) -> None:
-        if not self._took and self.step.progress is not Progress.BUSY:
-            self._took = anyio.current_time() - self._since
-        self._news.tell()
+    def _on_change(self) -> None:
+        if not self._duration and self.step.progress is not Progress.BUSY:
+            self._duration = anyio.current_time() - self._started_at
+        self._changes.notify()
 
-    def told(self, all_parts: Sequence[_Part]) -> Step:
+    def to_report(self, runners: Sequence[_DrillRunner]) -> Step:
         """For the report."""
         outcome, message = Outcome.LEFT_OUT, ""
         if self.driver is not None:
             condition = self.driver.condition
             outcome = Outcome.OK if condition.state is State.RUNNING else Outcome.FAILED
-            message = _why(condition) if outcome is Outcome.FAILED else condition.message
-            if not self.begun:
-                steps = [part.step for part in all_parts]
-                outcome, message = Outcome.NOT_REACHED, flow.waits_for(self.resource.metadata.name, steps)
-        return _told(self.resource, outcome, self._took, message)
+            message = _describe_failure(condition) if outcome is Outcome.FAILED else condition.message
+            if not self.started:
+                steps = [runner.step for runner in runners]
+                outcome, message = Outcome.NOT_REACHED, flow.explain_wait(self.resource.metadata.name, steps)
+        return _make_step(self.resource, outcome, self._duration, message)
 
 
-def _why(condition: Condition) -> str:
+def _describe_failure(condition: ResourceCondition) -> str:
     """With its own words: nobody can look at its log later."""
-    words = reason(condition.output)
-    return condition.message if words in condition.message else f"{condition.message}: {words}"
+    detail = best_error_line(condition.output)
+    return condition.message if detail in condition.message else f"{condition.message}: {detail}"
 
 
-class _News:
+class _ChangeSignal:
     """Something changed since somebody waited last."""
 
     def __init__(self) -> None:
         self._event = anyio.Event()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         self._event.set()
 
     async def wait(self) -> None:
@@ -120,111 +123,133 @@ class _News:
         self._event = anyio.Event()
 
 
-async def play(node: str, groups: Sequence[str], objects: Iterable[pb.Object], units: bool) -> float:
-    """All of it; the steps are told at the end: what came up must stay up. ``units``: systemd is process 1 here.
+async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Object], has_systemd: bool) -> float:
+    """All of it; the steps are told at the end: what came up must stay up. ``has_systemd``: systemd is process 1 here.
     Returns how many seconds it took, without that."""
-    systemctl = Within()
-    if units:
-        await systemctl.booted()
-    known = tuple(objects)
+    systemctl = SandboxSystemctl()
+    if has_systemd:
+        await systemctl.wait_for_boot()
+    all_objects = tuple(objects)
     resources: dict[str, dict[str, Resource]] = {group: {} for group in groups}
-    for one in map(kinds.resource, known):
-        if one is not None:
-            resources[one.metadata.group][one.metadata.name] = one
-    _put_addresses(resources, node)
-    base, outputs, records, well = base_of("drill"), Outputs(RUN_DIR / "output"), Records(RUN_DIR / "resources"), True
-    told: list[Callable[[], Step]] = []
+    for member in map(kinds.resource_in, all_objects):
+        if member is not None:
+            resources[member.metadata.group][member.metadata.name] = member
+    _add_addresses(resources, node)
+    base, outputs, records, all_up = (
+        node_cgroup_path("drill"),
+        OutputFiles(RUN_DIR / "output"),
+        RuntimeRecords(RUN_DIR / "resources"),
+        True,
+    )
+    reporters: list[Callable[[], Step]] = []
     began = anyio.current_time()
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(outputs.run)
         for group in groups:
-            news, parts = _News(), []
+            changes, runners = _ChangeSignal(), []
             for name, resource in resources[group].items():
-                place, cgroup = Place(node, group, name, 1), Cgroup(base / GROUPS / group / name)
-                helpers = Cgroup(base / AGENT / f"{group}.{name}")
-                parts.append(
-                    _Part(resource, Home(place, cgroup, helpers, records, outputs, drill=True), news, systemctl)
+                instance, cgroup = ResourceInstance(node, group, name, 1), Cgroup(base / GROUPS_DIR / group / name)
+                helpers = Cgroup(base / AGENT_DIR / f"{group}.{name}")
+                runners.append(
+                    _DrillRunner(
+                        resource,
+                        ServicePaths(instance, cgroup, helpers, records, outputs, in_drill=True),
+                        changes,
+                        systemctl,
+                    )
                 )
-            well = well and await _start(parts, news, tasks)
-            told += [partial(part.told, parts) for part in parts]
-        up = anyio.current_time()
-        judged = [
-            await _judged(monitor, node, resources, base) if well else _told(monitor, Outcome.NOT_REACHED)
-            for monitor in (obj.monitor for obj in known if obj.HasField("monitor"))
+            all_up = all_up and await _start_group(runners, changes, tasks)
+            reporters += [partial(runner.to_report, runners) for runner in runners]
+        up_at = anyio.current_time()
+        monitor_steps = [
+            await _run_monitor(monitor, node, resources, base) if all_up else _make_step(monitor, Outcome.NOT_REACHED)
+            for monitor in (obj.monitor for obj in all_objects if obj.HasField("monitor"))
         ]
-        took = anyio.current_time() - began
-        await anyio.sleep(max(0.0, up + STAYS - anyio.current_time()) if well else 0.0)
-        for step in (*(tell() for tell in told), *judged):
-            say(step)
+        duration = anyio.current_time() - began
+        await anyio.sleep(max(0.0, up_at + MIN_UPTIME_SECONDS - anyio.current_time()) if all_up else 0.0)
+        for step in (*(reporter() for reporter in reporters), *monitor_steps):
+            send(step)
         tasks.cancel_scope.cancel()
-    return took
+    return duration
 
 
-async def _start(parts: Sequence[_Part], news: _News, tasks: TaskGroup) -> bool:
+async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
     """A group; returns whether it came up."""
     while True:
-        steps = [part.step for part in parts]
+        steps = [runner.step for runner in runners]
         ready = set(flow.startable(steps))
-        for part in parts:
-            if part.resource.metadata.name in ready:
-                part.begin(tasks)
+        for runner in runners:
+            if runner.resource.metadata.name in ready:
+                runner.start(tasks)
         if not ready and not any(step.progress is Progress.BUSY for step in steps):
             return all(step.progress is Progress.UP or step.tolerated for step in steps)
-        await news.wait()
+        await changes.wait()
 
 
-async def _judged(monitor: pb.Monitor, node: str, resources: Mapping[str, Mapping[str, Resource]], base: Path) -> Step:
+async def _run_monitor(
+    monitor: pb.Monitor, node: str, resources: Mapping[str, Mapping[str, Resource]], base: Path
+) -> Step:
     """It may look as often as it would before it raises an alarm, and is content with one good look."""
-    spec, group, name = complete(monitor.spec), monitor.metadata.group, monitor.metadata.name
-    judges = any(spec.HasField(what) for what in _JUDGE)  # type: ignore[arg-type]  # each is a field of it
-    if not judges or spec.on == mpb.MonitorSpec.Standby:
-        return _told(monitor, Outcome.LEFT_OUT)
+    spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
+    is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]  # each is a field of it
+    if not is_drilled or spec.on == mpb.MonitorSpec.Standby:
+        return _make_step(monitor, Outcome.LEFT_OUT)
     environment = {"HASYS_NODE": node, "HASYS_GROUP": group, "HASYS_MONITOR": name, "HASYS_DRILL": "1"}
-    machine = Machine(
-        {}, lambda group: resources.get(group, {}), Now(), lambda: False, ("", 0), lambda group, name: None
+    agent_state = AgentState(
+        {},
+        lambda group: resources.get(group, {}),
+        InterfaceSnapshot(),
+        lambda: False,
+        ("", 0),
+        lambda group, name: None,
     )
-    commands = Commands(Cgroup(base / AGENT / f"{group}.{name}"))
-    began, found = anyio.current_time(), Found()
+    commands = MonitorCommandRunner(Cgroup(base / AGENT_DIR / f"{group}.{name}"))
+    began, result = anyio.current_time(), CheckResult()
     try:
-        check = Catalogue().make(spec, Sight(group, name, commands, machine, node, environment))
+        check = CheckFactory().create(spec, CheckContext(group, name, commands, agent_state, node, environment))
     except (HasysError, ValueError, OSError) as e:
-        return _told(monitor, Outcome.FAILED, 0, str(e))
+        return _make_step(monitor, Outcome.FAILED, 0, str(e))
     await anyio.sleep(seconds(spec.start_delay))
-    for look in range(spec.failures):
-        await anyio.sleep(seconds(spec.interval) if look else 0)
-        found = await one_look(check, seconds(spec.timeout))
-        if found.ok:
+    for attempt in range(spec.failures):
+        await anyio.sleep(seconds(spec.interval) if attempt else 0)
+        result = await run_check(check, seconds(spec.timeout))
+        if result.ok:
             break
-    outcome = Outcome.OK if found.ok else Outcome.FAILED
-    return _told(monitor, outcome, anyio.current_time() - began, found.trouble)
+    outcome = Outcome.OK if result.ok else Outcome.FAILED
+    return _make_step(monitor, outcome, anyio.current_time() - began, result.error)
 
 
-def _told(part: Resource | pb.Monitor, outcome: Outcome, took: float = 0.0, message: str = "") -> Step:
-    kind = "Monitor" if isinstance(part, pb.Monitor) else kind_name(part)
-    return Step(part.metadata.group, kind, part.metadata.name, outcome, round(took, 3), message)
+def _make_step(member: Resource | pb.Monitor, outcome: Outcome, duration: float = 0.0, message: str = "") -> Step:
+    kind = "Monitor" if isinstance(member, pb.Monitor) else kind_name(member)
+    return Step(member.metadata.group, kind, member.metadata.name, outcome, round(duration, 3), message)
 
 
-def _put_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
+def _add_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
     """Those that the groups would have on this node, where nobody else is."""
-    kernel, found = netlink.Netlink(), _addresses(resources, node)
+    kernel, addresses = netlink.Netlink(), _virtual_ips(resources, node)
     try:
-        kernel.change([netlink.switch_on(_LOOPBACK)])
-        kernel.change([netlink.addition(_LOOPBACK, address, 128 if ":" in address else 32) for address in found])
+        kernel.change([netlink.link_up_request(_LOOPBACK_INDEX)])
+        kernel.change(
+            [
+                netlink.add_address_request(_LOOPBACK_INDEX, address, 128 if ":" in address else 32)
+                for address in addresses
+            ]
+        )
     finally:
         kernel.close()
 
 
-def _addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> Iterator[str]:
+def _virtual_ips(resources: Mapping[str, Mapping[str, Resource]], node: str) -> Iterator[str]:
     for group in resources.values():
-        addresses = (one.spec for one in group.values() if isinstance(one, pb.VirtualIP))
-        yield from (address_of(spec) for spec in addresses if gets(spec, node))
+        specs = (resource.spec for resource in group.values() if isinstance(resource, pb.VirtualIP))
+        yield from (address_of(spec) for spec in specs if applies_to_node(spec, node))
 
 
-async def _permitted() -> None:
+async def _always_permitted() -> None:
     """Nobody outside could notice."""
 
 
-def say(message: Said) -> None:
+def send(message: DrillMessage) -> None:
     """To the agent."""
-    sys.stdout.buffer.write(forms.written(message) + b"\n")
+    sys.stdout.buffer.write(forms.encode(message) + b"\n")
     sys.stdout.buffer.flush()

@@ -12,8 +12,8 @@ NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
 READONLY, NOSUID, NODEV, NOEXEC, REMOUNT, BIND = 1, 2, 4, 8, 32, 4096
 _REC, _SLAVE = 0x4000, 0x80000
 _DETACH, _NOFOLLOW = 2, 8
-_DEATH_SIGNAL = 1
-_PIVOT_ROOT = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
+_PR_SET_PDEATHSIG = 1
+_PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
 """The number of the call: the C library offers none."""
 
 
@@ -22,34 +22,40 @@ def unshare(flags: int) -> None:
     _call("unshare", flags)
 
 
-def own_mounts() -> None:
+def unshare_mounts() -> None:
     """A mount table of this process's own. What the machine unmounts goes here too, so that nothing stays in use."""
     unshare(NEWNS)
     mount("none", "/", "", _REC | _SLAVE)
 
 
-def mount(source: str, point: str, type: str, flags: int = 0, options: str = "") -> None:
+def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str = "") -> None:
     """As mount(2)."""
-    words = os.fsencode(source), os.fsencode(point), type.encode(), ctypes.c_ulong(flags), os.fsencode(options)
-    _call("mount", *words, about=source if flags & BIND else point)
+    arguments = (
+        os.fsencode(source),
+        os.fsencode(mount_point),
+        type.encode(),
+        ctypes.c_ulong(flags),
+        os.fsencode(options),
+    )
+    _call("mount", *arguments, filename=source if flags & BIND else mount_point)
 
 
-def bind(source: str, point: str, flags: int = 0) -> None:
-    """``source`` is seen at ``point`` too, without what is mounted below it, and with these limits."""
-    mount(source, point, "", BIND)
+def bind(source: str, mount_point: str, flags: int = 0) -> None:
+    """``source`` is seen at ``mount_point`` too, without what is mounted below it, and with these limits."""
+    mount(source, mount_point, "", BIND)
     if flags:
-        mount("none", point, "", BIND | REMOUNT | flags)
+        mount("none", mount_point, "", BIND | REMOUNT | flags)
 
 
-def unmount(point: str) -> None:
+def unmount(mount_point: str) -> None:
     """Out of this table at once; who has it open goes on."""
-    _call("umount2", os.fsencode(point), _DETACH | _NOFOLLOW, about=point)
+    _call("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
 
 
-def become_root(folder: str) -> None:
+def pivot_root(directory: str) -> None:
     """This mount is the root from now on, and everything else is out of the table."""
-    os.chdir(folder)
-    number = _PIVOT_ROOT.get(os.uname().machine)
+    os.chdir(directory)
+    number = _PIVOT_ROOT_NUMBERS.get(os.uname().machine)
     if number is None:
         raise OSError(f"drills do not know this processor ({os.uname().machine})")
     _call("syscall", number, b".", b".")
@@ -57,13 +63,13 @@ def become_root(folder: str) -> None:
     os.chdir("/")
 
 
-def die_with_parent(signal: int) -> None:
+def set_parent_death_signal(signal: int) -> None:
     """Also when it is killed."""
-    _call("prctl", _DEATH_SIGNAL, signal, 0, 0, 0)
+    _call("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)
 
 
-def _call(function: str, *arguments: object, about: str | None = None) -> None:
+def _call(function: str, *arguments: object, filename: str | None = None) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc[function](*arguments) < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), about)
+        error_code = ctypes.get_errno()
+        raise OSError(error_code, os.strerror(error_code), filename)

@@ -53,4 +53,4 @@ class Over:
     """Seconds from the first step to the last monitor's word."""
 
 
-Said: TypeAlias = Step | Cloned | Trouble | Over
+DrillMessage: TypeAlias = Step | Cloned | Trouble | Over

@@ -9,12 +9,14 @@ import os
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from hasys.fastpath import _native as native
+    from hasys.fastpath import _native as extension
 else:
     try:
-        from hasys.fastpath import _native as native
+        from hasys.fastpath import _native as extension
     except ImportError:  # hasys was installed where there was no compiler
-        native = None
+        extension = None
 
-MISSING = "HASYS_FASTPATH=off" if os.environ.get("HASYS_FASTPATH") == "off" else "" if native else "it was not built"
+DISABLED_REASON = (
+    "HASYS_FASTPATH=off" if os.environ.get("HASYS_FASTPATH") == "off" else "" if extension else "it was not built"
+)
 """Why it is not used; "": it is."""

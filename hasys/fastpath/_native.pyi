@@ -9,25 +9,25 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any, TypeAlias
 
-from hasys.directories.links import Link
-from hasys.directories.secured import Secured
+from hasys.directories.links import TlsLink
+from hasys.directories.secured import TlsSocket
 from hasys.directories.tree import Node
-from hasys.fuse.connection import Connection
-from hasys.fuse.syncs import Syncs as Reference
-from hasys.replication.changes import Id
-from hasys.replication.pending import Pending
-from hasys.replication.port import Entry
-from hasys.replication.stream import Stream
-from hasys.replication.writer import Writer
+from hasys.fuse.connection import FuseConnection
+from hasys.fuse.syncs import AsyncFsync
+from hasys.replication.changes import ObjectId
+from hasys.replication.pending import PendingWrites
+from hasys.replication.port import DirEntry
+from hasys.replication.stream import ChangeStream
+from hasys.replication.writer import Primary
 
-Files: TypeAlias = tuple[tuple[dict[Id, Node], dict[Node, int]], ...]
+Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...]
 
 class Pipe:
-    """The fast path for one connection of a :class:`hasys.directories.links.Link`."""
+    """The fast path for one connection of a :class:`hasys.directories.links.TlsLink`."""
 
     def __new__(
         cls,
-        sock: Secured,
+        sock: TlsSocket,
         tls: Any,
         incoming: ssl.MemoryBIO,
         outgoing: ssl.MemoryBIO,
@@ -36,30 +36,30 @@ class Pipe:
         files: Files,
         direct: Callable[[Any], object] | None,
         confirmed: Callable[[Any, int, bool], None] | None,
-        pending: Pending | None,
+        pending: PendingWrites | None,
         syncs: Syncs | None,
     ) -> Pipe: ...
     def take(self) -> int: ...
-    def hear(self, link: Link, received: Callable[[Link, int, Any], None]) -> bool: ...
-    def attend(self, link: Link, received: Callable[[Link, int, Any], None]) -> None: ...
+    def hear(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> bool: ...
+    def attend(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> None: ...
     def ready(self, events: int) -> None: ...
 
 class Requests:
-    """The FUSE request handler of one mount. It replaces :meth:`hasys.fuse.connection.Connection.ready`."""
+    """The FUSE request handler of one mount. It replaces :meth:`hasys.fuse.connection.FuseConnection.ready`."""
 
     def __new__(
         cls,
-        connection: Connection,
+        connection: FuseConnection,
         nodes: dict[int, Node],
         written: dict[Node, int],
-        writer: Writer,
-        stream: Stream,
-        pending: Pending,
+        writer: Primary,
+        stream: ChangeStream,
+        pending: PendingWrites,
         syncs: Syncs | None,
     ) -> Requests: ...
     def ready(self, _events: int) -> None: ...
 
-class Syncs(Reference):
+class Syncs(AsyncFsync):
     """A replacement for :class:`hasys.fuse.syncs.Syncs` that runs fsync in threads."""
 
 def entries(
@@ -69,9 +69,9 @@ def entries(
     small: int,
     device: int,
     birth: int,
-    tree: tuple[dict[int, Node], dict[Id, Node]],
-    known: dict[bytes, tuple[Id, bytes]],
-    make: type[Entry],
+    tree: tuple[dict[int, Node], dict[ObjectId, Node]],
+    known: dict[bytes, tuple[ObjectId, bytes]],
+    make: type[DirEntry],
     /,
-) -> list[Entry | bytes | None]:
+) -> list[DirEntry | bytes | None]:
     """Return for each name its entry, None if it does not exist, or the name itself if Python must scan it."""

@@ -8,30 +8,28 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.fuse.protocol import REQUEST
+from hasys.fuse.protocol import MAX_IO_BYTES
 from hasys.model import mounts
 
 _NOSUID, _NODEV, _NOEXEC, _NOATIME = 2, 4, 8, 1024
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
-_TYPE = "fuse.hasys"
+_FS_TYPE = "fuse.hasys"
 DEVICE = "/dev/fuse"
-_SAME = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
+_INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 
 
-def mount(path: str, below: int, name: str) -> int:
+def mount(path: str, covered_fd: int, name: str) -> int:
     """Covers ``path``, and returns the descriptor at which the kernel's requests arrive.
 
-    ``below`` is a descriptor of the directory that is being covered: what its own mount forbids stays forbidden.
+    ``covered_fd`` is a descriptor of the directory that is being covered: what its own mount forbids stays forbidden.
     ``name`` is what ``df`` and ``mount`` show.
     """
     device = open_device()
-    forbidden = os.fstatvfs(below).f_flag
-    flags = sum(flag for shown, flag in _SAME.items() if forbidden & shown)
-    options = (
-        f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={REQUEST}".encode()
-    )
+    restrictions = os.fstatvfs(covered_fd).f_flag
+    flags = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if restrictions & statvfs_flag)
+    options = f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}".encode()
     try:
-        _call("mount", name.encode(), os.fsencode(path), _TYPE.encode(), ctypes.c_ulong(flags), options)
+        _call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)
     except OSError:
         os.close(device)
         raise
@@ -49,15 +47,15 @@ def open_device() -> int:
 
 def unmount(path: str) -> None:
     """EBUSY while a program uses it."""
-    _call("umount2", os.fsencode(path), _NOFOLLOW)
+    _call_libc("umount2", os.fsencode(path), _NOFOLLOW)
 
 
-def cut(path: str) -> None:
+def abort_connection(path: str) -> None:
     """Every request fails at once, also those that wait. The mount stays, so nobody reaches what lies below."""
     _force(path, 0)
 
 
-def abort(path: str) -> None:
+def force_unmount(path: str) -> None:
     """The same, and the mount goes away. Only once its users are dead, who would write to what lies below."""
     _force(path, _DETACH)
 
@@ -70,10 +68,10 @@ def _force(path: str, flags: int) -> None:
     except FileNotFoundError:
         return
     try:
-        told = Path(f"/proc/self/fdinfo/{top}").read_text("ascii")
-        number = int(told.partition("mnt_id:")[2].split()[0])
-        if any(found.id == number and found.type == _TYPE for found in _table()):
-            _call("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
+        fdinfo = Path(f"/proc/self/fdinfo/{top}").read_text("ascii")
+        mount_id = int(fdinfo.partition("mnt_id:")[2].split()[0])
+        if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in _mount_table()):
+            _call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
     except OSError as e:
         if e.errno not in (errno.EINVAL, errno.EBUSY):  # somebody else was faster; it stays
             raise
@@ -81,24 +79,24 @@ def _force(path: str, flags: int) -> None:
         os.close(top)
 
 
-def mounted(inside: str = "/") -> list[str]:
+def mount_points(inside: str = "/") -> list[str]:
     """Where file systems of hasys are mounted, at ``inside`` or below it, the deepest first."""
-    return [found.point for found in mounts.below(_table(), inside) if found.type == _TYPE]
+    return [entry.point for entry in mounts.mounts_under(_mount_table(), inside) if entry.type == _FS_TYPE]
 
 
-def read_ahead(path: str) -> None:
+def raise_read_ahead(path: str) -> None:
     """As far as a request reaches: FUSE begins with 128 KiB. Only once the kernel's first request was answered."""
-    found = mounts.at(_table(), path)
-    if found is not None and found.type == _TYPE:
+    entry = mounts.mount_at(_mount_table(), path)
+    if entry is not None and entry.type == _FS_TYPE:
         with suppress(OSError):  # a container may not: it is slower then
-            Path(f"/sys/class/bdi/{found.device}/read_ahead_kb").write_text(str(REQUEST >> 10), "ascii")
+            Path(f"/sys/class/bdi/{entry.device}/read_ahead_kb").write_text(str(MAX_IO_BYTES >> 10), "ascii")
 
 
-def _table() -> tuple[mounts.Mount, ...]:
-    return mounts.parse(Path(mounts.TABLE).read_text("utf-8", "surrogateescape"))
+def _mount_table() -> tuple[mounts.Mount, ...]:
+    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
 
 
-def _call(function: str, *arguments: object) -> None:
+def _call_libc(function: str, *arguments: object) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc[function](*arguments) < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

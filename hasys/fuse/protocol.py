@@ -7,12 +7,12 @@ from enum import IntEnum, IntFlag
 from struct import Struct
 
 MAJOR, MINOR = 7, 31
-"""Older than Linux 5.10. A newer kernel talks as that one did, but for the features of :class:`Init` that we accept."""
+"""Older than Linux 5.10. A newer kernel talks as that one did, but for the features of :class:`InitFlag` that we accept."""
 ROOT_NODE = 1
-PAGE = 4096
-REQUEST = 1 << 20
+PAGE_SIZE = 4096
+MAX_IO_BYTES = 1 << 20
 """Bytes of the largest write or read."""
-BUFFER = REQUEST + PAGE
+BUFFER_BYTES = MAX_IO_BYTES + PAGE_SIZE
 """What one read of /dev/fuse must have room for."""
 
 
@@ -71,7 +71,7 @@ class Op(IntEnum):
     STATX = 52
 
 
-class Init(IntFlag):
+class InitFlag(IntFlag):
     """Features: the kernel offers, we accept."""
 
     ASYNC_READ = 1 << 0
@@ -93,7 +93,7 @@ class Init(IntFlag):
     SETXATTR_EXT = 1 << 29
 
 
-class Set(IntFlag):
+class SetattrFlag(IntFlag):
     """Which attributes a SETATTR has."""
 
     MODE = 1 << 0
@@ -117,9 +117,9 @@ KEEP_CACHE = 1 << 1
 """Of an open file. FOPEN_DIRECT_IO would double the speed of writing, but who reads meanwhile could see old pages."""
 NOTIFY_INVAL_ENTRY = 3
 
-IN = Struct("=IIQQIIIHH")
+IN_HEADER = Struct("=IIQQIIIHH")
 """Length, operation, unique, node, uid, gid, pid, length of extensions in units of 8, padding."""
-OUT = Struct("=IiQ")
+OUT_HEADER = Struct("=IiQ")
 """Length, -errno, unique."""
 ATTR = Struct("=QQQQQQIIIIIIIIII")
 """Inode, size, blocks, three times, their nanoseconds, mode, links, uid, gid, device, block size, flags."""
@@ -134,7 +134,7 @@ MKDIR_IN = Struct("=II")
 CREATE_IN = Struct("=IIII")
 OPEN_OUT = Struct("=QII")
 RENAME2_IN = Struct("=QII")
-NUMBER = Struct("=Q")
+UINT64 = Struct("=Q")
 READ_IN = Struct("=QQIIQII")
 WRITE_IN = READ_IN
 WRITE_OUT = Struct("=II")
@@ -149,24 +149,24 @@ LSEEK_IN = Struct("=QQII")
 DIRENT = Struct("=QQII")
 INVAL_ENTRY = Struct("=QII")
 
-_TIME = (1 << 64) - 1
-_WANTED = sum(Init)
-_BACKGROUND = 64
+_UINT64_MASK = (1 << 64) - 1
+_WANTED_FEATURES = sum(InitFlag)
+_MAX_BACKGROUND = 64
 """Requests that the kernel has under way without anybody waiting: read ahead, written back."""
-_VALID = 3600
+_CACHE_SECONDS = 3600
 """Seconds: nobody else changes what the kernel remembers."""
 
 
-def attributes(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
+def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
     """The fields of ``fuse_attr``. ``inode``: another number than the file has here."""
     accessed, modified, changed = stat.st_atime_ns, stat.st_mtime_ns, stat.st_ctime_ns
     return (
         inode or stat.st_ino,
         stat.st_size,
         stat.st_blocks,
-        accessed // 1_000_000_000 & _TIME,
-        modified // 1_000_000_000 & _TIME,
-        changed // 1_000_000_000 & _TIME,
+        accessed // 1_000_000_000 & _UINT64_MASK,
+        modified // 1_000_000_000 & _UINT64_MASK,
+        changed // 1_000_000_000 & _UINT64_MASK,
         accessed % 1_000_000_000,
         modified % 1_000_000_000,
         changed % 1_000_000_000,
@@ -180,33 +180,33 @@ def attributes(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
     )
 
 
-def entry(node: int, stat: os.stat_result, inode: int = 0) -> bytes:
+def entry_out(node_id: int, stat: os.stat_result, inode: int = 0) -> bytes:
     """The answer to a LOOKUP, and to whatever makes something."""
-    return ENTRY.pack(node, 0, _VALID, _VALID, 0, 0, *attributes(stat, inode))
+    return ENTRY.pack(node_id, 0, _CACHE_SECONDS, _CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
 
-NOTHING = ENTRY.pack(0, 0, _VALID, *[0] * 19)
+NEGATIVE_ENTRY = ENTRY.pack(0, 0, _CACHE_SECONDS, *[0] * 19)
 """The same for a name that is not there, to be remembered."""
 
 
 def attr_out(stat: os.stat_result, inode: int = 0) -> bytes:
     """The answer to GETATTR and SETATTR."""
-    return ATTR_OUT.pack(_VALID, 0, 0, *attributes(stat, inode))
+    return ATTR_OUT.pack(_CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
 
-def dirent(inode: int, next: int, kind: int, name: bytes) -> bytes:
-    """One name of a READDIR; ``next`` is where reading goes on after it."""
-    return DIRENT.pack(inode, next, len(name), kind) + name + bytes(-len(name) % 8)
+def dirent(inode: int, next_position: int, kind: int, name: bytes) -> bytes:
+    """One name of a READDIR; ``next_position`` is where reading goes on after it."""
+    return DIRENT.pack(inode, next_position, len(name), kind) + name + bytes(-len(name) % 8)
 
 
-def seconds(whole: int, nanoseconds: int) -> int:
+def to_nanoseconds(seconds: int, nanoseconds: int) -> int:
     """A time of the kernel's, which may lie before 1970, in nanoseconds."""
-    return (whole - (1 << 64) if whole >> 63 else whole) * 1_000_000_000 + nanoseconds
+    return (seconds - (1 << 64) if seconds >> 63 else seconds) * 1_000_000_000 + nanoseconds
 
 
-def init_out(offered: int, readahead: int) -> tuple[Init, bytes]:
+def init_out(offered: int, readahead: int) -> tuple[InitFlag, bytes]:
     """What we accept of what the kernel offers, and the answer to INIT."""
-    accepted = Init(offered & _WANTED)
-    background = (_BACKGROUND, _BACKGROUND * 3 // 4)
-    pages = REQUEST // PAGE
-    return accepted, INIT_OUT.pack(MAJOR, MINOR, readahead, accepted, *background, REQUEST, 1, pages, *[0] * 9)
+    accepted = InitFlag(offered & _WANTED_FEATURES)
+    background = (_MAX_BACKGROUND, _MAX_BACKGROUND * 3 // 4)
+    pages = MAX_IO_BYTES // PAGE_SIZE
+    return accepted, INIT_OUT.pack(MAJOR, MINOR, readahead, accepted, *background, MAX_IO_BYTES, 1, pages, *[0] * 9)

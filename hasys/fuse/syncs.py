@@ -11,57 +11,57 @@ import platform
 from collections.abc import Callable
 from struct import Struct
 
-_CALLS = {"x86_64": (206, 208, 209), "aarch64": (0, 4, 2)}
+_SYSCALL_NUMBERS = {"x86_64": (206, 208, 209), "aarch64": (0, 4, 2)}
 """Numbers of io_setup, io_getevents and io_submit."""
-_REQUEST = Struct("=QIIHhIQQqQII")
+_IOCB = Struct("=QIIHhIQQqQII")
 """``struct iocb``: what it is called, key, flags, command, priority, descriptor, four that stay 0, flags, event."""
-_FSYNC, _FDSYNC, _TELL = 2, 3, 1
-_EVENT = Struct("=QQqq")
+_FSYNC, _FDSYNC, _IOCB_FLAG_RESFD = 2, 3, 1
+_IO_EVENT = Struct("=QQqq")
 """``struct io_event``: what it is called, address of the request, result."""
-_MOST = 128
+_MAX_IN_FLIGHT = 128
 """That are under way."""
 
 
-class Syncs:
+class AsyncFsync:
     """All methods belong to one thread."""
 
     def __init__(self) -> None:
         """Raises OSError where the kernel does not do it."""
-        setup, self._getevents, self._submit = _CALLS.get(platform.machine(), (-1, -1, -1))
-        self._call = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the interpreter's lock: none of these waits
-        self._call.restype = ctypes.c_long
+        setup, self._getevents, self._submit = _SYSCALL_NUMBERS.get(platform.machine(), (-1, -1, -1))
+        self._syscall = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the interpreter's lock: none of these waits
+        self._syscall.restype = ctypes.c_long
         context = ctypes.c_ulong(0)
-        self._do(setup, _MOST, ctypes.byref(context))
+        self._invoke(setup, _MAX_IN_FLIGHT, ctypes.byref(context))
         self._context = context
-        self._request = ctypes.create_string_buffer(_REQUEST.size)
+        self._request = ctypes.create_string_buffer(_IOCB.size)
         self._requests = (ctypes.c_void_p * 1)(ctypes.addressof(self._request))
-        self._events = ctypes.create_string_buffer(_MOST * _EVENT.size)
-        self._answers: dict[int, Callable[[str], None]] = {}
-        self._number = 0
+        self._events = ctypes.create_string_buffer(_MAX_IN_FLIGHT * _IO_EVENT.size)
+        self._callbacks: dict[int, Callable[[str], None]] = {}
+        self._last_id = 0
         self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         """Has an event when something is done. Nobody has to read it."""
 
     def close(self) -> None:
         os.close(self.fd)
 
-    def begin(self, fd: int, data_only: bool, then: Callable[[str], None]) -> None:
-        """``then`` hears what failed, or "". The descriptor may be closed at once. Raises OSError if nothing was
+    def begin(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
+        """``on_done`` hears what failed, or "". The descriptor may be closed at once. Raises OSError if nothing was
         begun."""
-        self._number += 1
+        self._last_id += 1
         command = _FDSYNC if data_only else _FSYNC
-        _REQUEST.pack_into(self._request, 0, self._number, 0, 0, command, 0, fd, 0, 0, 0, 0, _TELL, self.fd)
-        self._do(self._submit, self._context, 1, self._requests)
-        self._answers[self._number] = then
+        _IOCB.pack_into(self._request, 0, self._last_id, 0, 0, command, 0, fd, 0, 0, 0, 0, _IOCB_FLAG_RESFD, self.fd)
+        self._invoke(self._submit, self._context, 1, self._requests)
+        self._callbacks[self._last_id] = on_done
 
     def done(self) -> None:
         """Answer what is done."""
-        found = self._do(self._getevents, self._context, 0, _MOST, self._events, None)
-        for at in range(found):
-            number, _, result, _ = _EVENT.unpack_from(self._events, at * _EVENT.size)
-            self._answers.pop(number)(os.strerror(-result) if result < 0 else "")
+        count = self._invoke(self._getevents, self._context, 0, _MAX_IN_FLIGHT, self._events, None)
+        for index in range(count):
+            request_id, _, result, _ = _IO_EVENT.unpack_from(self._events, index * _IO_EVENT.size)
+            self._callbacks.pop(request_id)(os.strerror(-result) if result < 0 else "")
 
-    def _do(self, number: int, *arguments: object) -> int:
-        found: int = self._call(ctypes.c_long(number), *arguments)
-        if found < 0:
+    def _invoke(self, number: int, *arguments: object) -> int:
+        result: int = self._syscall(ctypes.c_long(number), *arguments)
+        if result < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-        return found
+        return result

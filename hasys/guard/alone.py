@@ -12,70 +12,81 @@ from dataclasses import replace
 
 from hasys.config import ALONE_ALLOWED
 from hasys.guard.entries import Address
-from hasys.guard.ledger import Ledger
-from hasys.guard.protocol import StoodBy
-from hasys.lease.keeping import Keeper
-from hasys.lease.locks import Locks
-from hasys.model.networks import Fault, Trouble
-from hasys.model.timing import show
+from hasys.guard.ledger import GuardState
+from hasys.guard.protocol import StandbyGroup
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.locks import ArbiterLocks
+from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.timing import format_seconds
 
-LOOK = 0.5
+CHECK_INTERVAL_SECONDS = 0.5
 """Seconds between looks."""
-_NEVER = float("-inf")
+_DISTANT_PAST = float("-inf")
 
 
-class Alone:
+class TwoNodeTakeover:
     """One per guard, in its thread; without such a policy it does nothing."""
 
-    def __init__(self, ledger: Ledger, keeper: Keeper, locks: Locks | None) -> None:
-        self._ledger, self._keeper, self._locks = ledger, keeper, locks
-        self.standbys: Mapping[str, StoodBy] = {}
+    def __init__(self, state: GuardState, holder: LeaseHolder, locks: ArbiterLocks | None) -> None:
+        self._state, self._holder, self._locks = state, holder, locks
+        self.standbys: Mapping[str, StandbyGroup] = {}
         """Groups that this node would take over."""
-        self.let_go: set[str] = set()
+        self.suppressed: set[str] = set()
         """What an operator took from this node while it was alone: not taken again before a leader is heard."""
-        self._heard = _NEVER
+        self._peer_seen_at = _DISTANT_PAST
 
-    def heard(self, now: float) -> None:
+    def on_peer_contact(self, now: float) -> None:
         """Another node's store answered, whatever it says. A guard that starts counts from its start."""
-        self._heard = now
+        self._peer_seen_at = now
 
-    def look(self, now: float, *, able: bool) -> list[tuple[str, int, str]]:
-        """What may be taken over now: group, lowest epoch and why. ``able``: this node could serve."""
-        keeper, locks, book = self._keeper, self._locks, self._ledger.book
-        if keeper.lease(now)[0]:
-            self.let_go.clear()
-        wanted = {group: by for group, by in self.standbys.items() if group not in self.let_go}
-        met = locks.met if locks is not None else book.met or keeper.answered_at > _NEVER
-        if met != book.met:
-            self._ledger.save(replace(book, met=met))
+    def check(self, now: float, *, can_serve: bool) -> list[tuple[str, int, str]]:
+        """What may be taken over now: group, lowest epoch and why. ``can_serve``: this node could serve."""
+        holder, locks, persistent = self._holder, self._locks, self._state.persistent
+        if holder.lease_status(now)[0]:
+            self.suppressed.clear()
+        candidates = {group: standby for group, standby in self.standbys.items() if group not in self.suppressed}
+        up_to_date = (
+            locks.up_to_date if locks is not None else persistent.up_to_date or holder.answered_at > _DISTANT_PAST
+        )
+        if up_to_date != persistent.up_to_date:
+            self._state.save(replace(persistent, up_to_date=up_to_date))
         if locks is not None:
-            locks.standbys = {group: by.outlives for group, by in wanted.items() if able}
-            found, why = locks.won(now), "the other node stands still on the arbiter's disk"
+            locks.standbys = {group: standby.outlives for group, standby in candidates.items() if can_serve}
+            groups, reason = locks.won_groups(now), "the other node stands still on the arbiter's disk"
         else:
-            found = [group for group in wanted if able and self._may_take(group, now)]
-            why = f"nothing was heard of the other node for {show(round(keeper.alone_after, 1))}"
-        return [(group, self.standbys[group].epoch, f"policy {keeper.policy}: {why}") for group in found]
+            groups = [group for group in candidates if can_serve and self._can_take_over(group, now)]
+            reason = f"nothing was heard of the other node for {format_seconds(round(holder.isolation_timeout, 1))}"
+        return [(group, self.standbys[group].epoch, f"policy {holder.policy}: {reason}") for group in groups]
 
-    def serves_all(self, farm: str, now: float) -> bool:
+    def owns_whole_farm(self, farm: str, now: float) -> bool:
         """By the policy this node has every client of a farm that both nodes serve."""
         if self._locks is not None:
-            return self._locks.has_all(farm, now)
-        wait = self._keeper.alone_after
-        silent = self._keeper.alone(now) and now - max(self._heard, self._keeper.answered_at) >= wait
-        return self._keeper.policy == ALONE_ALLOWED and silent
+            return self._locks.owns_whole_farm(farm, now)
+        wait = self._holder.isolation_timeout
+        peer_unreachable = (
+            self._holder.is_isolated(now) and now - max(self._peer_seen_at, self._holder.answered_at) >= wait
+        )
+        return self._holder.policy == ALONE_ALLOWED and peer_unreachable
 
-    def _may_take(self, group: str, now: float) -> bool:
+    def _can_take_over(self, group: str, now: float) -> bool:
         """Policy alone-allowed."""
-        keeper, book = self._keeper, self._ledger.book
-        if group in keeper.contested:
+        holder, persistent = self._holder, self._state.persistent
+        if group in holder.contested:
             return False
-        last = group in book.tokens  # it ran here last: nothing that the other node had lives on
-        wait = keeper.alone_after if last else max(keeper.alone_after, self.standbys[group].outlives)
-        silent = keeper.alone(now) and now - max(self._heard, keeper.answered_at) >= wait
-        return keeper.policy == ALONE_ALLOWED and silent and (book.met or last) and not keeper.busy(group)
+        ran_last = group in persistent.tokens  # it ran here last: nothing that the other node had lives on
+        wait = holder.isolation_timeout if ran_last else max(holder.isolation_timeout, self.standbys[group].outlives)
+        peer_unreachable = holder.is_isolated(now) and now - max(self._peer_seen_at, holder.answered_at) >= wait
+        return (
+            holder.policy == ALONE_ALLOWED
+            and peer_unreachable
+            and (persistent.up_to_date or ran_last)
+            and not holder.is_busy(group)
+        )
 
 
-def cut_off(gated: Iterable[Address], networks: Iterable[Trouble]) -> bool:
+def is_cut_off(addresses: Iterable[Address], faults: Iterable[InterfaceFault]) -> bool:
     """Is an interface that carries addresses not well? That a peer is not heard proves nothing: it may be off."""
-    carrying = {address.interface for address in gated}
-    return any(t.interface in carrying and (t.fault is not Fault.SILENT or t.gateway) for t in networks)
+    interfaces = {address.interface for address in addresses}
+    return any(
+        fault.interface in interfaces and (fault.fault is not FaultLevel.SILENT or fault.gateway) for fault in faults
+    )

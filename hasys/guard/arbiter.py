@@ -21,223 +21,228 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from hasys.config import NodeConfig
-from hasys.guard.loop import Loop
-from hasys.guard.worker import Worker
-from hasys.lease.ballots import Block, Claim, Look
+from hasys.guard.loop import EventLoop
+from hasys.guard.worker import WorkerThread
+from hasys.lease.ballots import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.effects import Effect
-from hasys.lease.locks import ROUNDS, Locks
+from hasys.lease.locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.model.errors import Refused
 
-AREA = 32 * 1024
+AREA_BYTES = 32 * 1024
 """Bytes of one area; a multiple of every block size."""
-AREAS = 4
-SIZE = AREA * AREAS
+AREA_COUNT = 4
+MIN_DISK_BYTES = AREA_BYTES * AREA_COUNT
 """Bytes that must be there."""
 _HEADER = struct.Struct(">8sII")
 _MAGIC = b"hasysarb"
 
 
 @dataclass(frozen=True, slots=True)
-class Seat:
+class ArbiterSlot:
     """Whose areas are whose. Both nodes must say the same."""
 
     path: Path
     cluster: str
     """Its id: a disk of another cluster is refused."""
     node: str
-    other: str
+    peer: str
 
-    def areas(self, node: str) -> tuple[int, int]:
+    def area_offsets(self, node: str) -> tuple[int, int]:
         """Offsets in bytes."""
-        first = 2 * sorted((self.node, self.other)).index(node)
-        return first * AREA, (first + 1) * AREA
+        first = 2 * sorted((self.node, self.peer)).index(node)
+        return first * AREA_BYTES, (first + 1) * AREA_BYTES
 
 
-def seat_of(config: NodeConfig) -> Seat | None:
+def slot_from_config(config: NodeConfig) -> ArbiterSlot | None:
     """None: no disk decides."""
     if config.arbiter is None:
         return None
-    other = next(m.name for m in config.members if m.name != config.name)
-    return Seat(config.arbiter, config.cluster_id, config.name, other)
+    peer = next(m.name for m in config.members if m.name != config.name)
+    return ArbiterSlot(config.arbiter, config.cluster_id, config.name, peer)
 
 
-class File:
+class ArbiterDevice:
     """The open disk. Every call may take as long as the disk does and raises ``OSError`` or ``Refused``; so does
     the constructor."""
 
-    def __init__(self, seat: Seat) -> None:
-        self._seat = seat
-        self._buffer = mmap.mmap(-1, AREA)  # aligned, as O_DIRECT wants it
+    def __init__(self, slot: ArbiterSlot) -> None:
+        self._slot = slot
+        self._buffer = mmap.mmap(-1, AREA_BYTES)  # aligned, as O_DIRECT wants it
         try:
-            self._fd = os.open(seat.path, os.O_RDWR | os.O_DIRECT | os.O_DSYNC | os.O_CLOEXEC)
+            self._fd = os.open(slot.path, os.O_RDWR | os.O_DIRECT | os.O_DSYNC | os.O_CLOEXEC)
         except OSError as e:
-            why = "takes no direct I/O: use a block device" if e.errno == errno.EINVAL else e.strerror
-            raise Refused(f"{seat.path}: {why}") from None
+            reason = "takes no direct I/O: use a block device" if e.errno == errno.EINVAL else e.strerror
+            raise Refused(f"{slot.path}: {reason}") from None
 
     def close(self) -> None:
         os.close(self._fd)
 
-    def write(self, block: Block) -> None:
+    def write(self, block: ClaimBlock) -> None:
         """Durable, and seen by every later read of any machine, when it returns."""
-        data = encode(self._seat.cluster, block)
-        self._buffer[:] = data.ljust(AREA, b"\0")
-        offset = self._seat.areas(block.node)[block.seq % 2]
-        if os.pwritev(self._fd, [self._buffer], offset) != AREA:
+        data = encode(self._slot.cluster, block)
+        self._buffer[:] = data.ljust(AREA_BYTES, b"\0")
+        offset = self._slot.area_offsets(block.node)[block.seq % 2]
+        if os.pwritev(self._fd, [self._buffer], offset) != AREA_BYTES:
             raise OSError(5, "the disk took less than a whole block")
 
-    def read(self, node: str) -> Block | None:
+    def read(self, node: str) -> ClaimBlock | None:
         """The newest whole block of a node; None: it never wrote one."""
-        found: list[Block] = []
+        blocks: list[ClaimBlock] = []
         torn = 0
-        for offset in self._seat.areas(node):
-            if os.preadv(self._fd, [self._buffer], offset) != AREA:
-                raise Refused(f"{self._seat.path}: smaller than {SIZE} bytes")
+        for offset in self._slot.area_offsets(node):
+            if os.preadv(self._fd, [self._buffer], offset) != AREA_BYTES:
+                raise Refused(f"{self._slot.path}: smaller than {MIN_DISK_BYTES} bytes")
             try:
-                block = decode(self._seat, bytes(self._buffer))
-            except Torn:
+                block = decode(self._slot, bytes(self._buffer))
+            except TornWrite:
                 torn += 1
                 continue
             if block is None:
                 continue
             if block.node != node:
-                raise Refused(f"{self._seat.path}: not understood: {block.node} where {node} writes")
-            found.append(block)
-        if torn == len(self._seat.areas(node)):
-            raise Refused(f"{self._seat.path}: both areas of {node} are damaged: {wipe(self._seat.path)}")
-        return max(found, key=lambda b: b.seq, default=None)
+                raise Refused(f"{self._slot.path}: not understood: {block.node} where {node} writes")
+            blocks.append(block)
+        if torn == len(self._slot.area_offsets(node)):
+            raise Refused(f"{self._slot.path}: both areas of {node} are damaged: {wipe_instructions(self._slot.path)}")
+        return max(blocks, key=lambda b: b.seq, default=None)
 
 
-class Torn(Exception):
+class TornWrite(Exception):
     """A write was cut by the power."""
 
 
-def wipe(path: Path) -> str:
+def wipe_instructions(path: Path) -> str:
     """How to begin anew; only while both nodes are stopped."""
-    return f"stop both nodes, then: dd if=/dev/zero of={path} bs={AREA} count={AREAS} conv=fsync,notrunc"
+    return f"stop both nodes, then: dd if=/dev/zero of={path} bs={AREA_BYTES} count={AREA_COUNT} conv=fsync,notrunc"
 
 
-def encode(cluster: str, block: Block) -> bytes:
+def encode(cluster: str, block: ClaimBlock) -> bytes:
     """One area. Raises ``Refused`` when it does not fit."""
-    claims = {g: [c.ballot, c.owned, *([True] if c.alone else [])] for g, c in block.claims.items()}
-    content = json.dumps([cluster, block.node, block.seq, block.top, block.life, claims]).encode()
-    if _HEADER.size + len(content) > AREA:
+    claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
+    content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
+    if _HEADER.size + len(content) > AREA_BYTES:
         raise Refused(f"{len(claims)} groups do not fit on the arbiter's disk")
     return _HEADER.pack(_MAGIC, len(content), zlib.crc32(content)) + content
 
 
-def decode(seat: Seat, area: bytes) -> Block | None:
-    """The block of an area; None: never written. Raises :class:`Torn`, ``Refused`` for what is not ours."""
-    magic, length, check = _HEADER.unpack_from(area)
+def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
+    """The block of an area; None: never written. Raises :class:`TornWrite`, ``Refused`` for what is not ours."""
+    magic, length, checksum = _HEADER.unpack_from(area)
     if magic != _MAGIC:
         if not any(area):
             return None
-        raise Refused(f"{seat.path}: holds something else: if it may be lost, {wipe(seat.path)}")
+        raise Refused(f"{slot.path}: holds something else: if it may be lost, {wipe_instructions(slot.path)}")
     content = area[_HEADER.size : _HEADER.size + length]
-    if zlib.crc32(content) != check:
-        raise Torn
+    if zlib.crc32(content) != checksum:
+        raise TornWrite
     try:
-        cluster, node, seq, top, life, claims = json.loads(content)
-        found = {str(g): Claim(_number(b), bool(owned), bool(alone)) for g, (b, owned, *alone) in claims.items()}
-        block = Block(str(node), _number(seq), _number(top), float(life), found)
-        if not 0 <= block.life < math.inf or not all(text.isprintable() for text in (block.node, *found)):
+        cluster, node, seq, max_ballot, lifetime, claims = json.loads(content)
+        parsed = {
+            str(g): LockClaim(_parse_counter(b), bool(owned), bool(standalone))
+            for g, (b, owned, *standalone) in claims.items()
+        }
+        block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
+        if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
             raise ValueError("a time or a name that nobody has")
     except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as e:
-        raise Refused(f"{seat.path}: not understood: {e}") from None
-    if cluster != seat.cluster:
-        raise Refused(f"{seat.path}: is of another cluster: if it may be lost, {wipe(seat.path)}")
+        raise Refused(f"{slot.path}: not understood: {e}") from None
+    if cluster != slot.cluster:
+        raise Refused(f"{slot.path}: is of another cluster: if it may be lost, {wipe_instructions(slot.path)}")
     return block
 
 
-def _number(value: Any) -> int:
+def _parse_counter(value: Any) -> int:
     """A count that can still grow. Raises ``ValueError``, ``TypeError``."""
     if not 0 <= value < 1 << 63:
         raise ValueError("a number that nobody counts to")
     return int(value)
 
 
-class Disk:
+class RoundRunner:
     """Opens the disk when it must, and again after an error; each call does one round, which may hang."""
 
-    def __init__(self, seat: Seat, clock: Callable[[], float]) -> None:
-        self._seat, self._clock = seat, clock
-        self._file: File | None = None
+    def __init__(self, slot: ArbiterSlot, clock: Callable[[], float]) -> None:
+        self._slot, self._clock = slot, clock
+        self._device: ArbiterDevice | None = None
 
-    def __call__(self, block: Block | None) -> Look | Refused:
+    def __call__(self, block: ClaimBlock | None) -> DiskRound | Refused:
         """Write the block, if there is one, and read both."""
         try:
-            return self._round(block)
+            return self._run_round(block)
         except (OSError, Refused) as e:
-            if self._file is not None:
-                self._file.close()
-                self._file = None
-            return e if isinstance(e, Refused) else Refused(f"{self._seat.path}: {e.strerror}")
+            if self._device is not None:
+                self._device.close()
+                self._device = None
+            return e if isinstance(e, Refused) else Refused(f"{self._slot.path}: {e.strerror}")
 
-    def _round(self, block: Block | None) -> Look:
-        if self._file is None:
-            self._file = File(self._seat)
+    def _run_round(self, block: ClaimBlock | None) -> DiskRound:
+        if self._device is None:
+            self._device = ArbiterDevice(self._slot)
         if block is not None:
-            self._file.write(block)
-        began = self._clock()
-        return Look(block, began, self._file.read(self._seat.node), self._file.read(self._seat.other))
+            self._device.write(block)
+        read_started = self._clock()
+        return DiskRound(block, read_started, self._device.read(self._slot.node), self._device.read(self._slot.peer))
 
 
-Rounds: TypeAlias = Worker[Block | None, Look | Refused]
+ArbiterWorker: TypeAlias = WorkerThread[ClaimBlock | None, DiskRound | Refused]
 """Writes the block, if there is one, and reads both; then calls. A fence device could stand behind the same port."""
 
 
-def rounds(seat: Seat, loop: Loop, clock: Callable[[], float]) -> Rounds:
-    return Worker("arbiter", loop, Disk(seat, clock))
+def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker:
+    return WorkerThread("arbiter", loop, RoundRunner(slot, clock))
 
 
 class Arbiter:
-    """Round after round, as long as the guard runs. One per guard, in its thread; ``looked`` takes what each led to."""
+    """Round after round, as long as the guard runs. One per guard, in its thread; ``on_effects`` takes what each led to."""
 
-    def __init__(self, locks: Locks, disk: Rounds, loop: Loop, looked: Callable[[list[Effect]], None]) -> None:
-        self.locks, self._disk, self._loop, self._looked = locks, disk, loop, looked
-        self.trouble = ""
+    def __init__(
+        self, locks: ArbiterLocks, worker: ArbiterWorker, loop: EventLoop, on_effects: Callable[[list[Effect]], None]
+    ) -> None:
+        self.locks, self._worker, self._loop, self._on_effects = locks, worker, loop, on_effects
+        self.error = ""
         """Why the disk decides nothing now; "" when it does."""
-        self._begun = 0.0
+        self._round_started = 0.0
 
     def start(self) -> None:
-        self._again()
-        self._loop.at(self._begun + self._pause, self._overdue)
+        self._start_round()
+        self._loop.call_at(self._round_started + self._interval, self._check_overdue)
 
     def to_json(self) -> dict[str, Any]:
         """For status: what this node claims, and whether it would take anything over."""
-        ballots = self.locks.ballots
+        table = self.locks.claim_table
         return {
-            "trouble": self.trouble,
-            "met": self.locks.met,
-            "locks": {group: "owned" if claim.owned else "claimed" for group, claim in ballots.claims.items()},
-            "others": sorted(ballots.other.claims) if ballots.other is not None else [],
+            "trouble": self.error,
+            "met": self.locks.up_to_date,
+            "locks": {group: "owned" if claim.owned else "claimed" for group, claim in table.claims.items()},
+            "others": sorted(table.peer.claims) if table.peer is not None else [],
         }
 
-    def alone_with(self, group: str, alone: bool) -> bool:
-        """See :meth:`hasys.lease.ballots.Ballots.alone_with`. Raises ``Refused`` while the disk decides nothing."""
-        said = self.locks.ballots.alone_with(group, alone)
-        if self.trouble and not said:
-            raise Refused(self.trouble)
-        return said
+    def set_standalone(self, group: str, standalone: bool) -> bool:
+        """See :meth:`hasys.lease.ballots.ClaimTable.set_standalone`. Raises ``Refused`` while the disk decides nothing."""
+        published = self.locks.claim_table.set_standalone(group, standalone)
+        if self.error and not published:
+            raise Refused(self.error)
+        return published
 
     @property
-    def _pause(self) -> float:
-        return self.locks.ballots.life / ROUNDS
+    def _interval(self) -> float:
+        return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
-    def _overdue(self) -> None:
+    def _check_overdue(self) -> None:
         """A round that does not end is said; the next one begins after it."""
         now = self._loop.now()
-        if now - self._begun > self.locks.ballots.life:
-            self.trouble = "arbiter: the disk does not answer"
-        self._loop.at(now + self._pause, self._overdue)
+        if now - self._round_started > self.locks.claim_table.lifetime:
+            self.error = "arbiter: the disk does not answer"
+        self._loop.call_at(now + self._interval, self._check_overdue)
 
-    def _done(self, answer: Look | Refused) -> None:
-        if isinstance(answer, Refused):
-            self.trouble = f"arbiter: {answer}"
+    def _on_round_done(self, result: DiskRound | Refused) -> None:
+        if isinstance(result, Refused):
+            self.error = f"arbiter: {result}"
         else:
-            self.trouble = ""
-            self._looked(self.locks.looked(answer, self._loop.now()))
-        self._loop.at(max(self._loop.now(), self._begun + self._pause), self._again)
+            self.error = ""
+            self._on_effects(self.locks.on_round(result, self._loop.now()))
+        self._loop.call_at(max(self._loop.now(), self._round_started + self._interval), self._start_round)
 
-    def _again(self) -> None:
-        self._begun = self._loop.now()
-        self._disk.put(self.locks.round(self._begun), self._done)
+    def _start_round(self) -> None:
+        self._round_started = self._loop.now()
+        self._worker.submit(self.locks.next_block(self._round_started), self._on_round_done)

@@ -22,19 +22,19 @@ import anyio
 from anyio.streams.memory import MemoryObjectReceiveStream
 
 from hasys.guard import fields, journal, protocol
-from hasys.guard.journal import Note as Note
-from hasys.guard.journal import OathReport as OathReport
+from hasys.guard.journal import FenceReport as FenceReport
+from hasys.guard.journal import OverrideReport as OverrideReport
 from hasys.guard.protocol import PERMITTED, Plan
 from hasys.lease.effects import LeaseChanged as LeaseChanged
-from hasys.lease.effects import Stale as Stale
+from hasys.lease.effects import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
-from hasys.model.networks import Trouble
+from hasys.model.networks import InterfaceFault
 
 MAX_EVENTS = 1024
 """Events that wait for the agent; one more means that it no longer reads, and the connection is given up."""
 
 
-class GuardGone(Unavailable):
+class GuardUnavailable(Unavailable):
     """No guard answers on the socket: start nothing, connect again."""
 
 
@@ -60,7 +60,7 @@ class Revoked:
 
 
 @dataclass(frozen=True, slots=True)
-class SwornTo:
+class OverrideStarted:
     """The group is held here by an operator's oath at this epoch; ``leaving``: stop it in order, then release."""
 
     group: str
@@ -71,7 +71,7 @@ class SwornTo:
 
 
 @dataclass(frozen=True, slots=True)
-class OathEnded:
+class OverrideEnded:
     """The oath of this epoch is over: the assignment counts again."""
 
     group: str
@@ -79,20 +79,20 @@ class OathEnded:
 
 
 @dataclass(frozen=True, slots=True)
-class NoteTaken:
-    """There is another :class:`Note`."""
+class ReportAvailable:
+    """There is another :class:`FenceReport`."""
 
 
-GuardEvent: TypeAlias = Permitted | Revoked | LeaseChanged | SwornTo | OathEnded | NoteTaken
-EVENTS: Mapping[str, type[GuardEvent]] = {
-    "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": SwornTo, "oath-ended": OathEnded,
-    "note": NoteTaken,
+GuardEvent: TypeAlias = Permitted | Revoked | LeaseChanged | OverrideStarted | OverrideEnded | ReportAvailable
+EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
+    "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": OverrideStarted, "oath-ended": OverrideEnded,
+    "note": ReportAvailable,
 }  # fmt: skip
 """By the names that the guard gives them; their fields are spelled as there."""
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class GuardSnapshot:
     """What the guard knew when the agent connected: for adoption."""
 
     instance: str
@@ -105,9 +105,9 @@ class Known:
     """(group, epoch) that may act now."""
     released: tuple[tuple[str, int], ...]
     """(group, epoch): at this epoch and below nothing will be permitted again."""
-    oaths: tuple[SwornTo, ...] = ()
-    reports: tuple[OathReport, ...] = ()
-    notes: tuple[Note, ...] = ()
+    overrides: tuple[OverrideStarted, ...] = ()
+    override_reports: tuple[OverrideReport, ...] = ()
+    fence_reports: tuple[FenceReport, ...] = ()
     tokens: frozenset[str] = frozenset()
     """Groups that this node held last and may hold though no store answers (hasys.lease.rights)."""
     boot: str = ""
@@ -115,158 +115,160 @@ class Known:
 
 
 class GuardClient:
-    """Requests may overlap. Each raises :class:`GuardGone` when the connection ends, ``TimedOut`` after ``timeout``."""
+    """Requests may overlap. Each raises :class:`GuardUnavailable` when the connection ends, ``TimedOut`` after ``timeout``."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, timeout: float) -> None:
         self._reader = reader
         self._writer = writer
         self._timeout = timeout
-        self._waiting: dict[int, asyncio.Future[dict[str, Any] | None]] = {}
+        self._pending: dict[int, asyncio.Future[dict[str, Any] | None]] = {}
         """Answers by the number of their request; None: the connection ended."""
         self._next_id = 1
-        self._gone: str | None = None
+        self._close_reason: str | None = None
         self._send_events, self.events = anyio.create_memory_object_stream[GuardEvent](MAX_EVENTS)
 
     events: MemoryObjectReceiveStream[GuardEvent]
     """Ends when the connection does."""
 
-    async def hello(self, pid: int, cgroup: str, networks: tuple[Trouble, ...] | None = None) -> Known:
+    async def hello(self, pid: int, cgroup: str, networks: tuple[InterfaceFault, ...] | None = None) -> GuardSnapshot:
         """Introduce the agent; the guard kills ``cgroup`` first when it fences."""
-        r = _with_oaths(await self._ask(protocol.Hello(pid, cgroup, networks)))
-        lease = r["lease"]
-        return Known(
-            r["instance"],
+        reply = _with_override_defaults(await self._request(protocol.Hello(pid, cgroup, networks)))
+        lease = reply["lease"]
+        return GuardSnapshot(
+            reply["instance"],
             lease["valid"],
             lease["epoch"],
             lease["remaining_ms"],
-            tuple(protocol.plan_from_json(p) for p in r["plans"]),
-            tuple((g, e) for g, e in r["permitted"]),
-            tuple((g, e) for g, e in r["released"]),
-            tuple(SwornTo(o["group"], o["epoch"], o["leaving"], o.get("byPolicy", False)) for o in r["oaths"]),
-            reports_of(r),
-            notes_of(r),
-            frozenset(r.get("tokens", ())),
-            r.get("boot", ""),
+            tuple(protocol.plan_from_json(p) for p in reply["plans"]),
+            tuple((g, e) for g, e in reply["permitted"]),
+            tuple((g, e) for g, e in reply["released"]),
+            tuple(
+                OverrideStarted(o["group"], o["epoch"], o["leaving"], o.get("byPolicy", False)) for o in reply["oaths"]
+            ),
+            parse_override_reports(reply),
+            parse_fence_reports(reply),
+            frozenset(reply.get("tokens", ())),
+            reply.get("boot", ""),
         )
 
-    async def tell(self, request: protocol.Request) -> None:
+    async def submit(self, request: protocol.Request) -> None:
         """What is only answered to be done. Raises ``Refused`` where the guard's version does not know it."""
-        await self._ask(request)
+        await self._request(request)
 
     async def plan(self, plan: Plan) -> bool:
         """Store what is about to be done; True when it is permitted already, else wait for :class:`Permitted`.
 
         Replaces the group's earlier plan. Addresses of the plan may be put on their interface from now on (muted until
-        permitted), processes only when permitted. Raises :class:`Stale` for an epoch below one planned or released.
+        permitted), processes only when permitted. Raises :class:`StaleEpoch` for an epoch below one planned or released.
         """
-        return bool((await self._ask(plan))["state"] == PERMITTED)
+        return bool((await self._request(plan))["state"] == PERMITTED)
 
-    async def permit(self, group: str, epoch: int) -> bool:
+    async def is_permitted(self, group: str, epoch: int) -> bool:
         """Ask right before an effect: may it happen now?"""
-        return bool((await self._ask(protocol.Permit(group, epoch)))["state"] == PERMITTED)
+        return bool((await self._request(protocol.Permit(group, epoch)))["state"] == PERMITTED)
 
     async def release(self, group: str, epoch: int) -> None:
         """Confirm that nothing of the group is left here. Raises :class:`ReleaseBlocked` naming what is."""
-        await self._ask(protocol.Release(group, epoch))
+        await self._request(protocol.Release(group, epoch))
 
-    async def swear(self, group: str, epoch: int, cause: str) -> int:
+    async def start_override(self, group: str, epoch: int, cause: str) -> int:
         """Root: hold the group by an operator's oath, at this epoch or a higher one, which is returned. Raises
         ``Refused`` while a leader answers."""
-        return int((await self._ask(protocol.Swear(group, epoch, cause)))["epoch"])
+        return int((await self._request(protocol.Swear(group, epoch, cause)))["epoch"])
 
-    async def goes_alone(self, group: str, alone: bool) -> bool:
+    async def set_standalone(self, group: str, standalone: bool) -> bool:
         """See :class:`.protocol.GoesAlone`. Raises ``Refused`` while the arbiter's disk cannot say it."""
-        return bool((await self._ask(protocol.GoesAlone(group, alone)))["said"])
+        return bool((await self._request(protocol.GoesAlone(group, standalone)))["said"])
 
     async def status(self) -> dict[str, Any]:
-        return _with_oaths(await self._ask(protocol.Status()))
+        return _with_override_defaults(await self._request(protocol.Status()))
 
-    async def _ask(self, request: protocol.Request) -> dict[str, Any]:
-        if self._gone is not None:
-            raise GuardGone(self._gone)
-        id, answer = self._next_id, asyncio.get_running_loop().create_future()
+    async def _request(self, request: protocol.Request) -> dict[str, Any]:
+        if self._close_reason is not None:
+            raise GuardUnavailable(self._close_reason)
+        id, future = self._next_id, asyncio.get_running_loop().create_future()
         self._next_id += 1
-        self._waiting[id] = answer
+        self._pending[id] = future
         try:
             with anyio.fail_after(self._timeout):
                 await self._send(id, request)
-                reply = await answer
+                reply = await future
         except TimeoutError:
-            what = type(request).__name__.lower()
-            raise TimedOut(f"guard: no answer to {what} within {self._timeout:g} s: is it stopped?") from None
+            operation = type(request).__name__.lower()
+            raise TimedOut(f"guard: no answer to {operation} within {self._timeout:g} s: is it stopped?") from None
         except ConnectionError:
-            raise GuardGone("guard: connection lost") from None
+            raise GuardUnavailable("guard: connection lost") from None
         finally:
-            del self._waiting[id]
+            del self._pending[id]
         if reply is None:
-            raise GuardGone(self._gone or "guard: connection lost")
-        return _checked(reply)
+            raise GuardUnavailable(self._close_reason or "guard: connection lost")
+        return _check_reply(reply)
 
     async def _send(self, id: int, request: protocol.Request) -> None:
         self._writer.write(fields.encode({"id": id, **protocol.request_to_json(request)}))
         await self._writer.drain()
 
-    async def _read(self) -> None:
+    async def _read_loop(self) -> None:
         """Sort what arrives until the connection ends."""
         try:
             while True:
                 line = await self._reader.readuntil(b"\n")
-                raw = fields.parse_object(line, protocol.MAX_ANSWER)
+                raw = fields.parse_object(line, protocol.MAX_REPLY_BYTES)
                 if raw.get("event") == "ping":  # answered here: it proves that this event loop turns
                     await self._send(0, protocol.Alive())
                 else:
-                    self._take(raw)
+                    self._dispatch(raw)
         except (asyncio.IncompleteReadError, ConnectionError):
-            self._end("guard: connection lost")
+            self._close("guard: connection lost")
         except anyio.WouldBlock:
-            self._end(f"guard: {MAX_EVENTS} events were not read")
+            self._close(f"guard: {MAX_EVENTS} events were not read")
         except (fields.BadMessage, asyncio.LimitOverrunError, KeyError, TypeError) as e:
-            self._end(f"guard: answer not understood: {e}")
+            self._close(f"guard: answer not understood: {e}")
 
-    def _take(self, raw: dict[str, Any]) -> None:
+    def _dispatch(self, raw: dict[str, Any]) -> None:
         match raw.get("event"):
             case None:
-                answer = self._waiting.get(raw["id"])
-                if answer is not None and not answer.done():
-                    answer.set_result(raw)
+                future = self._pending.get(raw["id"])
+                if future is not None and not future.done():
+                    future.set_result(raw)
             case "oath":
-                oath = SwornTo(raw["group"], raw["epoch"], raw["leaving"], raw.get("byPolicy", False))
-                self._send_events.send_nowait(oath)
-            case str(event) if event in EVENTS:
-                kind = EVENTS[event]
+                override = OverrideStarted(raw["group"], raw["epoch"], raw["leaving"], raw.get("byPolicy", False))
+                self._send_events.send_nowait(override)
+            case str(event) if event in EVENT_TYPES:
+                kind = EVENT_TYPES[event]
                 self._send_events.send_nowait(kind(*(raw[field.name] for field in dataclasses.fields(kind))))
             case _:
                 pass  # a newer guard may say more; what matters is read again on each connection
 
-    def _end(self, why: str) -> None:
-        self._gone = why
-        for answer in self._waiting.values():
-            if not answer.done():
-                answer.set_result(None)
+    def _close(self, reason: str) -> None:
+        self._close_reason = reason
+        for future in self._pending.values():
+            if not future.done():
+                future.set_result(None)
         self._send_events.close()
 
 
-def _with_oaths(answer: dict[str, Any]) -> dict[str, Any]:
+def _with_override_defaults(reply: dict[str, Any]) -> dict[str, Any]:
     """An answer to hello or status; a guard of a version without oaths, not yet restarted by an upgrade, has none."""
-    return {"oaths": [], "reports": [], **answer}
+    return {"oaths": [], "reports": [], **reply}
 
 
-def reports_of(answer: dict[str, Any]) -> tuple[OathReport, ...]:
-    return journal.from_json(answer["reports"], OathReport)
+def parse_override_reports(reply: dict[str, Any]) -> tuple[OverrideReport, ...]:
+    return journal.from_json(reply["reports"], OverrideReport)
 
 
-def notes_of(answer: dict[str, Any]) -> tuple[Note, ...]:
+def parse_fence_reports(reply: dict[str, Any]) -> tuple[FenceReport, ...]:
     """The notes in an answer to hello or status; an older guard has none."""
-    return journal.from_json(answer.get("notes"), Note)
+    return journal.from_json(reply.get("notes"), FenceReport)
 
 
-def _checked(reply: dict[str, Any]) -> dict[str, Any]:
+def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
     if reply.get("ok") is True:
         return reply
     text = f"guard: {reply.get('error', 'refused')}"
     match reply.get("code"):
         case "stale":
-            raise Stale(text)
+            raise StaleEpoch(text)
         case "blocked":
             raise ReleaseBlocked(text)
         case _:
@@ -274,7 +276,7 @@ def _checked(reply: dict[str, Any]) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def _closing(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
+async def _aborting(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
     """Drop the connection at the end of the block, whatever a guard that does not read has left in it."""
     try:
         yield
@@ -288,22 +290,22 @@ async def _closing(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
 async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardClient]:
     """A connection to the guard, closed at the end of the block. ``timeout`` in seconds, per request.
 
-    Raises :class:`GuardGone` when nobody listens.
+    Raises :class:`GuardUnavailable` when nobody listens.
     """
     try:
-        reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_ANSWER)
+        reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_REPLY_BYTES)
     except OSError as e:
-        raise GuardGone(f"guard: {socket}: {e.strerror or e}: is 'hasys guard run' running?") from None
+        raise GuardUnavailable(f"guard: {socket}: {e.strerror or e}: is 'hasys guard run' running?") from None
     client = GuardClient(reader, writer, timeout)
     failure: Exception | None = None
-    async with _closing(writer), anyio.create_task_group() as tasks:
-        tasks.start_soon(client._read)
+    async with _aborting(writer), anyio.create_task_group() as tasks:
+        tasks.start_soon(client._read_loop)
         try:
             yield client
         except Exception as e:  # carried around the task group, which would wrap it in a group of exceptions
             failure = e
         finally:
-            client._end("guard: connection closed")
+            client._close("guard: connection closed")
             client.events.close()
             tasks.cancel_scope.cancel()
     if failure is not None:

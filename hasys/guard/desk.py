@@ -11,17 +11,17 @@ from hasys import cgroup
 from hasys.guard import journal, protocol
 from hasys.guard.core import Guard
 from hasys.guard.entries import CgroupEntry
-from hasys.guard.ipc import Connection, Refusal
-from hasys.guard.journal import Note, OathReport
-from hasys.guard.plan import Agent
-from hasys.lease.effects import Stale
+from hasys.guard.ipc import Connection, RequestError
+from hasys.guard.journal import FenceReport, OverrideReport
+from hasys.guard.plan import AgentProcess
+from hasys.lease.effects import StaleEpoch
 from hasys.model import cgroups
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
 from hasys.procfs import started_at
 
 
-class Line:
+class AgentChannel:
     """To the agent, when it is connected."""
 
     agent: Connection | None = None
@@ -31,77 +31,83 @@ class Line:
             self.agent.push(event)
 
 
-class Desk:
+class RequestHandler:
     """One agent at a time; anybody of the same user may ask for status, root may swear."""
 
     def __init__(
-        self, guard: Guard, line: Line, instance: str, base: Path | None, hardening: list[str], config: str = ""
+        self,
+        guard: Guard,
+        channel: AgentChannel,
+        instance: str,
+        node_cgroup: Path | None,
+        hardening: list[str],
+        config_path: str = "",
     ) -> None:
-        self._guard, self._line = guard, line
-        self._config = config
+        self._guard, self._channel = guard, channel
+        self._config_path = config_path
         """Path of node.yaml, for tools that found the socket."""
         self._instance = instance
-        self._base = base
+        self._node_cgroup = node_cgroup
         """The node's cgroup: nothing outside of it is ever killed. None: no cgroup v2 here."""
         self._hardening = hardening
 
-    def closed(self, connection: Connection) -> None:
+    def on_closed(self, connection: Connection) -> None:
         """The peer has gone; the grace time of the agent begins."""
-        if connection is self._line.agent:
-            self._line.agent = None
-            self._guard.agent_here = False
+        if connection is self._channel.agent:
+            self._channel.agent = None
+            self._guard.agent_connected = False
 
-    def request(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
-        if connection is self._line.agent:
-            self._guard.agent_seen = self._guard.now()
+    def on_request(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
+        if connection is self._channel.agent:
+            self._guard.agent_seen_at = self._guard.now()
         elif isinstance(request, protocol.Swear | protocol.Forswear):
             if connection.uid != 0:
-                raise Refusal("only root may swear")
+                raise RequestError("only root may swear")
         elif not isinstance(request, protocol.Hello | protocol.Status):
-            raise Refusal("say hello first")
+            raise RequestError("say hello first")
         try:
-            return self._answer(connection, request)
-        except Stale as e:
-            raise Refusal(str(e), "stale") from None
+            return self._dispatch(connection, request)
+        except StaleEpoch as e:
+            raise RequestError(str(e), "stale") from None
         except Refused as e:
-            raise Refusal(str(e)) from None
+            raise RequestError(str(e)) from None
 
-    def _answer(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
+    def _dispatch(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
         guard = self._guard
         match request:
             case protocol.Hello():
                 return self._hello(connection, request)
             case protocol.Gate(addresses):
-                guard.set_gate(frozenset(addresses))
+                guard.set_filtered_addresses(frozenset(addresses))
             case protocol.Stores(stores, level):
                 guard.set_stores(stores, level)
             case protocol.Plan():
                 self._check_cgroups(request)
                 return {"state": guard.plan(request)}
             case protocol.Permit(group, epoch):
-                return {"state": guard.permitted(group, epoch)}
+                return {"state": guard.permit_state(group, epoch)}
             case protocol.Release(group, epoch):
-                left = guard.release(group, epoch)
-                if left:
-                    raise Refusal("; ".join(left), "blocked")
-            case protocol.Networks(troubles):
-                guard.networks_are(troubles)
+                blockers = guard.release(group, epoch)
+                if blockers:
+                    raise RequestError("; ".join(blockers), "blocked")
+            case protocol.Networks(faults):
+                guard.set_network_faults(faults)
             case protocol.Status():
                 return self.status()
             case protocol.Swear(group, epoch, cause):
-                return {"epoch": guard.swear(group, epoch, cause)}
+                return {"epoch": guard.start_override(group, epoch, cause)}
             case protocol.Forswear(group, cause):
-                guard.forswear(group, cause)
+                guard.end_override(group, cause)
             case protocol.Standby(groups):
-                guard.alone.standbys = groups
-            case protocol.GoesAlone(group, alone):
-                return {"said": guard.arbiter is None or guard.arbiter.alone_with(group, alone)}
+                guard.takeover.standbys = groups
+            case protocol.GoesAlone(group, standalone):
+                return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
             case protocol.Serving(group, epoch, ready):
-                guard.serving(group, epoch, ready=ready)
+                guard.set_ready(group, epoch, ready=ready)
             case protocol.Told(serial):
-                guard.told(OathReport, serial)
+                guard.acknowledge_reports(OverrideReport, serial)
             case protocol.Noted(serial):
-                guard.told(Note, serial)
+                guard.acknowledge_reports(FenceReport, serial)
             case protocol.Alive():
                 return None
         return {}
@@ -109,131 +115,133 @@ class Desk:
     def _hello(self, connection: Connection, hello: protocol.Hello) -> Mapping[str, Any]:
         guard = self._guard
         if hello.pid != connection.pid:
-            raise Refusal(f"process {connection.pid} cannot speak for process {hello.pid}")
+            raise RequestError(f"process {connection.pid} cannot speak for process {hello.pid}")
         if hello.cgroup:
             self._check_below(hello.cgroup, "agent")
-            if cgroup.contains_me(hello.cgroup):
-                raise Refusal(f"{hello.cgroup}: the guard itself runs there and would kill itself")
-        if self._line.agent is not None and self._line.agent is not connection:
-            self._line.agent.close()
-        self._line.agent = connection
-        guard.agent_here, guard.agent_seen = True, guard.now()
+            if cgroup.contains_self(hello.cgroup):
+                raise RequestError(f"{hello.cgroup}: the guard itself runs there and would kill itself")
+        if self._channel.agent is not None and self._channel.agent is not connection:
+            self._channel.agent.close()
+        self._channel.agent = connection
+        guard.agent_connected, guard.agent_seen_at = True, guard.now()
         if hello.networks is not None:
-            guard.networks_are(hello.networks)
-        guard.ledger.remember(replace(guard.book, agent=Agent(hello.pid, started_at(hello.pid) or 0, hello.cgroup)))
-        valid, remaining, epoch = guard.parts.keeper.lease(guard.now())
-        plans = guard.book.plans
+            guard.set_network_faults(hello.networks)
+        guard.state.save_or_raise(
+            replace(guard.persistent, agent=AgentProcess(hello.pid, started_at(hello.pid) or 0, hello.cgroup))
+        )
+        valid, remaining, epoch = guard.deps.holder.lease_status(guard.now())
+        plans = guard.persistent.plans
         return {
             "instance": self._instance,
-            "boot": guard.parts.keeper.boot,
+            "boot": guard.deps.holder.boot,
             "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
-            "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._permitted(g, s.plan.epoch)],
-            "released": [[g, e] for g, e in guard.book.floors.items()],
-            "tokens": dict(guard.book.tokens),
-            **self._to_tell(),
+            "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
+            "released": [[g, e] for g, e in guard.persistent.min_epochs.items()],
+            "tokens": dict(guard.persistent.tokens),
+            **self._overrides_and_reports(),
         }
 
-    def _to_tell(self) -> Mapping[str, Any]:
-        reports = self._guard.book.reports
+    def _overrides_and_reports(self) -> Mapping[str, Any]:
+        reports = self._guard.persistent.reports
         return {
-            "oaths": self._guard.oaths.to_json(),
-            "reports": journal.to_json(reports, OathReport),
-            "notes": journal.to_json(reports, Note),
+            "oaths": self._guard.overrides.to_json(),
+            "reports": journal.to_json(reports, OverrideReport),
+            "notes": journal.to_json(reports, FenceReport),
         }
 
-    def _permitted(self, group: str, epoch: int) -> bool:
+    def _is_permitted(self, group: str, epoch: int) -> bool:
         try:
-            return self._guard.permitted(group, epoch) == "permitted"
-        except Stale:
+            return self._guard.permit_state(group, epoch) == "permitted"
+        except StaleEpoch:
             return False
 
     def _check_cgroups(self, plan: protocol.Plan) -> None:
         for entry in plan.entries:
-            if isinstance(entry, CgroupEntry) and not self._is_of_another(entry.path):
-                copied = self._base is not None and entry.path.startswith(f"{self._base}/copies/")
-                self._check_below(entry.path, f"{'copies' if copied else 'groups'}/{plan.group}/")
+            if isinstance(entry, CgroupEntry) and not self._is_external_cgroup(entry.path):
+                is_replica = self._node_cgroup is not None and entry.path.startswith(f"{self._node_cgroup}/copies/")
+                self._check_below(entry.path, f"{'copies' if is_replica else 'groups'}/{plan.group}/")
 
-    def _is_of_another(self, path: str) -> bool:
+    def _is_external_cgroup(self, path: str) -> bool:
         """The cgroup of one program that somebody else runs for the group: systemd, Docker, libvirt."""
-        if self._base is None:
+        if self._node_cgroup is None:
             return False
-        root = f"{self._base.parent}/"
-        return path.startswith(root) and not cgroups.refusal(path.removeprefix(root))
+        root = f"{self._node_cgroup.parent}/"
+        return path.startswith(root) and not cgroups.path_error(path.removeprefix(root))
 
     def _check_below(self, path: str, part: str) -> None:
-        if self._base is None:
-            raise Refusal("no cgroup v2 hierarchy is mounted here: processes could not be fenced")
-        wanted = f"{self._base}/{part}"
-        if not (path == wanted or (wanted.endswith("/") and path.startswith(wanted))):
-            raise Refusal(f"{path} is not {'below ' if wanted.endswith('/') else ''}{wanted}")
+        if self._node_cgroup is None:
+            raise RequestError("no cgroup v2 hierarchy is mounted here: processes could not be fenced")
+        expected = f"{self._node_cgroup}/{part}"
+        if not (path == expected or (expected.endswith("/") and path.startswith(expected))):
+            raise RequestError(f"{path} is not {'below ' if expected.endswith('/') else ''}{expected}")
 
     def status(self) -> Mapping[str, Any]:
         guard = self._guard
-        parts, now = guard.parts, guard.now()
-        valid, remaining, epoch = parts.keeper.lease(now)
+        parts, now = guard.deps, guard.now()
+        valid, remaining, epoch = parts.holder.lease_status(now)
         health = guard.health()
         return {
             "instance": self._instance,
             "armed": health.armed,
             "message": health.message,
             "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
-            "leader": parts.keeper.asking.leader,
-            "stores": list(parts.keeper.asking.stores),
-            "groups": self._groups(now),
-            "released": dict(guard.book.floors),
-            "gate": self._gate(),
-            "tokens": dict(guard.book.tokens),
+            "leader": parts.holder.schedule.leader,
+            "stores": list(parts.holder.schedule.stores),
+            "groups": self._group_status(now),
+            "released": dict(guard.persistent.min_epochs),
+            "gate": self._filter_status(),
+            "tokens": dict(guard.persistent.tokens),
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
             "watchdog": parts.watchdog.name,
-            "watchdog_missing": parts.watchdog.missing,
+            "watchdog_missing": parts.watchdog.error,
             "lag_ms": round(parts.loop.lag.worst * 1000, 3),
             "hardening": self._hardening,
             "networks": [{"interface": t.interface, "fault": t.fault.name, "text": t.text} for t in health.networks],
-            "agent": {"connected": guard.agent_here, "silent_ms": int((now - guard.agent_seen) * 1000)},
+            "agent": {"connected": guard.agent_connected, "silent_ms": int((now - guard.agent_seen_at) * 1000)},
             "fencing": [
                 {"groups": [s.plan.group for s in f.groups], "reason": f.reason, "blockers": list(f.blockers)}
                 for f in guard.fences.jobs
             ],
-            "fences": list(guard.fences.last),
-            "config": self._config,
-            **self._to_tell(),
+            "fences": list(guard.fences.recent),
+            "config": self._config_path,
+            **self._overrides_and_reports(),
             "counts": dict(guard.counts),
         }
 
-    def _groups(self, now: float) -> list[dict[str, Any]]:
-        holdings = self._guard.parts.keeper.holdings()
-        found = []
-        for group in sorted({*self._guard.book.plans, *holdings}):
-            stored, held = self._guard.book.plans.get(group), holdings.get(group)
-            found.append({
+    def _group_status(self, now: float) -> list[dict[str, Any]]:
+        holdings = self._guard.deps.holder.holdings()
+        groups = []
+        for group in sorted({*self._guard.persistent.plans, *holdings}):
+            stored, held = self._guard.persistent.plans.get(group), holdings.get(group)
+            groups.append({
                 "group": group,
                 "planned": [stored.plan.epoch, stored.plan.version] if stored else None,
                 "named": [held.epoch, held.version] if held else None,
                 "remaining_ms": max(0, int((held.until - now) * 1000)) if held and held.until > now else 0,
-                "permitted": stored is not None and self._permitted(group, stored.plan.epoch),
-                **self._buckets(group),
+                "permitted": stored is not None and self._is_permitted(group, stored.plan.epoch),
+                **self._bucket_status(group),
             })  # fmt: skip
-        return found
+        return groups
 
-    def _buckets(self, group: str) -> dict[str, Any]:
+    def _bucket_status(self, group: str) -> dict[str, Any]:
         """Of a seat of a farm: which part of the clients it serves."""
-        seats = self._guard.parts.keeper.seats
-        opened = seats.open().get(group)
-        return {} if opened is None else {"serving": seats.is_ready(group), "buckets": to_hex(opened)}
+        instances = self._guard.deps.holder.instances
+        opened = instances.open_buckets().get(group)
+        return {} if opened is None else {"serving": instances.is_ready(group), "buckets": to_hex(opened)}
 
-    def _gate(self) -> dict[str, Any]:
-        gate = self._guard.parts.gate
-        if gate is None:
-            return {"kind": "none", "message": self._guard.parts.gateless}
+    def _filter_status(self) -> dict[str, Any]:
+        address_filter = self._guard.deps.address_filter
+        if address_filter is None:
+            return {"kind": "none", "message": self._guard.deps.filter_error}
         return {
             "kind": "netdev",
-            "table": gate.table,
-            "gated": sorted(gate.gated),
-            "live": sorted(a for addresses in gate.held.values() for a in addresses),
-            "interfaces": sorted(gate.named),
-            "overslept": gate.counts.overslept,
-            "reinstalled": gate.counts.reinstalled,
-            "last_open_ms": round(gate.counts.last_open * 1000, 3),
-            "longest_open_ms": round(gate.counts.longest_open * 1000, 3),
+            "table": address_filter.table,
+            "gated": sorted(address_filter.filtered),
+            "live": sorted(a for addresses in address_filter.held.values() for a in addresses),
+            "interfaces": sorted(address_filter.address_interfaces),
+            "overslept": address_filter.stats.expired_fuses,
+            "reinstalled": address_filter.stats.reinstalled,
+            "last_open_ms": round(address_filter.stats.last_exposure * 1000, 3),
+            "longest_open_ms": round(address_filter.stats.longest_exposure * 1000, 3),
         }

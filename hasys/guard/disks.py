@@ -8,22 +8,22 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.disks import kernel
-from hasys.disks.child import Child, Say
+from hasys.disks.child import ForkedWorker, ProgressCallback
 from hasys.disks.device import Disk
-from hasys.disks.letting_go import FENCE, End
+from hasys.disks.letting_go import FENCE, ReleaseResult
 from hasys.guard.entries import MountEntry
 from hasys.model import mounts
 
-SOON = 0.02
+PROBE_WAIT_SECONDS = 0.02
 """Seconds in which a disk that is well has answered many times over: so long the guard looks at nothing else."""
-LATE = 1.0
+PROBE_MAX_AGE_SECONDS = 1.0
 """Seconds after which no answer means that the disk is in use, and one that comes later counts no more."""
-SILENT = 2.0
+UNMOUNT_STALL_SECONDS = 2.0
 """Seconds without a word after which the process that unmounts is said to wait for the disk."""
 
 
 @dataclass(frozen=True, slots=True)
-class LetGo:
+class ReleaseProgress:
     """How far a disk is let go of."""
 
     done: bool
@@ -31,62 +31,62 @@ class LetGo:
     """What is in the way; when it is done: that the file system was only made to stop writing, and why."""
 
 
-class Disks:
+class DiskReleaser:
     """At most one process for each disk and question: one that hangs in the kernel stays, and none is sent after it."""
 
     def __init__(self, node: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._node, self._clock = node, clock
-        self._asking: dict[tuple[str, str], Child] = {}
-        self._letting_go: dict[tuple[str, str], Child] = {}
+        self._probes: dict[tuple[str, str], ForkedWorker] = {}
+        self._releases: dict[tuple[str, str], ForkedWorker] = {}
 
-    def in_use(self, entry: MountEntry) -> bool:
+    def is_in_use(self, entry: MountEntry) -> bool:
         """Does this kernel still use the disk? No answer means that it does."""
         if not entry.permitted:
-            return _can_be_seen(entry)
+            return _is_visibly_mounted(entry)
         key = entry.number or entry.device, entry.path
-        child = self._asking.pop(key, None)
-        if child is None or (child.look() and self._clock() - child.begun > LATE):
-            child = Child(lambda _: _ask(entry), self._clock)
-        if not child.wait(SOON):
-            self._asking[key] = child
+        worker = self._probes.pop(key, None)
+        if worker is None or (worker.poll() and self._clock() - worker.started_at > PROBE_MAX_AGE_SECONDS):
+            worker = ForkedWorker(lambda _: _probe(entry), self._clock)
+        if not worker.wait(PROBE_WAIT_SECONDS):
+            self._probes[key] = worker
             return True
-        return child.answer != End.FREE.value
+        return worker.result != ReleaseResult.FREE.value
 
-    def let_go(self, entry: MountEntry) -> LetGo:
-        if not entry.permitted and not _can_be_seen(entry):
-            return LetGo(True)
+    def release(self, entry: MountEntry) -> ReleaseProgress:
+        if not entry.permitted and not _is_visibly_mounted(entry):
+            return ReleaseProgress(True)
         key = entry.number or entry.device, entry.path
-        child = self._letting_go.pop(key, None) or Child(lambda say: _let_go(entry, say), self._clock)
-        if child.look() and child.answer == End.FREE.value:
-            return LetGo(True)
-        if child.ended and child.answer == End.STOPPED.value:
-            why = f"{self._node} cannot unmount {entry.device} and was made to stop writing"
-            return LetGo(True, f"{why}: {child.said}: restart {self._node} when it suits")
-        if not child.ended:
-            self._letting_go[key] = child
-        return LetGo(False, f"{self._node} still uses {entry.device}: {self._doing(child)}")
+        worker = self._releases.pop(key, None) or ForkedWorker(lambda report: _release(entry, report), self._clock)
+        if worker.poll() and worker.result == ReleaseResult.FREE.value:
+            return ReleaseProgress(True)
+        if worker.ended and worker.result == ReleaseResult.SHUT_DOWN.value:
+            summary = f"{self._node} cannot unmount {entry.device} and was made to stop writing"
+            return ReleaseProgress(True, f"{summary}: {worker.progress}: restart {self._node} when it suits")
+        if not worker.ended:
+            self._releases[key] = worker
+        return ReleaseProgress(False, f"{self._node} still uses {entry.device}: {self._describe_progress(worker)}")
 
-    def _doing(self, child: Child) -> str:
-        if self._clock() - child.heard > SILENT:
-            return "its unmount waits for the disk" + (f" ({child.said})" if child.said else "")
-        return child.said or "it is being unmounted"
+    def _describe_progress(self, worker: ForkedWorker) -> str:
+        if self._clock() - worker.last_output_at > UNMOUNT_STALL_SECONDS:
+            return "its unmount waits for the disk" + (f" ({worker.progress})" if worker.progress else "")
+        return worker.progress or "it is being unmounted"
 
 
-def _disk(entry: MountEntry) -> Disk:
+def _disk_of(entry: MountEntry) -> Disk:
     return Disk(entry.device, entry.number, entry.seq)
 
 
-def _ask(entry: MountEntry) -> str:
-    in_use = kernel.LinuxKernel(_disk(entry), entry.path).in_use()
-    return str((End.IN_USE if in_use else End.FREE).value)
+def _probe(entry: MountEntry) -> str:
+    in_use = kernel.LinuxDiskOperations(_disk_of(entry), entry.path).is_in_use()
+    return str((ReleaseResult.IN_USE if in_use else ReleaseResult.FREE).value)
 
 
-def _let_go(entry: MountEntry, say: Say) -> str:
-    end, _ = kernel.let_go_of(_disk(entry), entry.path, FENCE, say)
-    return str(end.value)
+def _release(entry: MountEntry, report: ProgressCallback) -> str:
+    result, _ = kernel.release_disk(_disk_of(entry), entry.path, FENCE, report)
+    return str(result.value)
 
 
-def _can_be_seen(entry: MountEntry) -> bool:
+def _is_visibly_mounted(entry: MountEntry) -> bool:
     """By the table of our own namespace: enough for what this node was never permitted to mount."""
-    table = mounts.parse(Path(mounts.TABLE).read_text(errors="surrogateescape"))
-    return any(mounts.is_of(m, entry.device, _disk(entry).now) for m in table)
+    table = mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text(errors="surrogateescape"))
+    return any(mounts.is_mount_of(m, entry.device, _disk_of(entry).current_number) for m in table)

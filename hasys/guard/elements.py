@@ -30,16 +30,16 @@ _ELEM_KEY, _ELEM_TIMEOUT, _DATA_VALUE = 1, 4, 1
 _GENERIC = struct.Struct(">BBH")
 
 
-class Operation(NamedTuple):
-    """Add an element that expires after ``ms`` milliseconds (None: never), or delete one (``ms`` is None)."""
+class ElementOperation(NamedTuple):
+    """Add an element that expires after ``timeout_ms`` milliseconds (None: never), or delete one (``timeout_ms`` is None)."""
 
     add: bool
     set_name: str
     key: bytes
-    ms: int | None = None
+    timeout_ms: int | None = None
 
 
-class Elements:
+class NftElements:
     """Changes elements in sets of one table. Belongs to the namespace in which it was made."""
 
     def __init__(self, table: str, family: int = NETDEV) -> None:
@@ -50,17 +50,19 @@ class Elements:
         self.port: int = self._socket.getsockname()[0]
         """Netlink port: changes that come from here are told apart in events by it."""
 
-    def run(self, operations: Sequence[Operation]) -> None:
+    def run(self, operations: Sequence[ElementOperation]) -> None:
         """All of them in this order, as one transaction, or none. Raises :class:`hasys.guard.nft.NftError`."""
         parts, last = [_BEGIN], len(operations) - 1
-        for i, (add, set_name, key, ms) in enumerate(operations):
-            parts.append(_head(self._table, self._family, add, set_name, key, ms is not None, i == last))
-            if ms is not None:
-                parts.append(ms.to_bytes(8, "big"))
+        for i, (add, set_name, key, timeout_ms) in enumerate(operations):
+            parts.append(
+                _message_prefix(self._table, self._family, add, set_name, key, timeout_ms is not None, i == last)
+            )
+            if timeout_ms is not None:
+                parts.append(timeout_ms.to_bytes(8, "big"))
         parts.append(_END)
         try:
             self._socket.send(b"".join(parts))
-            code = self._result()
+            code = self._read_result()
         except OSError as e:
             code = e.errno or errno.EIO
         if code:
@@ -71,28 +73,28 @@ class Elements:
         body = _GENERIC.pack(self._family, 0, 0) + attribute(_LIST_TABLE, self._table.encode() + b"\0")
         body += attribute(_LIST_SET, set_name.encode() + b"\0")
         self._socket.send(_message(_GETSETELEM, _REQUEST | NLM_F_DUMP, body))
-        found: list[bytes] = []
+        keys: list[bytes] = []
         while True:
             for kind, _, _, content in messages(self._socket.recv(65536)):
                 if kind == NLMSG_DONE:
-                    return found
+                    return keys
                 if kind == NLMSG_ERROR:
                     code = int(-struct.unpack_from("=i", content)[0])
                     raise NftError(os.strerror(code), missing=code == errno.ENOENT)
                 for element in attributes(dict(attributes(content[_GENERIC.size :])).get(_LIST_ELEMENTS, b"")):
                     key = dict(attributes(element[1]))[_ELEM_KEY]
-                    found.append(dict(attributes(key))[_DATA_VALUE])
+                    keys.append(dict(attributes(key))[_DATA_VALUE])
 
     def close(self) -> None:
         self._socket.close()
 
-    def _result(self) -> int:
+    def _read_result(self) -> int:
         """The first error of the batch; 0 when there was none.
 
         The kernel answers before ``send`` returns, in the order of the messages, one datagram each: errors, and the
         acknowledgement of the last message. No answer is an error too.
         """
-        code = _code(self._socket.recv(65536))
+        code = _error_number(self._socket.recv(65536))
         if code:
             with suppress(BlockingIOError):
                 while True:
@@ -100,13 +102,15 @@ class Elements:
         return code
 
 
-def _code(datagram: bytes) -> int:
+def _error_number(datagram: bytes) -> int:
     kind = HEADER.unpack_from(datagram)[1]
     return int(-struct.unpack_from("=i", datagram, HEADER.size)[0]) if kind == NLMSG_ERROR else errno.EIO
 
 
 @lru_cache(maxsize=8192)
-def _head(table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool) -> bytes:
+def _message_prefix(
+    table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
+) -> bytes:
     """One message up to the value of its timeout, which is last; kept, since a refresh repeats it for ever."""
     timeout = attribute(_ELEM_TIMEOUT, bytes(8)) if add and timed else b""
     element = attribute(_ELEM_KEY | _NESTED, attribute(_DATA_VALUE, key)) + timeout

@@ -64,7 +64,7 @@ class MountEntry:
     permitted: bool = field(default=True, compare=False)
     """Not of the message: the guard marks what it never permitted. There only a mount that can be seen counts."""
 
-    def is_same(self, other: Entry) -> bool:
+    def covers(self, other: PlanEntry) -> bool:
         """The same mount, and nothing that the other one knows of the device is missing here."""
         return (
             isinstance(other, MountEntry)
@@ -73,8 +73,8 @@ class MountEntry:
         )
 
     def to_json(self) -> dict[str, Any]:
-        noted = {"number": self.number, "seq": self.seq} if self.number else {}
-        return {"kind": "mount", "device": self.device, "path": self.path, "resource": self.resource, **noted}
+        identity = {"number": self.number, "seq": self.seq} if self.number else {}
+        return {"kind": "mount", "device": self.device, "path": self.path, "resource": self.resource, **identity}
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -108,9 +108,9 @@ class SharedEntry:
         return Address(self.interface, self.address)
 
     def to_json(self) -> dict[str, Any]:
-        where = {"interface": self.interface, "address": self.address, "resource": self.resource}
-        how = {"seed": self.seed, "sticky": self.sticky, "balanced": self.balanced}
-        return {"kind": "shared", **where, **how}
+        location = {"interface": self.interface, "address": self.address, "resource": self.resource}
+        hashing = {"seed": self.seed, "sticky": self.sticky, "balanced": self.balanced}
+        return {"kind": "shared", **location, **hashing}
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -125,8 +125,8 @@ class RelayEntry:
     """Its answers name the farm's multicast address, so that the network passes the frames on, and not this node."""
 
     def to_json(self) -> dict[str, Any]:
-        where = {"interface": self.interface, "address": self.address, "resource": self.resource}
-        return {"kind": "relay", **where, "multicast": self.multicast}
+        location = {"interface": self.interface, "address": self.address, "resource": self.resource}
+        return {"kind": "relay", **location, "multicast": self.multicast}
 
     @property
     def key(self) -> Address:
@@ -136,46 +136,49 @@ class RelayEntry:
 FarmEntry: TypeAlias = SharedEntry | RelayEntry
 AnyAddress: TypeAlias = AddressEntry | SharedEntry | RelayEntry
 """What puts a virtual address on this machine."""
-Entry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedEntry | RelayEntry
+PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedEntry | RelayEntry
 
 
-def address(interface: object, text: object, where: str = "address") -> Address:
+def parse_address(interface: object, text: object, where: str = "address") -> Address:
     """A checked address; a prefix length is accepted and dropped. Raises :class:`BadMessage`."""
     if not isinstance(interface, str) or not _INTERFACE.match(interface) or not interface.isprintable():
-        raise BadMessage(f"{where}.interface: {fields.shown(interface)} is no interface name")
+        raise BadMessage(f"{where}.interface: {fields.safe_repr(interface)} is no interface name")
     if not isinstance(text, str) or "%" in text:
-        raise BadMessage(f"{where}.address: {fields.shown(text)} is no IP address")
+        raise BadMessage(f"{where}.address: {fields.safe_repr(text)} is no IP address")
     try:
         return Address(interface, str(ipaddress.ip_interface(text).ip))
     except ValueError:
-        raise BadMessage(f"{where}.address: {fields.shown(text)} is no IP address") from None
+        raise BadMessage(f"{where}.address: {fields.safe_repr(text)} is no IP address") from None
 
 
-def entry_from_json(raw: Mapping[str, Any], where: str) -> Entry:
+def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
     """Raises :class:`BadMessage` naming the field."""
-    resource = fields.name(raw, "resource", where + ".")
+    resource = fields.get_name(raw, "resource", where + ".")
     match raw.get("kind"):
         case "address":
-            found = address(raw.get("interface"), raw.get("address"), where)
-            return AddressEntry(found.interface, found.address, resource)
+            parsed = parse_address(raw.get("interface"), raw.get("address"), where)
+            return AddressEntry(parsed.interface, parsed.address, resource)
         case "cgroup":
-            return CgroupEntry(fields.path(raw, "path", f"{where}.path"), resource)
+            return CgroupEntry(fields.get_path(raw, "path", f"{where}.path"), resource)
         case "mount":
-            device = fields.path(raw, "device", f"{where}.device")
-            number, seq = raw.get("number", ""), fields.number(raw, "seq") if "seq" in raw else 0
+            device = fields.get_path(raw, "device", f"{where}.device")
+            number, seq = raw.get("number", ""), fields.get_number(raw, "seq") if "seq" in raw else 0
             if not isinstance(number, str) or (number and not _DEVICE.fullmatch(number)):
-                raise BadMessage(f"{where}.number: {fields.shown(number)} is no device number")
-            return MountEntry(device, fields.path(raw, "path", f"{where}.path"), resource, number, seq)
+                raise BadMessage(f"{where}.number: {fields.safe_repr(number)} is no device number")
+            return MountEntry(device, fields.get_path(raw, "path", f"{where}.path"), resource, number, seq)
         case "fuse":
-            return FuseEntry(fields.path(raw, "path", f"{where}.path"), resource)
+            return FuseEntry(fields.get_path(raw, "path", f"{where}.path"), resource)
         case "shared":
-            found, seed = address(raw.get("interface"), raw.get("address"), where), fields.number(raw, "seed")
+            parsed, seed = (
+                parse_address(raw.get("interface"), raw.get("address"), where),
+                fields.get_number(raw, "seed"),
+            )
             sticky, balanced = raw.get("sticky") is True, raw.get("balanced") is True
-            return SharedEntry(found.interface, found.address, resource, seed, sticky, balanced)
+            return SharedEntry(parsed.interface, parsed.address, resource, seed, sticky, balanced)
         case "relay":
-            found = address(raw.get("interface"), raw.get("address"), where)
-            return RelayEntry(found.interface, found.address, resource, raw.get("multicast") is True)
+            parsed = parse_address(raw.get("interface"), raw.get("address"), where)
+            return RelayEntry(parsed.interface, parsed.address, resource, raw.get("multicast") is True)
         case other:
             raise BadMessage(
-                f"{where}.kind: {fields.shown(other)} is unknown: use address, cgroup, mount, fuse, shared or relay"
+                f"{where}.kind: {fields.safe_repr(other)} is unknown: use address, cgroup, mount, fuse, shared or relay"
             )

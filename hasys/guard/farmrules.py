@@ -4,7 +4,7 @@ A hash of the client's address and port gives each connection one of 256 buckets
 are open here, and *whole* are those of which no other living node has connections. Two more the kernel keeps by itself:
 *used* has a bucket as long as one of its connections is here. *noted* has the buckets whose connections cannot be
 counted (there were too many, the host's firewall exempts them from tracking, or they predate the table) until none of
-them has sent anything for :data:`ESTABLISHED` seconds.
+them has sent anything for :data:`ESTABLISHED_TIMEOUT_SECONDS` seconds.
 
 Family *inet*: who of the clients is served. Family *netdev*: frames on their way from and to the other nodes, before
 and behind the gate (:mod:`hasys.guard.ruleset`).
@@ -17,22 +17,24 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from hasys.guard.entries import FarmEntry, RelayEntry, SharedEntry
-from hasys.guard.ruleset import chain_suffix, element
-from hasys.model.buckets import BUCKETS
-from hasys.model.farms import GREETING_PROTOCOL, multicast_mac
+from hasys.guard.ruleset import chain_suffix, format_element
+from hasys.model.buckets import BUCKET_COUNT
+from hasys.model.farms import MULTICAST_PROBE_PROTOCOL, multicast_mac
 
-ESTABLISHED, CLOSED = 10_800, 10
+ESTABLISHED_TIMEOUT_SECONDS, CLOSED_TIMEOUT_SECONDS = 10_800, 10
 """Seconds for which the kernel remembers a silent connection, longer than TCP looks whether its other end lives, and
 one that is closed or was never open."""
-COUNTED = 2000
+MAX_COUNTED_PER_SECOND = 2000
 """New connections per second that are counted: with a flood of them that would cost more than it is worth."""
 
-_BUCKET = "typeof numgen inc mod 256; size 256"  # a set of typeof jhash crashes libnftables 1.0.6 when it is listed
-_FLAGS = {"used": " flags dynamic;", "noted": " flags dynamic,timeout;"}
+_BUCKET_SET_TYPE = (
+    "typeof numgen inc mod 256; size 256"  # a set of typeof jhash crashes libnftables 1.0.6 when it is listed
+)
+_SET_FLAGS = {"used": " flags dynamic;", "noted": " flags dynamic,timeout;"}
 _SYN, _SYN_ACK = "tcp flags & (syn|ack|rst) == syn", "tcp flags & (syn|ack) == (syn|ack)"
 _BARE_RESET = "tcp flags & (rst|ack) == rst"
 """TCP's answer to a segment of an unknown connection. A refused or aborted connection gets RST together with ACK."""
-_RELAYED = "02:68:61:73:79:73"
+_RELAYED_MAC = "02:68:61:73:79:73"
 """Source address that marks a frame which a bridge port has already relayed. It is never sent."""
 _HOOKS = {
     "closed": "prerouting priority -300",
@@ -42,7 +44,7 @@ _HOOKS = {
 """The first before connection tracking, and behind what puts fragments together."""
 
 
-class Sets(NamedTuple):
+class BucketSets(NamedTuple):
     """Names of a group's sets. They name the hash too: buckets of another one are other buckets, and begin closed."""
 
     mine: str
@@ -51,51 +53,57 @@ class Sets(NamedTuple):
     noted: str
 
 
-def sets_of(group: str, entry: SharedEntry) -> Sets:
-    hashed = f"{chain_suffix(group)}_{entry.seed:x}{'s' if entry.sticky else ''}"
-    return Sets(f"mine_{hashed}", f"whole_{hashed}", f"used_{hashed}", f"noted_{hashed}")
+def bucket_sets(group: str, entry: SharedEntry) -> BucketSets:
+    suffix = f"{chain_suffix(group)}_{entry.seed:x}{'s' if entry.sticky else ''}"
+    return BucketSets(f"mine_{suffix}", f"whole_{suffix}", f"used_{suffix}", f"noted_{suffix}")
 
 
-def filtered(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, list[SharedEntry]]:
+def hashed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, list[SharedEntry]]:
     """Those whose clients are shared by the kernel."""
-    found = {g: [e for e in entries if isinstance(e, SharedEntry) and not e.balanced] for g, entries in shared.items()}
-    return {group: entries for group, entries in found.items() if entries}
+    by_group = {
+        g: [e for e in entries if isinstance(e, SharedEntry) and not e.balanced] for g, entries in shared.items()
+    }
+    return {group: entries for group, entries in by_group.items() if entries}
 
 
-def sharing(table: str, shared: Mapping[str, Collection[FarmEntry]], before: str) -> Iterator[str]:
-    """From what a listing ``before`` shows to what is wanted; elements of sets that stay are not touched."""
+def distribution_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], listing: str) -> Iterator[str]:
+    """From what a listing ``listing`` shows to what is wanted; elements of sets that stay are not touched."""
     t = f"inet {table}"
-    wanted = filtered(shared)
-    sets = {name for group, entries in wanted.items() for e in entries for name in sets_of(group, e)}
-    chains = {name for g, entries in wanted.items() for e in entries for name in _rules(e, sets_of(g, e))}
-    if not wanted:
+    desired = hashed_entries(shared)
+    sets = {name for group, entries in desired.items() for e in entries for name in bucket_sets(group, e)}
+    chains = {name for g, entries in desired.items() for e in entries for name in _address_chains(e, bucket_sets(g, e))}
+    if not desired:
         yield from (f"add table {t}", f"delete table {t}")
         return
     yield f"add table {t}"
     for family in ("ip", "ip6"):
-        closed = ", ".join(f"{state} : {CLOSED}" for state in ("syn_sent", "syn_recv", "close", "time_wait"))
-        policy = f"established : {ESTABLISHED}, {closed}"
+        closed = ", ".join(
+            f"{state} : {CLOSED_TIMEOUT_SECONDS}" for state in ("syn_sent", "syn_recv", "close", "time_wait")
+        )
+        policy = f"established : {ESTABLISHED_TIMEOUT_SECONDS}, {closed}"
         yield f"add ct timeout {t} closed_{family} {{ protocol tcp; l3proto {family}; policy = {{ {policy} }}; }}"
     for name in sorted(sets):
-        yield f"add set {t} {name} {{ {_BUCKET};{_FLAGS.get(name.partition('_')[0], '')} }}"
+        yield f"add set {t} {name} {{ {_BUCKET_SET_TYPE};{_SET_FLAGS.get(name.partition('_')[0], '')} }}"
     yield from (f"add chain {t} {name} {{ type filter hook {hook}; policy accept; }}" for name, hook in _HOOKS.items())
     yield f"flush table {t}"
-    yield from (f"delete chain {t} {name}" for name in sorted(_named("chain", before) - chains - _HOOKS.keys()))
-    yield from (f"delete set {t} {name}" for name in sorted(_named("set", before) - sets))
+    yield from (f"delete chain {t} {name}" for name in sorted(_listed_names("chain", listing) - chains - _HOOKS.keys()))
+    yield from (f"delete set {t} {name}" for name in sorted(_listed_names("set", listing) - sets))
     yield from (f"add chain {t} {name}" for name in sorted(chains))
-    for group, entries in sorted(wanted.items()):
+    for group, entries in sorted(desired.items()):
         for entry in sorted(entries):
-            for name, rules in _rules(entry, sets_of(group, entry)).items():
+            for name, rules in _address_chains(entry, bucket_sets(group, entry)).items():
                 yield from (f"add rule {t} {name} {rule}" for rule in rules)
-    for hook, end in zip(_HOOKS, ("daddr", "daddr", "saddr"), strict=True):
+    for hook, address_field in zip(_HOOKS, ("daddr", "daddr", "saddr"), strict=True):
         for family in ("ip", "ip6"):
-            entries = sorted(e for found in wanted.values() for e in found if _family(e.address) == family)
-            ways = ", ".join(f"{e.address} : jump {_chain(hook, e)}" for e in entries)
-            if ways:
-                yield f"add rule {t} {hook} {family} {end} vmap {{ {ways} }}"
+            entries = sorted(
+                e for group_entries in desired.values() for e in group_entries if _family(e.address) == family
+            )
+            jumps = ", ".join(f"{e.address} : jump {_chain_name(hook, e)}" for e in entries)
+            if jumps:
+                yield f"add rule {t} {hook} {family} {address_field} vmap {{ {jumps} }}"
 
 
-def passing_on(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Mapping[str, bytes]) -> Iterator[str]:
+def relay_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Mapping[str, bytes]) -> Iterator[str]:
     """Each frame for a farm that comes to this node alone goes on to all of them. ``macs``: of the interfaces that are
     there."""
     t = f"netdev {table}"
@@ -105,43 +113,45 @@ def passing_on(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Ma
     if interfaces:
         yield f"add table {t}"
     for interface in interfaces:
-        own, here = _mac(macs[interface]), [e for e in entries if e.interface == interface]
-        ways = f"{t} in_{chain_suffix(interface)}", f"{t} out_{chain_suffix(interface)}"
-        for way, hook in zip(ways, ("ingress", "egress"), strict=True):
-            place = f'{hook} device "{interface}" priority {-600 if hook == "ingress" else 400}'
-            yield f"add chain {way} {{ type filter hook {place}; policy accept; }}"
-        yield f"add rule {ways[0]} ether saddr {_RELAYED} return"
-        for address in sorted({e.address for e in here}):
-            yield from (f"add rule {ways[0]} {rule}" for rule in _relayed(interface, own, address))
-        for address in sorted({e.address for e in here if isinstance(e, RelayEntry) and e.multicast}):
-            yield from (f"add rule {ways[1]} {rule}" for rule in _renamed(macs[interface], address))
+        own_mac, local_entries = _format_mac(macs[interface]), [e for e in entries if e.interface == interface]
+        chains = f"{t} in_{chain_suffix(interface)}", f"{t} out_{chain_suffix(interface)}"
+        for chain, hook in zip(chains, ("ingress", "egress"), strict=True):
+            attachment = f'{hook} device "{interface}" priority {-600 if hook == "ingress" else 400}'
+            yield f"add chain {chain} {{ type filter hook {attachment}; policy accept; }}"
+        yield f"add rule {chains[0]} ether saddr {_RELAYED_MAC} return"
+        for address in sorted({e.address for e in local_entries}):
+            yield from (f"add rule {chains[0]} {rule}" for rule in _relay_rules(interface, own_mac, address))
+        for address in sorted({e.address for e in local_entries if isinstance(e, RelayEntry) and e.multicast}):
+            yield from (f"add rule {chains[1]} {rule}" for rule in _mac_rewrite_rules(macs[interface], address))
 
 
-def noting(table: str, sets: Sets, buckets: int) -> Iterator[str]:
+def note_buckets_commands(table: str, sets: BucketSets, buckets: int) -> Iterator[str]:
     """Record that these buckets may have connections on this node."""
-    if elements := ", ".join(f"{n} timeout {ESTABLISHED}s" for n in range(BUCKETS) if buckets >> n & 1):
+    if elements := ", ".join(
+        f"{n} timeout {ESTABLISHED_TIMEOUT_SECONDS}s" for n in range(BUCKET_COUNT) if buckets >> n & 1
+    ):
         yield f"add element inet {table} {sets.noted} {{ {elements} }}"
 
 
-def relaying_at_port(
+def port_relay_commands(
     table: str, shared: Mapping[str, Collection[FarmEntry]], bridge: str, mac: bytes, port: str
 ) -> Iterator[str]:
     """Relay frames already at a port of the bridge that carries a farm.
 
     With br_netfilter the bridge runs the prerouting hooks before its own ingress hook. They would drop the frames of
-    other nodes' buckets, or translate their address, before the rules of :func:`passing_on` could relay them.
+    other nodes' buckets, or translate their address, before the rules of :func:`relay_commands` could relay them.
     """
     addresses = sorted({e.address for e in _relayed_entries(shared) if e.interface == bridge})
-    chain, own = f"netdev {table} port_{chain_suffix(port)}", _mac(mac)
+    chain, own_mac = f"netdev {table} port_{chain_suffix(port)}", _format_mac(mac)
     if addresses:
         yield f'add chain {chain} {{ type filter hook ingress device "{port}" priority -600; policy accept; }}'
     for address in addresses:
         if _family(address) == "ip6":
-            yield f"add rule {chain} {_neighbour_discovery(address)} return"
-        yield f"add rule {chain} {_duplicate(bridge, own, address)} ether saddr set {_RELAYED} ether daddr set {own}"
+            yield f"add rule {chain} {_neighbor_discovery_match(address)} return"
+        yield f"add rule {chain} {_duplicate_rule(bridge, own_mac, address)} ether saddr set {_RELAYED_MAC} ether daddr set {own_mac}"
 
 
-def elsewhere(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterator[str]:
+def arp_filter_commands(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterator[str]:
     """Who asks for a farm's address by another interface of this node hears nothing: else he sends his frames there,
     past what passes them on. Family *arp*, which unlike *netdev* knows by which VLAN a question came."""
     t = f"arp {table}"
@@ -155,30 +165,30 @@ def elsewhere(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterat
 
 
 def _relayed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> list[FarmEntry]:
-    return [e for found in shared.values() for e in found if isinstance(e, RelayEntry) or not e.balanced]
+    return [e for entries in shared.values() for e in entries if isinstance(e, RelayEntry) or not e.balanced]
 
 
-def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
+def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str, ...]]:
     """The chains of an address."""
     ip = _family(entry.address)
     client = f"{ip} saddr" if entry.sticky else f"{ip} saddr . th sport"
-    answered = f"{ip} daddr" if entry.sticky else f"{ip} daddr . th dport"
+    client_out = f"{ip} daddr" if entry.sticky else f"{ip} daddr . th dport"
     bucket, bucket_out, bucket_of_ping = (
-        f"jhash {key} mod 256 seed 0x{entry.seed:x}" for key in (client, answered, f"{ip} saddr")
+        f"jhash {key} mod 256 seed 0x{entry.seed:x}" for key in (client, client_out, f"{ip} saddr")
     )
     icmp = "icmp" if ip == "ip" else "icmpv6"
     from_others, to_others = f'iifname != "{entry.interface}" return', f'oifname != "{entry.interface}" return'
     closed = (
         from_others,
         # With br_netfilter this chain sees a greeting before the agent does. The IP stack discards it later.
-        f"meta l4proto {GREETING_PROTOCOL} return",
+        f"meta l4proto {MULTICAST_PROBE_PROTOCOL} return",
         "meta pkttype set host",  # it came by the farm's multicast address, for which TCP has no ear
         f"{_SYN} {bucket} != @{sets.mine} drop",
         f"meta l4proto udp {bucket} != @{sets.mine} drop",
         f"{icmp} type echo-request {bucket_of_ping} != @{sets.mine} drop",
         f"meta l4proto != {{ tcp, udp, {'icmp' if ip == 'ip' else 'ipv6-icmp'} }} drop",
     )
-    count = _chain("counted", entry)
+    count = _chain_name("counted", entry)
     unknown = (
         from_others,
         "meta l4proto != tcp return",
@@ -191,9 +201,9 @@ def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
         f"ct state untracked {bucket} @{sets.noted} fib daddr type local return",
         "drop",
     )
-    flooded = f"limit rate over {COUNTED}/second burst {COUNTED} packets"
+    flooded = f"limit rate over {MAX_COUNTED_PER_SECOND}/second burst {MAX_COUNTED_PER_SECOND} packets"
     counted = (
-        f"{flooded} update @{sets.noted} {{ {bucket} timeout {ESTABLISHED}s }} return",
+        f"{flooded} update @{sets.noted} {{ {bucket} timeout {ESTABLISHED_TIMEOUT_SECONDS}s }} return",
         f"add @{sets.used} {{ {bucket} ct count over 0 }}",
     )
     answers = (
@@ -205,50 +215,50 @@ def _rules(entry: SharedEntry, sets: Sets) -> dict[str, tuple[str, ...]]:
         f"{_BARE_RESET} {bucket_out} != @{sets.whole} drop",  # the connection may live on another node
         "tcp flags & rst == rst return",
         f"ct state established {bucket_out} != @{sets.noted} return",
-        f"update @{sets.noted} {{ {bucket_out} timeout {ESTABLISHED}s }}",
+        f"update @{sets.noted} {{ {bucket_out} timeout {ESTABLISHED_TIMEOUT_SECONDS}s }}",
     )
-    hooked = {_chain(hook, entry): rules for hook, rules in zip(_HOOKS, (closed, unknown, answers), strict=True)}
+    hooked = {_chain_name(hook, entry): rules for hook, rules in zip(_HOOKS, (closed, unknown, answers), strict=True)}
     return {count: counted, **hooked}
 
 
-def _relayed(interface: str, own: str, address: str) -> Iterator[str]:
-    ip, farm = _family(address), _mac(multicast_mac(address))
+def _relay_rules(interface: str, own_mac: str, address: str) -> Iterator[str]:
+    ip, farm_mac = _family(address), _format_mac(multicast_mac(address))
     if ip == "ip6":
         # Before the rules of the other family: IPv6 drops by its own setting before it asks them.
-        yield f"ip6 daddr {address} ether daddr {farm} meta pkttype set host"
-        yield f"{_neighbour_discovery(address)} return"
-    yield _duplicate(interface, own, address)
+        yield f"ip6 daddr {address} ether daddr {farm_mac} meta pkttype set host"
+        yield f"{_neighbor_discovery_match(address)} return"
+    yield _duplicate_rule(interface, own_mac, address)
 
 
-def _neighbour_discovery(address: str) -> str:
+def _neighbor_discovery_match(address: str) -> str:
     return f"ip6 daddr {address} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }}"
 
 
-def _duplicate(interface: str, own: str, address: str) -> str:
+def _duplicate_rule(interface: str, own_mac: str, address: str) -> str:
     """Return a rule that sends a frame for this node's own hardware address on to the farm's multicast address."""
-    match, farm = f"ether daddr {own} {_family(address)} daddr {address}", _mac(multicast_mac(address))
-    return f'{match} ether saddr set {own} ether daddr set {farm} dup to "{interface}"'
+    match, farm_mac = f"ether daddr {own_mac} {_family(address)} daddr {address}", _format_mac(multicast_mac(address))
+    return f'{match} ether saddr set {own_mac} ether daddr set {farm_mac} dup to "{interface}"'
 
 
-def _renamed(own: bytes, address: str) -> Iterator[str]:
+def _mac_rewrite_rules(own_mac: bytes, address: str) -> Iterator[str]:
     """Who asks or answers for the address names the farm's multicast address in place of this node's."""
-    farm = multicast_mac(address)
+    farm_mac = multicast_mac(address)
     if _family(address) == "ip":
-        yield f"arp saddr ip {address} arp saddr ether set {_mac(farm)}"
+        yield f"arp saddr ip {address} arp saddr ether set {_format_mac(farm_mac)}"
         return
     # Nobody corrects the checksum, so 16 reserved bits of the message make up for the difference.
-    difference = (sum(_words(own)) - sum(_words(farm))) % 0xFFFF
-    changed = f"@th,48,16 set 0x{difference:04x} @th,208,48 set 0x{farm.hex()}"
+    difference = (sum(_mac_words(own_mac)) - sum(_mac_words(farm_mac))) % 0xFFFF
+    rewrite = f"@th,48,16 set 0x{difference:04x} @th,208,48 set 0x{farm_mac.hex()}"
     # The first option: type (1 of who asks, 2 of who answers) and length, then the hardware address.
-    yield f"icmpv6 type nd-neighbor-advert @th,64,128 {element(address)} @th,192,16 0x0201 {changed}"
-    yield f"ip6 saddr {address} icmpv6 type nd-neighbor-solicit @th,192,16 0x0101 {changed}"
+    yield f"icmpv6 type nd-neighbor-advert @th,64,128 {format_element(address)} @th,192,16 0x0201 {rewrite}"
+    yield f"ip6 saddr {address} icmpv6 type nd-neighbor-solicit @th,192,16 0x0101 {rewrite}"
 
 
-def _words(mac: bytes) -> Iterable[int]:
+def _mac_words(mac: bytes) -> Iterable[int]:
     return (int.from_bytes(mac[i : i + 2], "big") for i in (0, 2, 4))
 
 
-def _chain(hook: str, entry: SharedEntry) -> str:
+def _chain_name(hook: str, entry: SharedEntry) -> str:
     return f"{hook}_{chain_suffix(entry.address)}"
 
 
@@ -256,9 +266,9 @@ def _family(address: str) -> str:
     return "ip6" if ":" in address else "ip"
 
 
-def _mac(mac: bytes) -> str:
+def _format_mac(mac: bytes) -> str:
     return mac.hex(":")
 
 
-def _named(what: str, listing: str) -> set[str]:
-    return set(re.findall(rf"^\s*{what} (\S+) \{{", listing, re.MULTILINE))
+def _listed_names(kind: str, listing: str) -> set[str]:
+    return set(re.findall(rf"^\s*{kind} (\S+) \{{", listing, re.MULTILINE))

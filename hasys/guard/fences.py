@@ -8,94 +8,103 @@ from dataclasses import replace
 from typing import Any
 
 from hasys.guard import journal
-from hasys.guard.fence import Fencing
-from hasys.guard.lastresort import LastResort
-from hasys.guard.ledger import Ledger
-from hasys.guard.notes import Notes
-from hasys.guard.oaths import Oaths
-from hasys.guard.parts import Parts
-from hasys.guard.plan import Stored
+from hasys.guard.fence import FenceJob
+from hasys.guard.lastresort import EmergencyReset
+from hasys.guard.ledger import GuardState
+from hasys.guard.notes import CrashLog
+from hasys.guard.oaths import OverrideManager
+from hasys.guard.parts import GuardDependencies
+from hasys.guard.plan import StoredPlan
 from hasys.guard.protocol import Plan
 
-ENDED_BY_NOW = 1.0
+RESET_RETRY_SECONDS = 1.0
 """Seconds after which a machine that was to end itself, and did not, is asked again."""
-KEPT = 16
+MAX_RECENT_FENCES = 16
 
 
-class Fences:
-    """One per guard, in its thread. ``silence`` mutes groups in the kernel, ``done`` gets each fence that ended."""
+class FenceTracker:
+    """One per guard, in its thread. ``block`` mutes groups in the kernel, ``on_done`` gets each fence that ended."""
 
     def __init__(
         self,
-        parts: Parts,
-        ledger: Ledger,
-        jobs: list[Fencing],
-        notes: Notes,
-        oaths: Oaths,
-        silence: Callable[[Iterable[str]], None],
-        done: Callable[[Fencing], None],
+        deps: GuardDependencies,
+        state: GuardState,
+        jobs: list[FenceJob],
+        crash_log: CrashLog,
+        overrides: OverrideManager,
+        block: Callable[[Iterable[str]], None],
+        on_done: Callable[[FenceJob], None],
     ) -> None:
         self.jobs = jobs
-        self.last: deque[dict[str, Any]] = deque(maxlen=KEPT)
+        self.recent: deque[dict[str, Any]] = deque(maxlen=MAX_RECENT_FENCES)
         """The last finished ones, for status."""
-        self.last_resort = LastResort(parts)
-        self._parts, self._ledger, self._notes, self._oaths = parts, ledger, notes, oaths
-        self._silence, self._done = silence, done
+        self.emergency_reset = EmergencyReset(deps)
+        self._deps, self._state, self._crash_log, self._overrides = deps, state, crash_log, overrides
+        self._block, self._on_done = block, on_done
 
-    def has(self, group: str) -> bool:
+    def is_fencing(self, group: str) -> bool:
         """The group is being given up."""
-        return any(group == g.plan.group for f in self.jobs for g in f.groups)
+        return any(group == stored.plan.group for job in self.jobs for stored in job.groups)
 
     def blockers(self, group: str) -> list[str]:
-        return [b for f in self.jobs if any(g.plan.group == group for g in f.groups) for b in f.blockers]
+        return [
+            blocker
+            for job in self.jobs
+            if any(stored.plan.group == group for stored in job.groups)
+            for blocker in job.blockers
+        ]
 
     def begin(self, groups: Collection[tuple[str, int]], reason: str) -> None:
         """Give these groups up at these epochs, starting now."""
-        book, jobs = self._ledger.book, []
+        persistent, targets = self._state.persistent, []
         for group, epoch in groups:
-            if self.has(group):
+            if self.is_fencing(group):
                 continue
-            known = book.plans.get(group)
-            given_up = replace(known.plan, epoch=epoch, entries=known.entries) if known else Plan(group, epoch, 0, ())
-            jobs.append(Stored(given_up, permitted=bool(known and known.permitted)))
-        if not jobs:
+            stored = persistent.plans.get(group)
+            given_up = (
+                replace(stored.plan, epoch=epoch, entries=stored.entries) if stored else Plan(group, epoch, 0, ())
+            )
+            targets.append(StoredPlan(given_up, permitted=bool(stored and stored.permitted)))
+        if not targets:
             return
-        agent = book.agent if any(j.permitted and j.entries for j in jobs) else None
-        job = Fencing(tuple(jobs), agent, reason, self._parts.clock(), self._silence, self._parts.machine)
+        agent = persistent.agent if any(target.permitted and target.entries for target in targets) else None
+        job = FenceJob(tuple(targets), agent, reason, self._deps.clock(), self._block, self._deps.machine)
         self.jobs.append(job)
-        self._notes.look(book)
+        self._crash_log.update(persistent)
         self._step(job)
-        for j in jobs:
-            self._parts.push({"event": "revoked", "group": j.plan.group, "epoch": j.plan.epoch, "reason": reason})
+        for target in targets:
+            self._deps.push(
+                {"event": "revoked", "group": target.plan.group, "epoch": target.plan.epoch, "reason": reason}
+            )
 
-    def _step(self, job: Fencing) -> None:
-        if self.last_resort.look(job):
-            self._again(job, ENDED_BY_NOW)
-        elif not job.step(self._parts.clock):
-            self._notes.look(self._ledger.book)
-            self._again(job, job.pause)
+    def _step(self, job: FenceJob) -> None:
+        if self.emergency_reset.reset_if_overdue(job):
+            self._retry(job, RESET_RETRY_SECONDS)
+        elif not job.step(self._deps.clock):
+            self._crash_log.update(self._state.persistent)
+            self._retry(job, job.retry_delay)
         elif not self._save(job):
-            self._again(job, job.pause)
+            self._retry(job, job.retry_delay)
         else:
             steps = {name: round(t * 1000, 3) for name, t in job.steps.items()}
-            self.last.append({"groups": [s.plan.group for s in job.groups], "reason": job.reason, "ms": steps})
-            self._done(job)
+            self.recent.append({"groups": [s.plan.group for s in job.groups], "reason": job.reason, "ms": steps})
+            self._on_done(job)
 
-    def _again(self, job: Fencing, pause: float) -> None:
-        self._parts.loop.at(self._parts.clock() + pause, lambda: self._step(job))
+    def _retry(self, job: FenceJob, delay: float) -> None:
+        self._deps.loop.call_at(self._deps.clock() + delay, lambda: self._step(job))
 
-    def _save(self, job: Fencing) -> bool:
+    def _save(self, job: FenceJob) -> bool:
         """Durable together: that the groups are given up, and the report of it."""
-        book = self._ledger.book
+        persistent = self._state.persistent
         for stored in job.groups:
-            book = self._oaths.given_up(book, stored.plan.group, stored.plan.epoch, job.reason)
-        notes = self._notes.of_fence(job)
-        for note in notes:
-            book = book.with_reports(journal.add(book.reports, note))
+            persistent = self._overrides.mark_released(persistent, stored.plan.group, stored.plan.epoch, job.reason)
+        reports = self._crash_log.fence_reports(job)
+        for report in reports:
+            persistent = persistent.with_reports(journal.append(persistent.reports, report))
         self.jobs.remove(job)
-        if not self._ledger.save(book):
+        if not self._state.save(persistent):
             self.jobs.append(job)
             return False
-        if notes:
-            self._parts.push({"event": "note"})
+        if reports:
+            self._deps.push({"event": "note"})
         return True

@@ -7,12 +7,12 @@ import re
 from collections.abc import Mapping
 from typing import Any, TypeGuard
 
-MAX_LINE = 64 * 1024
+MAX_LINE_BYTES = 64 * 1024
 """Longest request in bytes, newline included."""
 MAX_ENTRIES = 1024
 """Most elements of any list: entries of one plan, addresses behind the gate."""
 MAX_NUMBER = 2**63 - 1
-MAX_TEXT = 512
+MAX_TEXT_CHARS = 512
 """Longest free text in characters."""
 _LABEL = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _NAME = re.compile(f"^{_LABEL}(@{_LABEL})?$")
@@ -21,12 +21,12 @@ _NAME = re.compile(f"^{_LABEL}(@{_LABEL})?$")
 class BadMessage(ValueError):
     """The line is no message of this protocol; the text is one line. ``id`` is the request's, if it had one."""
 
-    def __init__(self, why: str, id: int = 0) -> None:
-        super().__init__(why)
+    def __init__(self, reason: str, id: int = 0) -> None:
+        super().__init__(reason)
         self.id = id
 
 
-def parse_object(line: bytes, limit: int = MAX_LINE) -> dict[str, Any]:
+def parse_object(line: bytes, limit: int = MAX_LINE_BYTES) -> dict[str, Any]:
     """One JSON object from one line of at most ``limit`` bytes. Raises :class:`BadMessage`."""
     if len(line) > limit:
         raise BadMessage(f"line longer than {limit} bytes")
@@ -39,7 +39,7 @@ def parse_object(line: bytes, limit: int = MAX_LINE) -> dict[str, Any]:
     return raw
 
 
-def encode(message: Mapping[str, Any], limit: int = MAX_LINE) -> bytes:
+def encode(message: Mapping[str, Any], limit: int = MAX_LINE_BYTES) -> bytes:
     """One line, newline included. Raises :class:`BadMessage` when it is over the limit."""
     line = json.dumps(message, separators=(",", ":")).encode() + b"\n"
     if len(line) > limit:
@@ -47,7 +47,7 @@ def encode(message: Mapping[str, Any], limit: int = MAX_LINE) -> bytes:
     return line
 
 
-def listed(raw: Mapping[str, Any], field: str) -> list[Any]:
+def get_list(raw: Mapping[str, Any], field: str) -> list[Any]:
     """Each of these raises :class:`BadMessage`."""
     value = raw.get(field)
     if not isinstance(value, list) or len(value) > MAX_ENTRIES:
@@ -55,31 +55,31 @@ def listed(raw: Mapping[str, Any], field: str) -> list[Any]:
     return value
 
 
-def objects(raw: Mapping[str, Any], field: str) -> list[Mapping[str, Any]]:
-    found = listed(raw, field)
-    for i, element in enumerate(found):
+def get_objects(raw: Mapping[str, Any], field: str) -> list[Mapping[str, Any]]:
+    elements = get_list(raw, field)
+    for i, element in enumerate(elements):
         if not isinstance(element, dict):
             raise BadMessage(f"{field}[{i}]: expected a JSON object")
-    return found
+    return elements
 
 
-def name(raw: Mapping[str, Any], field: str, where: str = "") -> str:
+def get_name(raw: Mapping[str, Any], field: str, where: str = "") -> str:
     """A DNS label, as all names are; of what belongs to a farm's seat with its node behind an ``@``."""
     value = raw.get(field)
     if not isinstance(value, str) or not _NAME.match(value) or value.endswith("\n"):
-        raise BadMessage(f"{where}{field}: {shown(value)} is no DNS label")
+        raise BadMessage(f"{where}{field}: {safe_repr(value)} is no DNS label")
     return value
 
 
-def text(raw: Mapping[str, Any], field: str) -> str:
+def get_text(raw: Mapping[str, Any], field: str) -> str:
     """One line."""
     value = raw.get(field)
-    if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT:
-        raise BadMessage(f"{field}: {shown(value)} is no line of at most {MAX_TEXT} characters")
+    if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT_CHARS:
+        raise BadMessage(f"{field}: {safe_repr(value)} is no line of at most {MAX_TEXT_CHARS} characters")
     return value
 
 
-def number(raw: Mapping[str, Any], field: str) -> int:
+def get_number(raw: Mapping[str, Any], field: str) -> int:
     """A count: see :func:`is_number`."""
     value = raw.get(field)
     if not is_number(value):
@@ -92,15 +92,15 @@ def is_number(value: object) -> TypeGuard[int]:
     return isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= MAX_NUMBER
 
 
-def path(raw: Mapping[str, Any], field: str, where: str) -> str:
+def get_path(raw: Mapping[str, Any], field: str, where: str) -> str:
     """An absolute path without any way back."""
     value = raw.get(field)
     plain = isinstance(value, str) and value.isprintable() and 1 < len(value) <= 1024 and value[0] == "/"
     if not isinstance(value, str) or not plain or {"", ".", ".."} & set(value[1:].split("/")):
-        raise BadMessage(f"{where}: {shown(value)} is no plain absolute path")
+        raise BadMessage(f"{where}: {safe_repr(value)} is no plain absolute path")
     return value
 
 
-def shown(value: object) -> str:
+def safe_repr(value: object) -> str:
     """Bounded and printable, whatever it is."""
     return ascii(value)[:80]

@@ -8,22 +8,22 @@ from typing import Protocol
 from hasys.guard.entries import FarmEntry
 
 
-class Filter(Protocol):
+class FarmFilter(Protocol):
     """One per guard. Buckets are as :mod:`hasys.model.buckets` has them. Whatever fails raises
-    :class:`~hasys.guard.gate.GateFailed`, and leaves no more open than before."""
+    :class:`~hasys.guard.gate.FilterError`, and leaves no more open than before."""
 
     def install(self, shared: Mapping[str, Collection[FarmEntry]]) -> None:
         """Share the addresses of these groups, and of no others. What is new begins closed, what is open stays. With
         another seed, or another ``sticky``, the buckets of a group are new ones."""
 
-    def share(self, group: str, mine: int, whole: int) -> None:
-        """Open ``mine`` and close all others, in one step. ``whole``: no other living node has connections of them, so
+    def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
+        """Open ``owned`` and close all others, in one step. ``exclusive``: no other living node has connections of them, so
         that unknown ones are answered with a reset."""
 
-    def opened(self, group: str) -> int:
+    def open_buckets(self, group: str) -> int:
         """Buckets that are open, perhaps by an earlier guard."""
 
-    def left(self, group: str) -> int:
+    def draining_buckets(self, group: str) -> int:
         """Buckets that were given away while clients had connections here, as long as they have them."""
 
     def repair(self) -> bool:

@@ -11,34 +11,34 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from hasys.guard import fields
-from hasys.guard.entries import Address, address
+from hasys.guard.entries import Address, parse_address
 from hasys.guard.fields import BadMessage
-from hasys.guard.plan import MAX_FILE
-from hasys.guard.worker import Writer
+from hasys.guard.plan import MAX_FILE_BYTES
+from hasys.guard.worker import FileWriter
 
 
-def read(path: Path) -> frozenset[Address]:
+def load(path: Path) -> frozenset[Address]:
     """What was kept; nothing when there is no file, or none that can be read: the agent will say it."""
     try:
-        kept = fields.parse_object(path.read_bytes(), limit=MAX_FILE)
-        return frozenset(address(interface, text) for text, interface in kept.items())
+        saved = fields.parse_object(path.read_bytes(), limit=MAX_FILE_BYTES)
+        return frozenset(parse_address(interface, text) for text, interface in saved.items())
     except (OSError, BadMessage):
         return frozenset()
 
 
-class Kept:
+class AddressSaver:
     """Writes the file when something changed, without making the guard wait."""
 
-    def __init__(self, disk: Writer, known: frozenset[Address]) -> None:
-        self._disk = disk
-        self._known = known
+    def __init__(self, writer: FileWriter, saved: frozenset[Address]) -> None:
+        self._writer = writer
+        self._saved = saved
 
-    def keep(self, addresses: Iterable[Address]) -> None:
-        wanted = frozenset(addresses)
-        if wanted != self._known:
-            self._known = wanted
-            self._disk.put({a.address: a.interface for a in sorted(wanted)}, self._written)
+    def save(self, addresses: Iterable[Address]) -> None:
+        desired = frozenset(addresses)
+        if desired != self._saved:
+            self._saved = desired
+            self._writer.submit({a.address: a.interface for a in sorted(desired)}, self._on_written)
 
-    def _written(self, error: OSError | None) -> None:
+    def _on_written(self, error: OSError | None) -> None:
         if error is not None:
-            self._known = frozenset()  # tried again with the next word of the agent
+            self._saved = frozenset()  # tried again with the next word of the agent

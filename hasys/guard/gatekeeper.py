@@ -7,107 +7,119 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from hasys.guard.gate import GateChanged, GateFailed
-from hasys.guard.ledger import Ledger
-from hasys.guard.parts import Parts
-from hasys.guard.sharing import Sharing
+from hasys.guard.gate import FilterError, FilterModified
+from hasys.guard.ledger import GuardState
+from hasys.guard.parts import GuardDependencies
+from hasys.guard.sharing import BucketController
 from hasys.lease.effects import Permit, Revoke
 from hasys.model.errors import Refused
 
 
-class Gatekeeper:
+class FilterController:
     """One per guard, in its thread; on a machine without a gate it does nothing."""
 
-    def __init__(self, parts: Parts, ledger: Ledger) -> None:
-        self._gate, self._parts, self._ledger = parts.gate, parts, ledger
-        ledger.troubles["gate"] = parts.gateless
-        self.sharing = Sharing(parts, ledger)
+    def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
+        self._filter, self._deps, self._state = deps.address_filter, deps, state
+        state.problems["gate"] = deps.filter_error
+        self.buckets = BucketController(deps, state)
 
     def sync(self) -> None:
         """Bring table and chains to what plans and interfaces ask for now. Raises ``Refused``."""
-        gate = self._gate
-        if gate is None:
+        address_filter = self._filter
+        if address_filter is None:
             return
-        wanted = frozenset(a.address for a in self._ledger.book.gated)
-        dropped = gate.gated - wanted
+        desired = frozenset(a.address for a in self._state.persistent.filtered_addresses)
+        dropped = address_filter.filtered - desired
         try:
-            wanted |= frozenset(self._parts.machine.present(dropped))  # un-gated only once it is off its interface
-            named, others = self._interfaces()
-            if (wanted, named, others) != (gate.gated, gate.named, gate.others) or not gate.installed:
-                gate.install(named, others, wanted)
-            self._ledger.troubles["gate"] = ""
-        except (GateFailed, OSError) as e:
-            self._ledger.troubles["gate"] = str(e)
+            desired |= frozenset(
+                self._deps.machine.present_addresses(dropped)
+            )  # un-gated only once it is off its interface
+            address_interfaces, other_interfaces = self._interfaces()
+            if (desired, address_interfaces, other_interfaces) != (
+                address_filter.filtered,
+                address_filter.address_interfaces,
+                address_filter.other_interfaces,
+            ) or not address_filter.is_installed:
+                address_filter.install(address_interfaces, other_interfaces, desired)
+            self._state.problems["gate"] = ""
+        except (FilterError, OSError) as e:
+            self._state.problems["gate"] = str(e)
             raise Refused(str(e)) from None
-        self.sharing.install()
+        self.buckets.install()
 
-    def look(self) -> list[Revoke]:
+    def check(self) -> list[Revoke]:
         """Somebody else changed the tables, or may have. Buckets are closed before addresses speak again."""
-        noticed = self._parts.clock()
-        lost = self.sharing.look()
-        return lost + (self._repair(noticed) if self._gate and self._gate.installed and not self._gate.intact() else [])
+        detected_at = self._deps.clock()
+        lost = self.buckets.check()
+        return lost + (
+            self._repair(detected_at)
+            if self._filter and self._filter.is_installed and not self._filter.is_intact()
+            else []
+        )
 
     def hold(self, permit: Permit, addresses: Collection[str], *, relays: bool = False) -> list[Revoke]:
         """Let the addresses of a group speak; ``relays``: it answers for a farm, whose seats serve."""
-        gate, lost = self._gate, self.sharing.begin(permit.group)
-        if gate is None or lost:
+        address_filter, lost = self._filter, self.buckets.prepare(permit.group)
+        if address_filter is None or lost:
             return lost
         try:
             try:
-                gate.hold(permit.group, addresses, permit.until, relays=relays)
-            except GateChanged:
-                lost = self._repair(self._parts.clock())
+                address_filter.hold(permit.group, addresses, permit.until, relays=relays)
+            except FilterModified:
+                lost = self._repair(self._deps.clock())
                 if all(revoke.group != permit.group for revoke in lost):
-                    gate.hold(permit.group, addresses, permit.until, relays=relays)
-        except GateFailed as e:
+                    address_filter.hold(permit.group, addresses, permit.until, relays=relays)
+        except FilterError as e:
             lost.append(Revoke(permit.group, permit.epoch, str(e)))
         return lost
 
     def extend(self, until: Mapping[str, float]) -> list[Revoke]:
         """Let groups that speak go on, each to its own time."""
-        if self._gate is None:
+        if self._filter is None:
             return []
-        failed, lost = self._gate.extend(until), list[Revoke]()
-        if any(isinstance(e, GateChanged) for e in failed.values()):
-            lost = self._repair(self._parts.clock())
-            failed = self._gate.extend(until)
-        return [*lost, *self._revoked(failed, "; ".join({str(e) for e in failed.values()}))]
+        failed, lost = self._filter.extend(until), list[Revoke]()
+        if any(isinstance(e, FilterModified) for e in failed.values()):
+            lost = self._repair(self._deps.clock())
+            failed = self._filter.extend(until)
+        return [*lost, *self._revocations(failed, "; ".join({str(e) for e in failed.values()}))]
 
     def drop(self, groups: Iterable[str]) -> list[Revoke]:
         """Silence these groups now."""
         dropped = tuple(groups)
         try:
-            if self._gate is not None:
-                self._gate.drop(dropped)
-            self.sharing.silent(dropped)
-        except GateFailed:
-            return self._repair(self._parts.clock())  # what is not held is muted in a table made anew
+            if self._filter is not None:
+                self._filter.drop(dropped)
+            self.buckets.on_blocked(dropped)
+        except FilterError:
+            return self._repair(self._deps.clock())  # what is not held is muted in a table made anew
         return []
 
-    def mute(self, group: str, addresses: Collection[str]) -> None:
-        """Silence addresses that the group no longer has. Raises :class:`GateFailed`."""
-        if self._gate is not None:
-            self._gate.mute(group, addresses)
+    def block(self, group: str, addresses: Collection[str]) -> None:
+        """Silence addresses that the group no longer has. Raises :class:`FilterError`."""
+        if self._filter is not None:
+            self._filter.block(group, addresses)
 
-    def _repair(self, noticed: float) -> list[Revoke]:
+    def _repair(self, detected_at: float) -> list[Revoke]:
         """Close the gate again; what cannot speak again in time is lost."""
-        gate, troubles = self._gate, self._ledger.troubles
-        assert gate is not None
-        before = dict(gate.held)
+        address_filter, problems = self._filter, self._state.problems
+        assert address_filter is not None
+        before = dict(address_filter.held)
         try:
-            gate.repair(*self._interfaces(), noticed)
-            troubles["gate"] = ""
-        except (GateFailed, OSError) as e:
-            troubles["gate"] = str(e)
-        why = troubles["gate"] or "the gate was removed and its time had come"
-        return self._revoked([group for group in before if group not in gate.held], why)
+            address_filter.repair(*self._interfaces(), detected_at)
+            problems["gate"] = ""
+        except (FilterError, OSError) as e:
+            problems["gate"] = str(e)
+        reason = problems["gate"] or "the gate was removed and its time had come"
+        return self._revocations([group for group in before if group not in address_filter.held], reason)
 
-    def _revoked(self, groups: Iterable[str], why: str) -> list[Revoke]:
-        held = self._parts.keeper.holdings()
-        return [Revoke(group, held[group].epoch, why) for group in groups if group in held]
+    def _revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:
+        held = self._deps.holder.holdings()
+        return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
 
     def _interfaces(self) -> tuple[frozenset[str], frozenset[str]]:
-        links = {link.name: link for link in self._parts.links.links()}
-        named = frozenset(a.interface for a in self._ledger.book.gated if a.interface in links)
-        others = frozenset(name for name, link in links.items() if not link.enslaved and name != "lo")
-        return named, others - named
+        links = {link.name: link for link in self._deps.links.links()}
+        address_interfaces = frozenset(
+            a.interface for a in self._state.persistent.filtered_addresses if a.interface in links
+        )
+        other_interfaces = frozenset(name for name, link in links.items() if not link.enslaved and name != "lo")
+        return address_interfaces, other_interfaces - address_interfaces

@@ -1,6 +1,6 @@
 """The guard's socket: accepts the agent (and people's tools), reads bounded lines, answers, pushes events.
 
-What a request does is not decided here: :data:`Answer` gets it parsed. A line that is no request costs one answer.
+What a request does is not decided here: :data:`RequestCallback` gets it parsed. A line that is no request costs one answer.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hasys.files import private_folder
+from hasys.files import ensure_private_directory
 from hasys.guard import fields, protocol
 from hasys.guard.fields import BadMessage
-from hasys.guard.loop import Loop
+from hasys.guard.loop import EventLoop
 from hasys.guard.protocol import Request
 
 MAX_CONNECTIONS = 16
-LOOK = 1.0
+SOCKET_CHECK_SECONDS = 1.0
 """Seconds between looks whether the socket file is still there: without it no new agent finds the guard."""
-MAX_UNSENT = 2 * protocol.MAX_ANSWER
+MAX_UNSENT_BYTES = 2 * protocol.MAX_REPLY_BYTES
 """Bytes that wait for a peer that does not read; more closes its connection."""
 
 
-class Refusal(Exception):
+class RequestError(Exception):
     """Answered with its one line and ``code``: refused, stale or blocked."""
 
     def __init__(self, text: str, code: str = "refused") -> None:
@@ -37,12 +37,12 @@ class Refusal(Exception):
 class Connection:
     """One peer, whose uid the kernel vouches for."""
 
-    def __init__(self, sock: socket.socket, server: Server) -> None:
+    def __init__(self, sock: socket.socket, server: SocketServer) -> None:
         self._socket = sock
         self._server = server
         self._received = bytearray()
         self._unsent = bytearray()
-        self.open = True
+        self.is_open = True
         credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
         self.pid, self.uid, _ = struct.unpack("3i", credentials)
 
@@ -51,25 +51,25 @@ class Connection:
 
     def push(self, message: Mapping[str, Any]) -> None:
         """Send an event or an answer; never blocks. A peer that does not read is cut off."""
-        if not self.open:
+        if not self.is_open:
             return
         waiting = bool(self._unsent)
-        self._unsent += fields.encode(message, protocol.MAX_ANSWER)
-        if len(self._unsent) > MAX_UNSENT:
+        self._unsent += fields.encode(message, protocol.MAX_REPLY_BYTES)
+        if len(self._unsent) > MAX_UNSENT_BYTES:
             self.close()
         elif not waiting:
             self._write()
 
     def close(self) -> None:
         """End the connection; the handler is told once."""
-        if self.open:
-            self.open = False
-            self._server.forget(self)
+        if self.is_open:
+            self.is_open = False
+            self._server.unregister(self)
             self._socket.close()
 
-    def readable(self) -> None:
+    def on_readable(self) -> None:
         try:
-            data = self._socket.recv(fields.MAX_LINE)
+            data = self._socket.recv(fields.MAX_LINE_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -78,25 +78,25 @@ class Connection:
             self.close()
             return
         self._received += data
-        while self.open and (end := self._received.find(b"\n")) >= 0:
+        while self.is_open and (end := self._received.find(b"\n")) >= 0:
             line = bytes(self._received[: end + 1])
             del self._received[: end + 1]
-            self._line(line)
-        if self.open and len(self._received) > fields.MAX_LINE:
-            self.push(_refused(0, f"line longer than {fields.MAX_LINE} bytes", "refused"))
+            self._handle_line(line)
+        if self.is_open and len(self._received) > fields.MAX_LINE_BYTES:
+            self.push(_error_reply(0, f"line longer than {fields.MAX_LINE_BYTES} bytes", "refused"))
             self.close()
 
-    def _line(self, line: bytes) -> None:
+    def _handle_line(self, line: bytes) -> None:
         id = 0
         try:
             id, request = protocol.parse_request(line)
-            answer = self._server.answer(self, request)
-            if answer is not None:
-                self.push({"id": id, "ok": True, **answer})
+            reply = self._server.on_request(self, request)
+            if reply is not None:
+                self.push({"id": id, "ok": True, **reply})
         except BadMessage as e:
-            self.push(_refused(e.id or id, str(e), "refused"))
-        except Refusal as e:
-            self.push(_refused(id, str(e), e.code))
+            self.push(_error_reply(e.id or id, str(e), "refused"))
+        except RequestError as e:
+            self.push(_error_reply(id, str(e), e.code))
 
     def _write(self) -> None:
         try:
@@ -107,26 +107,28 @@ class Connection:
         except OSError:
             self.close()
             return
-        self._server.loop.writer(self.fileno(), self._write if self._unsent else None)
+        self._server.loop.set_writer(self.fileno(), self._write if self._unsent else None)
 
 
-Answer: TypeAlias = Callable[[Connection, Request], Mapping[str, Any] | None]
-"""Gives the fields of the answer, without ``id`` and ``ok``; None: no answer. Raises :class:`Refusal`."""
+RequestCallback: TypeAlias = Callable[[Connection, Request], Mapping[str, Any] | None]
+"""Gives the fields of the answer, without ``id`` and ``ok``; None: no answer. Raises :class:`RequestError`."""
 
 
-class Server:
+class SocketServer:
     """Listens on ``path`` with mode 0600. An old socket file is replaced: hold the run directory's lock first."""
 
-    def __init__(self, path: Path, loop: Loop, answer: Answer, closed: Callable[[Connection], None]) -> None:
-        self.loop, self.answer, self.closed = loop, answer, closed
+    def __init__(
+        self, path: Path, loop: EventLoop, on_request: RequestCallback, on_closed: Callable[[Connection], None]
+    ) -> None:
+        self.loop, self.on_request, self.on_closed = loop, on_request, on_closed
         self._connections: set[Connection] = set()
         self._path = path
         self._socket = self._listen()
-        self._timer = loop.at(loop.now() + LOOK, self._look)
+        self._timer = loop.call_at(loop.now() + SOCKET_CHECK_SECONDS, self._check_socket_file)
 
     def _listen(self) -> socket.socket:
         if not self._path.parent.exists():
-            private_folder(self._path.parent)
+            ensure_private_directory(self._path.parent)
         self._path.unlink(missing_ok=True)
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
         mask = os.umask(0o177)
@@ -135,29 +137,29 @@ class Server:
         finally:
             os.umask(mask)
         sock.listen(MAX_CONNECTIONS)
-        self.loop.reader(sock.fileno(), self._accept)
+        self.loop.add_reader(sock.fileno(), self._accept)
         return sock
 
-    def _look(self) -> None:
+    def _check_socket_file(self) -> None:
         """Listen anew when somebody removed the socket file; who is connected stays connected."""
         if not self._path.exists():
             old = self._socket
             with contextlib.suppress(OSError):  # the disk refuses: tried again at the next look
                 self._socket = self._listen()
-                self.loop.forget(old.fileno())
+                self.loop.remove(old.fileno())
                 old.close()
-        self._timer = self.loop.at(self.loop.now() + LOOK, self._look)
+        self._timer = self.loop.call_at(self.loop.now() + SOCKET_CHECK_SECONDS, self._check_socket_file)
 
-    def forget(self, connection: Connection) -> None:
+    def unregister(self, connection: Connection) -> None:
         """Called by the connection when it ends."""
-        self.loop.forget(connection.fileno())
+        self.loop.remove(connection.fileno())
         self._connections.discard(connection)
-        self.closed(connection)
+        self.on_closed(connection)
 
     def close(self) -> None:
         """Stop listening and end every connection. The socket file stays, dead."""
         self._timer.cancel()
-        self.loop.forget(self._socket.fileno())
+        self.loop.remove(self._socket.fileno())
         self._socket.close()
         for connection in tuple(self._connections):
             connection.close()
@@ -173,8 +175,8 @@ class Server:
             sock.close()
             return
         self._connections.add(connection)
-        self.loop.reader(sock.fileno(), connection.readable)
+        self.loop.add_reader(sock.fileno(), connection.on_readable)
 
 
-def _refused(id: int, text: str, code: str) -> dict[str, Any]:
+def _error_reply(id: int, text: str, code: str) -> dict[str, Any]:
     return {"id": id, "ok": False, "error": text, "code": code}

@@ -15,7 +15,7 @@ from hasys.model.lines import one_line
 
 
 @dataclass(frozen=True, slots=True)
-class OathReport:
+class OverrideReport:
     """An oath began or ended."""
 
     serial: int
@@ -32,7 +32,7 @@ class OathReport:
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class FenceReport:
     """What the guard did, or found after a reset."""
 
     serial: int
@@ -45,30 +45,30 @@ class Note:
     cause: str
 
 
-OF_OATHS = [field.name for field in fields(OathReport)]
+OVERRIDE_REPORT_FIELDS = [field.name for field in fields(OverrideReport)]
 """The order in which the book has them."""
-Report: TypeAlias = OathReport | Note
-Kind = TypeVar("Kind", OathReport, Note)
-KEPT = 100
+Report: TypeAlias = OverrideReport | FenceReport
+ReportT = TypeVar("ReportT", OverrideReport, FenceReport)
+MAX_REPORTS = 100
 """The newest are kept."""
-LONGEST, READ = 1000, 4096
+MAX_TEXT_CHARS, MAX_LEGACY_TEXT_CHARS = 1000, 4096
 """Characters of a text, and of one that an earlier version wrote: all reports fit into an answer of the guard."""
-_LATEST = 1 << 32
+_MAX_TIMESTAMP = 1 << 32
 """Seconds of the wall clock that still fit everywhere."""
 
 
-def add(reports: tuple[Report, ...], new: Report) -> tuple[Report, ...]:
+def append(reports: tuple[Report, ...], report: Report) -> tuple[Report, ...]:
     """The reports and a new one, which gets its serial number here."""
-    serial = max(int(new.time * 1000), reports[-1].serial + 1 if reports else 0)
-    return (*reports, replace(new, serial=serial))[-KEPT:]
+    serial = max(int(report.time * 1000), reports[-1].serial + 1 if reports else 0)
+    return (*reports, replace(report, serial=serial))[-MAX_REPORTS:]
 
 
-def merged(reports: Iterable[Report]) -> tuple[Report, ...]:
+def merge(reports: Iterable[Report]) -> tuple[Report, ...]:
     """Reports that were found in several places, each once."""
-    return tuple(sorted({(type(r), r.serial): r for r in reports}.values(), key=lambda r: r.serial))[-KEPT:]
+    return tuple(sorted({(type(r), r.serial): r for r in reports}.values(), key=lambda r: r.serial))[-MAX_REPORTS:]
 
 
-def without(reports: tuple[Report, ...], kind: type[Report], serial: int) -> tuple[Report, ...]:
+def drop_acknowledged(reports: tuple[Report, ...], kind: type[Report], serial: int) -> tuple[Report, ...]:
     """Those that the store does not know yet: it knows all of this kind up to the serial number."""
     return tuple(r for r in reports if not isinstance(r, kind) or r.serial > serial)
 
@@ -78,33 +78,33 @@ def to_json(reports: Iterable[Report], kind: type[Report]) -> list[dict[str, Any
     return [asdict(r) for r in reports if isinstance(r, kind)]
 
 
-def from_json(found: object, kind: type[Kind]) -> tuple[Kind, ...]:
+def from_json(value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
     """Those that can be passed on; any other would stand in the way of the next ones."""
-    listed = found if isinstance(found, list) else []
-    return tuple(report for raw in listed if (report := _read(raw, kind)) is not None)
+    items = value if isinstance(value, list) else []
+    return tuple(report for raw in items if (report := _parse_report(raw, kind)) is not None)
 
 
-def _read(raw: object, kind: type[Kind]) -> Kind | None:
-    known: dict[str, Any] = (
+def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
+    values: dict[str, Any] = (
         {f.name: raw[f.name] for f in fields(kind) if f.name in raw} if isinstance(raw, dict) else {}
     )
-    if not all(_RIGHT[str(f.type)](known[f.name]) for f in fields(kind) if f.name in known):
+    if not all(_VALIDATORS[str(f.type)](values[f.name]) for f in fields(kind) if f.name in values):
         return None
-    known = {name: line(value) if isinstance(value, str) else value for name, value in known.items()}
+    values = {name: normalize_text(value) if isinstance(value, str) else value for name, value in values.items()}
     try:
-        return kind(**known)
+        return kind(**values)
     except TypeError:  # something is missing
         return None
 
 
-def line(text: str) -> str:
+def normalize_text(text: str) -> str:
     """A text as every report has it."""
-    return one_line(text)[:LONGEST]
+    return one_line(text)[:MAX_TEXT_CHARS]
 
 
-_RIGHT: Mapping[str, Callable[[Any], bool]] = {
+_VALIDATORS: Mapping[str, Callable[[Any], bool]] = {
     "int": is_number,
     "bool": lambda value: isinstance(value, bool),
-    "float": lambda value: isinstance(value, int | float) and 0 <= value < _LATEST,
-    "str": lambda value: isinstance(value, str) and len(value) <= READ and value.isprintable(),
+    "float": lambda value: isinstance(value, int | float) and 0 <= value < _MAX_TIMESTAMP,
+    "str": lambda value: isinstance(value, str) and len(value) <= MAX_LEGACY_TEXT_CHARS and value.isprintable(),
 }

@@ -17,49 +17,53 @@ from typing import NoReturn
 
 from hasys.config import SAFE
 from hasys.disks.child import MAX_FD
-from hasys.guard.fence import Fencing
-from hasys.guard.parts import Parts
-from hasys.guard.plan import Stored
+from hasys.guard.fence import FenceJob
+from hasys.guard.parts import GuardDependencies
+from hasys.guard.plan import StoredPlan
 
 SYSRQ = Path("/proc/sysrq-trigger")
-FIRST_PID_NAMESPACE = "pid:[4026531836]"
+INITIAL_PID_NAMESPACE = "pid:[4026531836]"
 """PROC_PID_INIT_INO in the kernel's include/linux/proc_ns.h."""
-RESTART = 0x01234567
+REBOOT_CMD_RESTART = 0x01234567
 """LINUX_REBOOT_CMD_RESTART: reboot(2)."""
 CAP_SYS_BOOT = 22
-_UNTIL = struct.Struct("d")
+_LEASE_END = struct.Struct("d")
 
 
-class LastResort:
+class EmergencyReset:
     """One per guard, in its thread."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts = parts
+    def __init__(self, deps: GuardDependencies) -> None:
+        self._deps = deps
 
     @property
-    def forbidden(self) -> bool:
+    def is_disabled(self) -> bool:
         """Nothing ends this machine by itself: its silence frees no disk."""
-        return self._parts.end_machine is None and not self._parts.watchdog.timeout
+        return self._deps.reset_machine is None and not self._deps.watchdog.timeout
 
-    def look(self, job: Fencing) -> bool:
+    def reset_if_overdue(self, job: FenceJob) -> bool:
         """End the machine if it is time. True when it was."""
-        end = self._parts.end_machine
-        if end is None or self._parts.watchdog.timeout or not any(self._late(g, job.disks) for g in job.groups):
+        reset = self._deps.reset_machine
+        if (
+            reset is None
+            or self._deps.watchdog.timeout
+            or not any(self._is_overdue(g, job.unreleased_devices) for g in job.groups)
+        ):
             return False
-        end()
+        reset()
         return True
 
-    def _late(self, group: Stored, left: tuple[str, ...]) -> bool:
+    def _is_overdue(self, group: StoredPlan, devices: tuple[str, ...]) -> bool:
         """Others may begin to use its disks soon, or do already."""
-        keeper, machine = self._parts.keeper, self._parts.machine
-        if keeper.policy == SAFE:
+        holder, machine = self._deps.holder, self._deps.machine
+        if holder.policy == SAFE:
             return False  # nobody takes over but on an operator's word
-        if self._parts.clock() < keeper.over_at(group.plan.group) + group.plan.patience:
+        if self._deps.clock() < holder.last_right_end(group.plan.group) + group.plan.patience:
             return False
-        return any(machine.mounted(entry) for entry in group.mounts if entry.device in left)
+        return any(machine.is_disk_in_use(entry) for entry in group.mounts if entry.device in devices)
 
 
-class LeaseNote:
+class LeaseEndFile:
     """Until when this node had a lease, for a guard that starts anew. Below /run: gone when the machine is."""
 
     def __init__(self, run_dir: Path) -> None:
@@ -67,24 +71,24 @@ class LeaseNote:
 
     def read(self, now: float) -> float:
         """On the machine's monotonic clock; ``now`` when the guard before this one left no note."""
-        found = os.pread(self._fd, _UNTIL.size, 0)
-        return float(_UNTIL.unpack(found)[0]) if len(found) == _UNTIL.size else now
+        data = os.pread(self._fd, _LEASE_END.size, 0)
+        return float(_LEASE_END.unpack(data)[0]) if len(data) == _LEASE_END.size else now
 
     def write(self, until: float) -> None:
-        os.pwrite(self._fd, _UNTIL.pack(until), 0)
+        os.pwrite(self._fd, _LEASE_END.pack(until), 0)
 
 
-def end_machine() -> None:
+def reset_machine() -> None:
     """Begin to; in a child, for the call may hang. What is not written yet must not be written any more."""
     if os.fork() == 0:
-        _end()
+        _reset_now()
 
 
-def _end() -> NoReturn:
+def _reset_now() -> NoReturn:
     try:
         os.closerange(0, MAX_FD)
-        if os.readlink("/proc/self/ns/pid") == FIRST_PID_NAMESPACE and SYSRQ.exists():
+        if os.readlink("/proc/self/ns/pid") == INITIAL_PID_NAMESPACE and SYSRQ.exists():
             SYSRQ.write_text("b")  # at once: reboot(2) waits for devices first
-        ctypes.CDLL(None).reboot(RESTART)  # of a container: ends all that is in it
+        ctypes.CDLL(None).reboot(REBOOT_CMD_RESTART)  # of a container: ends all that is in it
     finally:
         os._exit(1)

@@ -4,37 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hasys.guard.plan import Book, PlanFile
+from hasys.guard.plan import PersistentState, StateFile
 from hasys.model.errors import Refused
 
 
-class Ledger:
-    """One per guard, in its thread. ``saved`` is called with each book that is durable."""
+class GuardState:
+    """One per guard, in its thread. ``on_saved`` is called with each book that is durable."""
 
-    def __init__(self, book: Book, store: PlanFile, saved: Callable[[Book], None]) -> None:
-        self.book = book
-        self.troubles: dict[str, str] = {}
+    def __init__(
+        self, persistent: PersistentState, file: StateFile, on_saved: Callable[[PersistentState], None]
+    ) -> None:
+        self.persistent = persistent
+        self.problems: dict[str, str] = {}
         """What keeps the guard from being armed, by topic; empty texts do not."""
-        self._store, self._saved = store, saved
+        self._file, self._on_saved = file, on_saved
 
-    def save(self, book: Book) -> bool:
+    def save(self, persistent: PersistentState) -> bool:
         """Make the book durable, then true; False when the disk refuses."""
         try:
-            self._store.save(book)
+            self._file.save(persistent)
         except OSError as e:
-            self.troubles["plan"] = f"the plan cannot be stored: {e.strerror}"
+            self.problems["plan"] = f"the plan cannot be stored: {e.strerror}"
             return False
-        self.troubles["plan"] = ""
-        self.book = book
-        self._saved(book)
+        self.problems["plan"] = ""
+        self.persistent = persistent
+        self._on_saved(persistent)
         return True
 
-    def remember(self, book: Book) -> None:
+    def save_or_raise(self, persistent: PersistentState) -> None:
         """Make a changed book durable. Raises ``Refused``."""
-        if not self.save(book):
-            raise Refused(self.troubles["plan"])
+        if not self.save(persistent):
+            raise Refused(self.problems["plan"])
 
-    def keep(self, book: Book) -> None:
+    def save_best_effort(self, persistent: PersistentState) -> None:
         """What is true whether it can be stored or not: if it cannot, it is with the next book that can."""
-        if not self.save(book):
-            self.book = book
+        if not self.save(persistent):
+            self.persistent = persistent

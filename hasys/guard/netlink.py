@@ -9,7 +9,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection
 
-from hasys.netlink import NETLINK_ROUTE, attributes, filtered, heard, messages
+from hasys.netlink import NETLINK_ROUTE, attach_filter, attributes, messages, read_events
 
 NETLINK_NETFILTER = 12
 RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
@@ -38,10 +38,10 @@ class RouteEvents:
 
     def drain(self) -> bool:
         """Whether anything happened since the last call; lost events count."""
-        said = [not data or self._concerns_us(data) for data in heard(self._socket)]  # all of it is taken
-        return any(said)
+        relevant = [not data or self._is_relevant(data) for data in read_events(self._socket)]  # all of it is taken
+        return any(relevant)
 
-    def _concerns_us(self, data: bytes) -> bool:
+    def _is_relevant(self, data: bytes) -> bool:
         return bool(data)
 
 
@@ -54,10 +54,10 @@ class NftEvents(RouteEvents):
     def __init__(self, table: str, own_ports: Collection[int]) -> None:
         super().__init__()
         self._table = table.encode() + b"\0"
-        _refuse_from(self._socket, frozenset(own_ports) - {0})
+        _drop_from_ports(self._socket, frozenset(own_ports) - {0})
         self._socket.setsockopt(270, 1, NFNLGRP_NFTABLES)  # SOL_NETLINK, NETLINK_ADD_MEMBERSHIP
 
-    def _concerns_us(self, data: bytes) -> bool:
+    def _is_relevant(self, data: bytes) -> bool:
         return any(
             kind >> 8 == NFNL_SUBSYS_NFTABLES
             and kind & 0xFF != NFT_MSG_NEWGEN
@@ -66,9 +66,9 @@ class NftEvents(RouteEvents):
         )
 
 
-def _refuse_from(sock: socket.socket, ports: Collection[int]) -> None:
+def _drop_from_ports(sock: socket.socket, ports: Collection[int]) -> None:
     """Drop messages of these senders."""
     load_port = (0x20, 0, 0, 12)  # A = the word at offset 12 of the header, read as big endian
     ports = [socket.htonl(port) for port in ports]
-    refuse = [(0x15, len(ports) - n, 0, port) for n, port in enumerate(ports)]  # equal: jump to the last instruction
-    filtered(sock, [load_port, *refuse, (0x06, 0, 0, 0xFFFFFFFF), (0x06, 0, 0, 0)])
+    checks = [(0x15, len(ports) - n, 0, port) for n, port in enumerate(ports)]  # equal: jump to the last instruction
+    attach_filter(sock, [load_port, *checks, (0x06, 0, 0, 0xFFFFFFFF), (0x06, 0, 0, 0)])

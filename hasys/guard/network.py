@@ -10,35 +10,35 @@ import socket
 from collections.abc import Callable, Iterable
 
 from hasys.config import NodeConfig
-from hasys.guard.loop import Loop
-from hasys.guard.protocol import StoreAt
-from hasys.lease.wire import LARGEST
+from hasys.guard.loop import EventLoop
+from hasys.guard.protocol import StoreEndpoint
+from hasys.lease.wire import MAX_DATAGRAM_BYTES
 
 _IP_MTU, _IPV6_MTU = 14, 24
 """Linux: of a connected socket, ip(7) and ipv6(7)."""
-_HEADERS_4, _HEADERS_6 = 20 + 8, 40 + 8
-REOPEN = 0.5
+_IPV4_UDP_HEADER_BYTES, _IPV6_UDP_HEADER_BYTES = 20 + 8, 40 + 8
+REBIND_SECONDS = 0.5
 """Seconds between attempts to bind an address that is not there (interface down at start)."""
 
 
-class Network:
-    """Sends to stores by name; hands every datagram that arrives to ``received``, with whether another machine sent
+class LeaseSockets:
+    """Sends to stores by name; hands every datagram that arrives to ``on_datagram``, with whether another machine sent
     it; what that calls good makes its network the one to answer over. Never blocks, never raises."""
 
-    def __init__(self, config: NodeConfig, loop: Loop, received: Callable[[bytes, bool], bool]) -> None:
-        self._own = config.me.addresses
-        self._stores = {m.name: StoreAt(m.name, m.addresses, m.lease_port) for m in config.voters}
+    def __init__(self, config: NodeConfig, loop: EventLoop, on_datagram: Callable[[bytes, bool], bool]) -> None:
+        self._own_addresses = config.me.addresses
+        self._stores = {m.name: StoreEndpoint(m.name, m.addresses, m.lease_port) for m in config.voters}
         self._loop = loop
-        self._received = received
+        self._on_datagram = on_datagram
         self._sockets: dict[str, socket.socket] = {}
-        self._retry: dict[str, float] = {}
-        self._answered = ""
+        self._rebind_at: dict[str, float] = {}
+        self._preferred_address = ""
         """Own address to which the last good datagram came."""
 
     def open(self, now: float) -> None:
         """Bind what can be bound; call again with later times until every address is there."""
-        for address in self._own:
-            if address in self._sockets or now < self._retry.get(address, 0.0):
+        for address in self._own_addresses:
+            if address in self._sockets or now < self._rebind_at.get(address, 0.0):
                 continue
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
@@ -46,78 +46,78 @@ class Network:
                 sock.bind((address, 0))
             except OSError:
                 sock.close()
-                self._retry[address] = now + REOPEN
+                self._rebind_at[address] = now + REBIND_SECONDS
                 continue
             self._sockets[address] = sock
-            self._loop.reader(sock.fileno(), lambda s=sock, a=address: self._readable(s, a))  # type: ignore[misc]
+            self._loop.add_reader(sock.fileno(), lambda s=sock, a=address: self._on_readable(s, a))  # type: ignore[misc]
 
-    def send(self, stores: Iterable[str], datagram: bytes, now: float, *, everywhere: bool = True) -> None:
+    def send(self, stores: Iterable[str], datagram: bytes, now: float, *, all_networks: bool = True) -> None:
         """To each store one copy per network, or one in all: over the network that answered last, if that takes it."""
-        if len(self._sockets) < len(self._own):
+        if len(self._sockets) < len(self._own_addresses):
             self.open(now)
         for name in stores:
             store = self._stores[name]
-            ways = dict(zip(self._own, store.addresses, strict=False))
-            if not everywhere and self._answered in ways:
-                if self._send(self._answered, (ways[self._answered], store.port), datagram):
+            destinations = dict(zip(self._own_addresses, store.addresses, strict=False))
+            if not all_networks and self._preferred_address in destinations:
+                if self._send(self._preferred_address, (destinations[self._preferred_address], store.port), datagram):
                     continue
-                del ways[self._answered]
-            for own, other in ways.items():
-                self._send(own, (other, store.port), datagram)
+                del destinations[self._preferred_address]
+            for local, remote in destinations.items():
+                self._send(local, (remote, store.port), datagram)
 
-    def _send(self, own: str, to: tuple[str, int], datagram: bytes) -> bool:
-        sock = self._sockets.get(own)
+    def _send(self, local: str, destination: tuple[str, int], datagram: bytes) -> bool:
+        sock = self._sockets.get(local)
         try:
             if sock is not None:
-                sock.sendto(datagram, to)
+                sock.sendto(datagram, destination)
                 return True
         except OSError:  # no route now; a refused port, reported for an earlier datagram
             pass
         return False
 
-    def ways(self) -> list[tuple[str, int]]:
+    def paths(self) -> list[tuple[str, int]]:
         """Every store of another machine, and the place of its address, that an own address can reach."""
         return [
             (name, network)
             for name, store in self._stores.items()
-            if not set(store.addresses) & set(self._own)
-            for network, (own, _) in enumerate(zip(self._own, store.addresses, strict=False))
+            if not set(store.addresses) & set(self._own_addresses)
+            for network, (own, _) in enumerate(zip(self._own_addresses, store.addresses, strict=False))
             if own in self._sockets
         ]
 
-    def ask(self, store: str, network: int, datagram: bytes) -> None:
+    def send_on_path(self, store: str, network: int, datagram: bytes) -> None:
         """On this way alone."""
-        to = self._stores[store]
-        self._send(self._own[network], (to.addresses[network], to.port), datagram)
+        endpoint = self._stores[store]
+        self._send(self._own_addresses[network], (endpoint.addresses[network], endpoint.port), datagram)
 
-    def longest(self, store: str, network: int) -> int:
+    def max_payload(self, store: str, network: int) -> int:
         """Bytes that fill one packet on this way, as the kernel knows it now; 0: there is none."""
-        to = self._stores[store].addresses[network]
-        v6 = ":" in to
+        address = self._stores[store].addresses[network]
+        v6 = ":" in address
         try:
-            with socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_DGRAM) as way:
-                way.connect((to, 1))
+            with socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+                sock.connect((address, 1))
                 if v6:
-                    return way.getsockopt(socket.IPPROTO_IPV6, _IPV6_MTU) - _HEADERS_6
-                return way.getsockopt(socket.IPPROTO_IP, _IP_MTU) - _HEADERS_4
+                    return sock.getsockopt(socket.IPPROTO_IPV6, _IPV6_MTU) - _IPV6_UDP_HEADER_BYTES
+                return sock.getsockopt(socket.IPPROTO_IP, _IP_MTU) - _IPV4_UDP_HEADER_BYTES
         except OSError:
             return 0
 
-    def set_stores(self, stores: Iterable[StoreAt]) -> None:
+    def set_stores(self, stores: Iterable[StoreEndpoint]) -> None:
         """Send to these from now on."""
         self._stores = {store.name: store for store in stores}
 
     def close(self) -> None:
         for sock in self._sockets.values():
-            self._loop.forget(sock.fileno())
+            self._loop.remove(sock.fileno())
             sock.close()
         self._sockets.clear()
 
-    def _readable(self, sock: socket.socket, own: str) -> None:
+    def _on_readable(self, sock: socket.socket, local: str) -> None:
         """One datagram; the loop calls again while there are more."""
         try:
-            data, sender = sock.recvfrom(LARGEST + 1)
+            data, sender = sock.recvfrom(MAX_DATAGRAM_BYTES + 1)
         except OSError:
             return  # nothing there, or an earlier datagram was refused by its receiver
-        if self._received(data, sender[0] not in self._own):
-            self._answered = own
+        if self._on_datagram(data, sender[0] not in self._own_addresses):
+            self._preferred_address = local

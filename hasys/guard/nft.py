@@ -24,7 +24,7 @@ class NftError(Exception):
         self.missing = missing
 
 
-class NftMissing(Exception):
+class NftUnavailable(Exception):
     """No usable libnftables on this machine."""
 
 
@@ -35,7 +35,7 @@ class Nft:
         try:
             lib = ctypes.CDLL(library)
         except OSError as e:
-            raise NftMissing(f"{library}: {e}: install the package libnftables1") from None
+            raise NftUnavailable(f"{library}: {e}: install the package libnftables1") from None
         lib.nft_ctx_new.restype = ctypes.c_void_p
         lib.nft_ctx_new.argtypes = [ctypes.c_uint32]
         for name in ("nft_ctx_buffer_output", "nft_ctx_buffer_error", "nft_ctx_free"):
@@ -49,7 +49,7 @@ class Nft:
         before = _open_sockets()
         self._ctx = lib.nft_ctx_new(0)
         if not self._ctx:
-            raise NftMissing("libnftables could not open its socket: not permitted, or no nf_tables in the kernel")
+            raise NftUnavailable("libnftables could not open its socket: not permitted, or no nf_tables in the kernel")
         lib.nft_ctx_buffer_output(self._ctx)
         lib.nft_ctx_buffer_error(self._ctx)
         self.run("list tables netdev")  # the socket gets its port with the first request
@@ -63,7 +63,7 @@ class Nft:
         output: bytes = self._lib.nft_ctx_get_output_buffer(self._ctx) or b""
         error: bytes = self._lib.nft_ctx_get_error_buffer(self._ctx) or b""
         if failed:
-            text = _first_line(error.decode(errors="replace")) or "refused without a reason"
+            text = _error_message(error.decode(errors="replace")) or "refused without a reason"
             raise NftError(text, missing="No such file or directory" in text)
         return output.decode(errors="replace")
 
@@ -72,7 +72,7 @@ class Nft:
         self._ctx = None
 
 
-def _first_line(text: str) -> str:
+def _error_message(text: str) -> str:
     """The message itself, without the quoted command and its underlining."""
     lines = [line for line in text.splitlines() if "Error: " in line]
     return lines[0][lines[0].index("Error: ") + len("Error: ") :].strip() if lines else text.strip()[:200]

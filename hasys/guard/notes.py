@@ -15,135 +15,149 @@ from pathlib import Path
 from typing import Any
 
 from hasys.guard import journal
-from hasys.guard.fence import Fencing
+from hasys.guard.fence import FenceJob
 from hasys.guard.fields import is_number
-from hasys.guard.journal import Note, OathReport
-from hasys.guard.loop import Loop
-from hasys.guard.parts import Notebook
-from hasys.guard.plan import Book
-from hasys.guard.watchdog import WatchdogKeeper, told
+from hasys.guard.journal import FenceReport, OverrideReport
+from hasys.guard.loop import EventLoop
+from hasys.guard.parts import CrashLogFile
+from hasys.guard.plan import PersistentState
+from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 
-AGAIN = 1.0
+RETRY_SECONDS = 1.0
 """Seconds until a note that could not be written is tried again."""
-_LARGEST = 4 << 20
-_WATCHDOG_DID_IT = 0x0020  # WDIOF_CARDRESET, linux/watchdog.h
+_MAX_FILE_BYTES = 4 << 20
+_WDIOF_CARDRESET = 0x0020  # WDIOF_CARDRESET, linux/watchdog.h
 
 
 def read(path: Path) -> Mapping[str, Any]:
     """What an earlier guard wrote; nothing when there is nothing that can be read: it is a note, not a promise."""
     try:
         with path.open("rb") as file:
-            found = json.loads(file.read(_LARGEST))
+            content = json.loads(file.read(_MAX_FILE_BYTES))
     except (OSError, ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return content if isinstance(content, dict) else {}
 
 
-def barked(device: Path) -> bool:
+def was_reset_by_watchdog(device: Path) -> bool:
     """Does the driver say that the watchdog caused this boot? Many cannot (softdog, for one)."""
-    return bool(told(device, "bootstatus") & _WATCHDOG_DID_IT)
+    return bool(read_sysfs_value(device, "bootstatus") & _WDIOF_CARDRESET)
 
 
-class Notes:
-    """One per guard, in its thread. ``fencings``: what is being given up, as it changes."""
+class CrashLog:
+    """One per guard, in its thread. ``fence_jobs``: what is being given up, as it changes."""
 
     def __init__(
         self,
-        notebook: Notebook | None,
-        loop: Loop,
-        watchdog: WatchdogKeeper,
-        fencings: Sequence[Fencing],
+        file: CrashLogFile | None,
+        loop: EventLoop,
+        watchdog: WatchdogManager,
+        fence_jobs: Sequence[FenceJob],
         counts: Counter[str],
-        wall: Callable[[], float] = time.time,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
-        self._notebook, self._loop, self._watchdog, self._wall = notebook, loop, watchdog, wall
-        self._fencings, self._counts = fencings, counts
-        self._book = Book()
+        self._file, self._loop, self._watchdog, self._wall_clock = file, loop, watchdog, wall_clock
+        self._fence_jobs, self._counts = fence_jobs, counts
+        self._persistent = PersistentState()
         self._written: Mapping[str, Any] = {}
 
-    def start(self, book: Book) -> Book:
+    def recover(self, persistent: PersistentState) -> PersistentState:
         """The book with what the last guard left to report. One of an earlier boot that held something was cut off."""
-        if self._notebook is None:
-            return book
-        found = self._notebook.found
-        notes, oaths = journal.from_json(found.get("reports"), Note), journal.from_json(found.get("oaths"), OathReport)
-        reports = journal.merged([*book.reports, *notes, *oaths])
-        if found.get("boot") != self._notebook.boot:
-            for note in self._fell(found, barked=self._notebook.barked):
-                reports = journal.add(reports, note)
-        return book.with_reports(reports)
+        if self._file is None:
+            return persistent
+        previous = self._file.previous
+        fence_reports, override_reports = (
+            journal.from_json(previous.get("reports"), FenceReport),
+            journal.from_json(previous.get("oaths"), OverrideReport),
+        )
+        reports = journal.merge([*persistent.reports, *fence_reports, *override_reports])
+        if previous.get("boot") != self._file.boot:
+            for report in self._reset_reports(previous, reset_by_watchdog=self._file.reset_by_watchdog):
+                reports = journal.append(reports, report)
+        return persistent.with_reports(reports)
 
-    def look(self, book: Book) -> None:
+    def update(self, persistent: PersistentState) -> None:
         """Write down how things stand, if that has changed."""
-        self._book = book
-        if self._notebook is None:
+        self._persistent = persistent
+        if self._file is None:
             return
         content = {
-            "boot": self._notebook.boot,
-            "held": {group: book.plans[group].plan.epoch for group in sorted(book.held)},
+            "boot": self._file.boot,
+            "held": {group: persistent.plans[group].plan.epoch for group in sorted(persistent.held)},
             "watchdog": self._watchdog.name,
             "fencing": [
-                {"groups": _groups(f), "reason": f.reason, "blockers": list(f.blockers) if f.looks > 3 else []}
-                for f in self._fencings
+                {
+                    "groups": _group_epochs(job),
+                    "reason": job.reason,
+                    "blockers": list(job.blockers) if job.attempts > 3 else [],
+                }
+                for job in self._fence_jobs
             ],
-            "reports": journal.to_json(book.reports, Note),
-            "oaths": journal.to_json(book.reports, OathReport),
+            "reports": journal.to_json(persistent.reports, FenceReport),
+            "oaths": journal.to_json(persistent.reports, OverrideReport),
         }
         if content != self._written:
             self._written = content
-            self._notebook.disk.put({"time": self._wall(), **content}, self._put)
+            self._file.writer.submit({"time": self._wall_clock(), **content}, self._on_written)
 
-    def of_fence(self, job: Fencing) -> list[Note]:
+    def fence_reports(self, job: FenceJob) -> list[FenceReport]:
         """A fence has ended: what it took down, and the time of each step."""
         if not any(g.permitted and g.entries for g in job.groups):
             return []
         steps = ", ".join(f"{name} {seconds * 1000:.1f} ms" for name, seconds in job.steps.items())
-        left = f"; left hanging in the kernel: {', '.join(job.hanging)}" if job.hanging else ""
-        stopped = [self._note("FileSystemStopped", _groups(job), text) for text in job.stopped]
-        return [self._note("GuardFenced", _groups(job), f"{job.reason} ({steps}){left}"), *stopped]
+        hung = f"; left hanging in the kernel: {', '.join(job.hanging)}" if job.hanging else ""
+        stopped = [self._make_report("FileSystemStopped", _group_epochs(job), text) for text in job.shutdown_messages]
+        return [self._make_report("GuardFenced", _group_epochs(job), f"{job.reason} ({steps}){hung}"), *stopped]
 
-    def _fell(self, found: Mapping[str, Any], *, barked: bool) -> Iterable[Note]:
-        held, fencing, dog = found.get("held"), found.get("fencing"), found.get("watchdog", "none")
-        armed = "" if dog == "none" else f"; its watchdog ({dog}) was armed"
+    def _reset_reports(self, previous: Mapping[str, Any], *, reset_by_watchdog: bool) -> Iterable[FenceReport]:
+        held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
+        armed = "" if watchdog == "none" else f"; its watchdog ({watchdog}) was armed"
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
             jobs = [job for job in fencing if isinstance(job, dict)]
-            groups = {g: e for job in jobs for g, e in _epochs(job.get("groups")).items()}
-            why = "; ".join(str(job.get("reason", "")) for job in jobs)
-            left = "; ".join(str(b) for job in jobs for b in _listed(job.get("blockers")))
-            stuck = f"; not done: {left}" if left else ""
-            what = f"it went down while it gave up {_named(groups)}: {why}{stuck}{armed}"
-            yield self._note("NodeFencedItself", groups, what)
+            groups = {g: e for job in jobs for g, e in _parse_epochs(job.get("groups")).items()}
+            reasons = "; ".join(str(job.get("reason", "")) for job in jobs)
+            blockers = "; ".join(str(b) for job in jobs for b in _as_list(job.get("blockers")))
+            stuck = f"; not done: {blockers}" if blockers else ""
+            cause = f"it went down while it gave up {_format_groups(groups)}: {reasons}{stuck}{armed}"
+            yield self._make_report("NodeFencedItself", groups, cause)
             return
-        groups = _epochs(held)
-        if groups and barked:
-            what = f"its watchdog ({dog}) reset it while it held {_named(groups)}"
-            yield self._note("NodeFencedItself", groups, what)
+        groups = _parse_epochs(held)
+        if groups and reset_by_watchdog:
+            cause = f"its watchdog ({watchdog}) reset it while it held {_format_groups(groups)}"
+            yield self._make_report("NodeFencedItself", groups, cause)
         elif groups:
-            what = "it was reset, by its watchdog or by hand, or lost power" if armed else "it lost power or was reset"
-            yield self._note("NodeWentDown", groups, f"{what} while it held {_named(groups)}{armed}")
+            cause = "it was reset, by its watchdog or by hand, or lost power" if armed else "it lost power or was reset"
+            yield self._make_report("NodeWentDown", groups, f"{cause} while it held {_format_groups(groups)}{armed}")
 
-    def _note(self, reason: str, groups: Mapping[str, int], cause: str) -> Note:
+    def _make_report(self, reason: str, groups: Mapping[str, int], cause: str) -> FenceReport:
         epoch = max(groups.values(), default=0)
-        return Note(0, self._wall(), reason, journal.line(_named(groups)), epoch, journal.line(cause))
+        return FenceReport(
+            0,
+            self._wall_clock(),
+            reason,
+            journal.normalize_text(_format_groups(groups)),
+            epoch,
+            journal.normalize_text(cause),
+        )
 
-    def _put(self, error: OSError | None) -> None:
+    def _on_written(self, error: OSError | None) -> None:
         if error is not None:
             self._counts["note not written"] += 1
             self._written = {}
-            self._loop.at(self._loop.now() + AGAIN, lambda: self.look(self._book))
+            self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self.update(self._persistent))
 
 
-def _groups(job: Fencing) -> dict[str, int]:
+def _group_epochs(job: FenceJob) -> dict[str, int]:
     return {g.plan.group: g.plan.epoch for g in job.groups}
 
 
-def _named(groups: Mapping[str, int]) -> str:
+def _format_groups(groups: Mapping[str, int]) -> str:
     return ", ".join(f"{group} (epoch {epoch})" for group, epoch in sorted(groups.items()))
 
 
-def _epochs(found: object) -> dict[str, int]:
-    return {str(g): e for g, e in found.items() if is_number(e)} if isinstance(found, dict) else {}
+def _parse_epochs(value: object) -> dict[str, int]:
+    return {str(g): e for g, e in value.items() if is_number(e)} if isinstance(value, dict) else {}
 
 
-def _listed(found: object) -> list[object]:
-    return found if isinstance(found, list) else []
+def _as_list(value: object) -> list[object]:
+    return value if isinstance(value, list) else []

@@ -10,89 +10,91 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from hasys.guard.ledger import Ledger
-from hasys.guard.plan import Book, Sworn
+from hasys.guard.ledger import GuardState
+from hasys.guard.plan import PersistentState, StoredOverride
 from hasys.lease.effects import Effect
-from hasys.lease.keeping import Keeper
+from hasys.lease.keeping import LeaseHolder
 from hasys.model.errors import Refused
 
 
-class Oaths:
+class OverrideManager:
     """One per guard, in its thread. ``push`` says something to the agent."""
 
     def __init__(
         self,
-        ledger: Ledger,
-        keeper: Keeper,
+        state: GuardState,
+        holder: LeaseHolder,
         push: Callable[[Mapping[str, Any]], None],
-        wall: Callable[[], float] = time.time,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
-        self._ledger, self._keeper, self._push, self._wall = ledger, keeper, push, wall
+        self._state, self._holder, self._push, self._wall_clock = state, holder, push, wall_clock
 
-    def start(self) -> None:
+    def recover(self) -> None:
         """End what an earlier guard promised and the kernel carries no more."""
-        for group, oath in self._ledger.book.oaths.items():
-            if group not in self._keeper.oaths() and group not in self._keeper.holdings():
-                ended = self.ended(self._ledger.book, group, "the guard was away for too long")
-                self._ledger.remember(ended.without(group, oath.epoch))
+        for group, override in self._state.persistent.overrides.items():
+            if group not in self._holder.overrides() and group not in self._holder.holdings():
+                persistent = self.mark_ended(self._state.persistent, group, "the guard was away for too long")
+                self._state.save_or_raise(persistent.with_released(group, override.epoch))
 
-    def swear(self, group: str, epoch: int, cause: str, now: float, *, by_policy: bool) -> int:
+    def start(self, group: str, epoch: int, cause: str, now: float, *, by_policy: bool) -> int:
         """Hold the group from now on; returns the epoch. ``by_policy``: no operator asked. Raises ``Refused``,
         ``Stale``; nothing has changed then."""
-        book, keeper = self._ledger.book, self._keeper
-        known = book.plans.get(group)
-        epoch = max(epoch, book.floors.get(group, 0) + 1, known.plan.epoch + 1 if known else 0)
-        swear = keeper.take if by_policy else keeper.swear
-        sworn = Sworn(epoch, swear(group, epoch, now).start, by_policy=by_policy)
+        persistent, holder = self._state.persistent, self._holder
+        stored = persistent.plans.get(group)
+        epoch = max(epoch, persistent.min_epochs.get(group, 0) + 1, stored.plan.epoch + 1 if stored else 0)
+        begin = holder.take_over if by_policy else holder.start_override
+        override = StoredOverride(epoch, begin(group, epoch, now).not_before, by_policy=by_policy)
         try:
-            self._ledger.remember(book.with_oath(group, sworn, cause, self._wall()))
+            self._state.save_or_raise(persistent.with_override(group, override, cause, self._wall_clock()))
         except Refused:
-            keeper.unswear(group)
+            holder.cancel_override(group)
             raise
-        self._tell(group, sworn)
+        self._notify_agent(group, override)
         return epoch
 
-    def forswear(self, group: str, cause: str, *, agent_here: bool) -> list[Effect]:
+    def end(self, group: str, cause: str, *, agent_connected: bool) -> list[Effect]:
         """Let the agent stop the group in order; without an agent it is fenced. Raises ``Refused``."""
-        book = self._ledger.book
-        oath = book.oaths.get(group)
-        if oath is None:
+        persistent = self._state.persistent
+        override = persistent.overrides.get(group)
+        if override is None:
             raise Refused(f"group {group} is not held here by an operator's oath")
-        self._ledger.remember(book.with_oath(group, replace(oath, leaving=True)))
-        if not agent_here:
-            return self._keeper.give_up(group, cause)
-        self._tell(group, self._ledger.book.oaths[group])
+        self._state.save_or_raise(persistent.with_override(group, replace(override, leaving=True)))
+        if not agent_connected:
+            return self._holder.give_up(group, cause)
+        self._notify_agent(group, self._state.persistent.overrides[group])
         return []
 
-    def taken(self, group: str) -> Book:
+    def mark_bounded(self, group: str) -> PersistentState:
         """The book with the fact that a leader answered: the oath renews itself no longer."""
-        book = self._ledger.book
-        oath = book.oaths.get(group)
-        return book if oath is None else book.with_oath(group, replace(oath, free=False))
+        persistent = self._state.persistent
+        override = persistent.overrides.get(group)
+        return (
+            persistent if override is None else persistent.with_override(group, replace(override, self_renewing=False))
+        )
 
-    def ended(self, book: Book, group: str, cause: str) -> Book:
+    def mark_ended(self, persistent: PersistentState, group: str, cause: str) -> PersistentState:
         """The book without the group's oath; the agent is told."""
-        oath = book.oaths.get(group)
-        if oath is None:
-            return book
-        self._push({"event": "oath-ended", "group": group, "epoch": oath.epoch})
-        return book.with_oath(group, None, cause, self._wall())
+        override = persistent.overrides.get(group)
+        if override is None:
+            return persistent
+        self._push({"event": "oath-ended", "group": group, "epoch": override.epoch})
+        return persistent.with_override(group, None, cause, self._wall_clock())
 
-    def given_up(self, book: Book, group: str, epoch: int, cause: str) -> Book:
+    def mark_released(self, persistent: PersistentState, group: str, epoch: int, cause: str) -> PersistentState:
         """The book with the group given up at this epoch and below; an oath of it is over."""
-        oath = book.oaths.get(group)
-        if oath is not None and oath.epoch <= epoch:
-            book = self.ended(book, group, cause)
-        return book.without(group, epoch)
+        override = persistent.overrides.get(group)
+        if override is not None and override.epoch <= epoch:
+            persistent = self.mark_ended(persistent, group, cause)
+        return persistent.with_released(group, epoch)
 
     def to_json(self) -> list[Mapping[str, Any]]:
         """For the agent's hello."""
-        return [_oath(group, oath) for group, oath in self._ledger.book.oaths.items()]
+        return [_override_to_json(group, override) for group, override in self._state.persistent.overrides.items()]
 
-    def _tell(self, group: str, oath: Sworn) -> None:
-        self._push({"event": "oath", **_oath(group, oath)})
+    def _notify_agent(self, group: str, override: StoredOverride) -> None:
+        self._push({"event": "oath", **_override_to_json(group, override)})
 
 
-def _oath(group: str, oath: Sworn) -> Mapping[str, Any]:
-    told = {"group": group, "epoch": oath.epoch, "leaving": oath.leaving, "free": oath.free}
-    return {**told, "byPolicy": oath.by_policy}
+def _override_to_json(group: str, override: StoredOverride) -> Mapping[str, Any]:
+    values = {"group": group, "epoch": override.epoch, "leaving": override.leaving, "free": override.self_renewing}
+    return {**values, "byPolicy": override.by_policy}

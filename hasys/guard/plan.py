@@ -12,33 +12,33 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from hasys.files import private_folder, replace_file
+from hasys.files import ensure_private_directory, replace_file
 from hasys.guard import fields, journal, protocol
-from hasys.guard.entries import Address, AnyAddress, CgroupEntry, Entry, FuseEntry, MountEntry, address
+from hasys.guard.entries import Address, AnyAddress, CgroupEntry, FuseEntry, MountEntry, PlanEntry, parse_address
 from hasys.guard.fields import BadMessage
-from hasys.guard.journal import Note, OathReport, Report
+from hasys.guard.journal import FenceReport, OverrideReport, Report
 from hasys.guard.protocol import Plan
-from hasys.lease.effects import Stale
-from hasys.lease.held import Oath, with_floor
-from hasys.model.level import FIRST
+from hasys.lease.effects import StaleEpoch
+from hasys.lease.held import QuorumOverride, with_min_epoch
+from hasys.model.level import BASE_LEVEL
 
-MAX_FILE = 16 * 1024 * 1024
+MAX_FILE_BYTES = 16 * 1024 * 1024
 """Bytes. More than every plan of every group at its limit would need in practice; a larger file is damaged."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredPlan:
     """A plan, and what earlier plans of the group named that may still be there."""
 
     plan: Plan
-    leftovers: tuple[Entry, ...] = ()
+    leftovers: tuple[PlanEntry, ...] = ()
     permitted: bool = False
     """Whether the agent was ever told that effects may start: then it may be at it this very moment."""
     untouched: bool = False
     """No effect was permitted since the group was last given up here: what uses its disks is not the group."""
 
     @property
-    def entries(self) -> tuple[Entry, ...]:
+    def entries(self) -> tuple[PlanEntry, ...]:
         entries = self.plan.entries + self.leftovers
         if not self.untouched:
             return entries
@@ -53,7 +53,7 @@ class Stored:
         return tuple(e.path for e in self.entries if isinstance(e, CgroupEntry))
 
     @property
-    def served(self) -> tuple[str, ...]:
+    def fuse_paths(self) -> tuple[str, ...]:
         """Where processes of the group serve file systems."""
         return tuple(e.path for e in self.entries if isinstance(e, FuseEntry))
 
@@ -63,16 +63,16 @@ class Stored:
 
 
 @dataclass(frozen=True, slots=True)
-class Agent:
-    """The process that acts for groups; ``start`` tells it from a later process with the same number."""
+class AgentProcess:
+    """The process that acts for groups; ``start_time`` tells it from a later process with the same number."""
 
     pid: int
-    start: int
+    start_time: int
     cgroup: str
 
 
 @dataclass(frozen=True, slots=True)
-class Sworn(Oath):
+class StoredOverride(QuorumOverride):
     """A group that is held by an operator's oath: docs/decisions/0005."""
 
     leaving: bool = False
@@ -81,72 +81,87 @@ class Sworn(Oath):
     """Of two nodes: no operator swore, this node went on by itself (hasys.guard.alone)."""
     since: float = 0.0
     """Wall clock, for display: when it began."""
-    why: str = ""
+    reason: str = ""
 
 
 @dataclass(frozen=True)
-class Book:
+class PersistentState:
     """Everything that outlives the guard's process."""
 
-    plans: Mapping[str, Stored] = field(default_factory=dict)
-    floors: Mapping[str, int] = field(default_factory=dict)
+    plans: Mapping[str, StoredPlan] = field(default_factory=dict)
+    min_epochs: Mapping[str, int] = field(default_factory=dict)
     """By group: at this epoch and below this node never acts again."""
-    gate: frozenset[Address] = frozenset()
-    agent: Agent | None = None
-    oaths: Mapping[str, Sworn] = field(default_factory=dict)
+    candidate_addresses: frozenset[Address] = frozenset()
+    agent: AgentProcess | None = None
+    overrides: Mapping[str, StoredOverride] = field(default_factory=dict)
     reports: tuple[Report, ...] = ()
     """What the store does not know yet."""
     tokens: Mapping[str, int] = field(default_factory=dict)
     """By group the epoch by which this node holds it, or held it last (hasys.lease.rights)."""
-    met: bool = False
+    up_to_date: bool = False
     """Two nodes: a leader was heard since this machine started."""
-    level: int = FIRST
+    level: int = BASE_LEVEL
     """What every store understands, as the agent last said; it only grows."""
 
-    def with_oath(self, group: str, oath: Sworn | None, cause: str = "", time: float = 0.0) -> Book:
+    def with_override(
+        self, group: str, override: StoredOverride | None, cause: str = "", time: float = 0.0
+    ) -> PersistentState:
         """The group's oath as it is now; None: it ended. Its beginning and its end are reported with ``cause``."""
-        old = self.oaths.get(group)
-        oaths = {g: o for g, o in self.oaths.items() if g != group}
-        if oath is not None:
-            oaths[group] = oath = replace(oath, since=old.since if old else time, why=old.why if old else cause)
-        book, about = replace(self, oaths=oaths), oath or old
-        if about is None or (oath is not None and old is not None):
-            return book
-        report = OathReport(0, time, group, about.epoch, oath is not None, journal.line(cause), about.since, about.why)
-        return replace(book, reports=journal.add(self.reports, report))
+        old = self.overrides.get(group)
+        overrides = {g: other for g, other in self.overrides.items() if g != group}
+        if override is not None:
+            overrides[group] = override = replace(
+                override, since=old.since if old else time, reason=old.reason if old else cause
+            )
+        state, subject = replace(self, overrides=overrides), override or old
+        if subject is None or (override is not None and old is not None):
+            return state
+        report = OverrideReport(
+            0,
+            time,
+            group,
+            subject.epoch,
+            override is not None,
+            journal.normalize_text(cause),
+            subject.since,
+            subject.reason,
+        )
+        return replace(state, reports=journal.append(self.reports, report))
 
-    def with_reports(self, reports: tuple[Report, ...]) -> Book:
+    def with_reports(self, reports: tuple[Report, ...]) -> PersistentState:
         """These wait to be told to the store."""
         return self if reports == self.reports else replace(self, reports=reports)
 
-    def with_plan(self, plan: Plan, gone: Iterable[Entry] = ()) -> Book:
-        """The plan in place of the group's earlier one; entries that it drops stay until they are ``gone``.
+    def with_plan(self, plan: Plan, removed: Iterable[PlanEntry] = ()) -> PersistentState:
+        """The plan in place of the group's earlier one; entries that it drops stay until they are ``removed``.
 
-        Raises :class:`Stale`.
+        Raises :class:`StaleEpoch`.
         """
-        floor = self.floors.get(plan.group, -1)
-        if plan.epoch <= floor:
-            raise Stale(f"group {plan.group}: epoch {plan.epoch} was given up here (up to {floor})")
+        min_epoch = self.min_epochs.get(plan.group, -1)
+        if plan.epoch <= min_epoch:
+            raise StaleEpoch(f"group {plan.group}: epoch {plan.epoch} was given up here (up to {min_epoch})")
         old = self.plans.get(plan.group)
         if old is None:
-            return replace(self, plans={**self.plans, plan.group: Stored(plan, untouched=True)})
+            return replace(self, plans={**self.plans, plan.group: StoredPlan(plan, untouched=True)})
         if (plan.epoch, plan.version) < (old.plan.epoch, old.plan.version):
-            known = f"epoch {old.plan.epoch}, version {old.plan.version}"
-            raise Stale(f"group {plan.group}: plan of epoch {plan.epoch}, version {plan.version} is older than {known}")
-        left = _dropped(old.entries, plan, gone)
-        permitted = old.permitted and (old.plan.epoch == plan.epoch or plan.group in self.oaths)
-        stored = Stored(plan, left, permitted or bool(left), old.untouched and not left)
+            current = f"epoch {old.plan.epoch}, version {old.plan.version}"
+            raise StaleEpoch(
+                f"group {plan.group}: plan of epoch {plan.epoch}, version {plan.version} is older than {current}"
+            )
+        leftovers = _leftovers(old.entries, plan, removed)
+        permitted = old.permitted and (old.plan.epoch == plan.epoch or plan.group in self.overrides)
+        stored = StoredPlan(plan, leftovers, permitted or bool(leftovers), old.untouched and not leftovers)
         return replace(self, plans={**self.plans, plan.group: stored})
 
-    def with_permitted(self, group: str) -> Book:
+    def with_permitted(self, group: str) -> PersistentState:
         """Remember that effects of the plan may have started."""
         stored = replace(self.plans[group], permitted=True, untouched=False)
         return replace(self, plans={**self.plans, group: stored})
 
-    def without(self, group: str, epoch: int) -> Book:
+    def with_released(self, group: str, epoch: int) -> PersistentState:
         """The group given up at ``epoch`` and below."""
         plans = {g: s for g, s in self.plans.items() if g != group or s.plan.epoch > epoch}
-        return replace(self, plans=plans, floors=with_floor(self.floors, group, epoch))
+        return replace(self, plans=plans, min_epochs=with_min_epoch(self.min_epochs, group, epoch))
 
     @cached_property
     def held(self) -> frozenset[str]:
@@ -154,7 +169,7 @@ class Book:
         return frozenset(group for group, stored in self.plans.items() if stored.permitted)
 
     @cached_property
-    def lasting(self) -> tuple[tuple[str, int], ...]:
+    def lingering(self) -> tuple[tuple[str, int], ...]:
         """(Group, epoch) of which more than addresses may be here: the kernel takes only those away in time."""
         return tuple(
             (group, stored.plan.epoch)
@@ -163,23 +178,23 @@ class Book:
         )
 
     @property
-    def gated(self) -> frozenset[Address]:
+    def filtered_addresses(self) -> frozenset[Address]:
         """Every address that must be behind the gate."""
-        return self.gate.union(*(s.addresses for s in self.plans.values()))
+        return self.candidate_addresses.union(*(s.addresses for s in self.plans.values()))
 
 
-def _dropped(entries: Iterable[Entry], plan: Plan, gone: Iterable[Entry]) -> tuple[Entry, ...]:
+def _leftovers(entries: Iterable[PlanEntry], plan: Plan, removed: Iterable[PlanEntry]) -> tuple[PlanEntry, ...]:
     """Those that the plan does not cover, and that may be there. A mount is covered when it is noted more exactly."""
-    settled = {*plan.entries, *gone}
+    settled = {*plan.entries, *removed}
     mounts = [e for e in plan.entries if isinstance(e, MountEntry)]
-    return tuple(e for e in entries if e not in settled and not any(m.is_same(e) for m in mounts))
+    return tuple(e for e in entries if e not in settled and not any(m.covers(e) for m in mounts))
 
 
-class Damaged(Exception):
+class StateFileCorrupt(Exception):
     """The file cannot be read: what was planned is not known."""
 
 
-class PlanFile:
+class StateFile:
     """The book on disk. ``save`` returns when it is durable; raises ``OSError``."""
 
     def __init__(self, run_dir: Path) -> None:
@@ -189,26 +204,26 @@ class PlanFile:
         """Whether a book was ever kept, since the machine started."""
         return self._path.exists()
 
-    def load(self) -> Book:
+    def load(self) -> PersistentState:
         try:
             data = self._path.read_bytes()
         except FileNotFoundError:
-            return Book()
+            return PersistentState()
         except OSError as e:
-            raise Damaged(f"{self._path}: {e.strerror}") from None
+            raise StateFileCorrupt(f"{self._path}: {e.strerror}") from None
         try:
-            return _from_json(fields.parse_object(data, limit=MAX_FILE))
+            return _from_json(fields.parse_object(data, limit=MAX_FILE_BYTES))
         except (BadMessage, LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as e:
-            raise Damaged(f"{self._path}: {type(e).__name__}: {e}") from None
+            raise StateFileCorrupt(f"{self._path}: {type(e).__name__}: {e}") from None
 
-    def save(self, book: Book) -> None:
+    def save(self, state: PersistentState) -> None:
         """Replace the file as a whole; its folder is made anew when somebody removed it."""
         if not self._path.parent.exists():
-            private_folder(self._path.parent)
-        replace_file(self._path, fields.encode(_to_json(book), limit=MAX_FILE))
+            ensure_private_directory(self._path.parent)
+        replace_file(self._path, fields.encode(_to_json(state), limit=MAX_FILE_BYTES))
 
 
-def _to_json(book: Book) -> dict[str, Any]:
+def _to_json(state: PersistentState) -> dict[str, Any]:
     return {
         "plans": [
             {
@@ -217,45 +232,54 @@ def _to_json(book: Book) -> dict[str, Any]:
                 "permitted": s.permitted,
                 "untouched": s.untouched,
             }
-            for s in book.plans.values()
+            for s in state.plans.values()
         ],
-        "floors": dict(book.floors),
-        "gate": [[a.interface, a.address] for a in sorted(book.gate)],
-        "agent": None if book.agent is None else [book.agent.pid, book.agent.start, book.agent.cgroup],
+        "floors": dict(state.min_epochs),
+        "gate": [[a.interface, a.address] for a in sorted(state.candidate_addresses)],
+        "agent": None if state.agent is None else [state.agent.pid, state.agent.start_time, state.agent.cgroup],
         "oaths": {
-            group: [o.epoch, o.start, o.free, o.leaving, o.by_policy, o.since, o.why] for group, o in book.oaths.items()
+            group: [o.epoch, o.not_before, o.self_renewing, o.leaving, o.by_policy, o.since, o.reason]
+            for group, o in state.overrides.items()
         },
-        "reports": [list(r.values()) for r in journal.to_json(book.reports, OathReport)],
-        "notes": journal.to_json(book.reports, Note),
-        "tokens": dict(book.tokens),
-        "met": book.met,
-        "level": book.level,
+        "reports": [list(r.values()) for r in journal.to_json(state.reports, OverrideReport)],
+        "notes": journal.to_json(state.reports, FenceReport),
+        "tokens": dict(state.tokens),
+        "met": state.up_to_date,
+        "level": state.level,
     }
 
 
-def _from_json(raw: Mapping[str, Any]) -> Book:
+def _from_json(raw: Mapping[str, Any]) -> PersistentState:
     plans = {}
     for p in raw["plans"]:
         plan = protocol.plan_from_json(p)
-        left = protocol.plan_from_json({**p, "entries": p["leftovers"]}).entries
-        plans[plan.group] = Stored(plan, left, bool(p["permitted"]), bool(p.get("untouched", False)))
+        leftovers = protocol.plan_from_json({**p, "entries": p["leftovers"]}).entries
+        plans[plan.group] = StoredPlan(plan, leftovers, bool(p["permitted"]), bool(p.get("untouched", False)))
     agent = raw["agent"]
-    listed = [dict(zip(journal.OF_OATHS, values, strict=False)) for values in raw.get("reports", ())]
-    oaths = journal.from_json(listed, OathReport)
-    return Book(
+    raw_reports = [dict(zip(journal.OVERRIDE_REPORT_FIELDS, values, strict=False)) for values in raw.get("reports", ())]
+    override_reports = journal.from_json(raw_reports, OverrideReport)
+    return PersistentState(
         plans,
         {str(g): int(e) for g, e in raw["floors"].items()},
-        frozenset(address(i, a) for i, a in raw["gate"]),
-        None if agent is None else Agent(int(agent[0]), int(agent[1]), str(agent[2])),
-        {str(g): _sworn(*values) for g, values in raw.get("oaths", {}).items()},
-        journal.merged([*oaths, *journal.from_json(raw.get("notes"), Note)]),
+        frozenset(parse_address(i, a) for i, a in raw["gate"]),
+        None if agent is None else AgentProcess(int(agent[0]), int(agent[1]), str(agent[2])),
+        {str(g): _override_from_json(*values) for g, values in raw.get("oaths", {}).items()},
+        journal.merge([*override_reports, *journal.from_json(raw.get("notes"), FenceReport)]),
         {str(g): int(e) for g, e in raw.get("tokens", {}).items()},
         bool(raw.get("met", False)),
-        int(raw.get("level", FIRST)),
+        int(raw.get("level", BASE_LEVEL)),
     )
 
 
-def _sworn(
-    epoch: Any, start: Any, free: Any, leaving: Any, by_policy: Any = False, since: Any = 0.0, why: Any = ""
-) -> Sworn:
-    return Sworn(int(epoch), float(start), bool(free), bool(leaving), bool(by_policy), float(since), str(why))
+def _override_from_json(
+    epoch: Any,
+    not_before: Any,
+    self_renewing: Any,
+    leaving: Any,
+    by_policy: Any = False,
+    since: Any = 0.0,
+    reason: Any = "",
+) -> StoredOverride:
+    return StoredOverride(
+        int(epoch), float(not_before), bool(self_renewing), bool(leaving), bool(by_policy), float(since), str(reason)
+    )

@@ -1,22 +1,22 @@
-"""Address probes by ARP and neighbour solicitation. Implements :class:`hasys.guard.duplicates.Prober`."""
+"""Address probes by ARP and neighbour solicitation. Implements :class:`hasys.guard.duplicates.AddressProber`."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from hasys.guard.duplicates import Claim
+from hasys.guard.duplicates import AddressClaim
 from hasys.guard.entries import Address
-from hasys.neighbours import ArpEar, Ear, NeighbourEar
-from hasys.netlink import Link, Route
+from hasys.neighbours import ArpListener, NdpListener, NeighborListener
+from hasys.netlink import Link, RouteNetlink
 
 
-class KernelProber:
+class KernelAddressProber:
     """Probes without a sender address (IPv4), so that no neighbour's cache changes."""
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: RouteNetlink) -> None:
         self._route = route
-        self._sockets: dict[tuple[str, bool], tuple[int, Ear]] = {}
+        self._sockets: dict[tuple[str, bool], tuple[int, NeighborListener]] = {}
         """(Interface, IPv6) -> its index and socket. They stay open: closing a packet socket blocks for some 15 ms."""
 
     def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
@@ -30,29 +30,31 @@ class KernelProber:
         except OSError:
             return {}
 
-    def exchange(self, targets: Collection[Address]) -> list[Claim]:
+    def exchange(self, targets: Collection[Address]) -> list[AddressClaim]:
         try:
             links = {link.name: link for link in self._route.links()}
             link_local = {a.index: a.address for a in self._route.addresses() if ":" in a.address and a.link_local}
         except OSError:
             return []
-        own, claims = {link.mac.hex(":") for link in links.values()}, list[Claim]()
-        for _, ear in self._sockets.values():
+        own_macs, claims = {link.mac.hex(":") for link in links.values()}, list[AddressClaim]()
+        for _, listener in self._sockets.values():
             with suppress(OSError):  # the interface is down
-                claims += [Claim(told.address, told.mac) for told in ear.hear() if told.mac not in own]
+                claims += [
+                    AddressClaim(claim.address, claim.mac) for claim in listener.receive() if claim.mac not in own_macs
+                ]
         for target in targets:
             link, ipv6 = links.get(target.interface), ":" in target.address
             if link is not None and link.up and len(link.mac) == 6 and (link.index in link_local or not ipv6):
                 with suppress(OSError):  # the next probe tries again
-                    self._socket(link, ipv6).ask(target.address, link_local[link.index] if ipv6 else "", link.mac)
+                    self._listener(link, ipv6).query(target.address, link_local[link.index] if ipv6 else "", link.mac)
         return claims
 
-    def _socket(self, link: Link, ipv6: bool) -> Ear:
+    def _listener(self, link: Link, ipv6: bool) -> NeighborListener:
         key = link.name, ipv6
         if key in self._sockets and self._sockets[key][0] != link.index:
             self._sockets.pop(key)[1].socket.close()
         if key not in self._sockets:
-            self._sockets[key] = link.index, NeighbourEar(link.name) if ipv6 else ArpEar(link.name)
+            self._sockets[key] = link.index, NdpListener(link.name) if ipv6 else ArpListener(link.name)
         return self._sockets[key][1]
 
     def close(self) -> None:

@@ -13,21 +13,21 @@ from dataclasses import asdict, dataclass
 from typing import Any, TypeAlias
 
 from hasys.guard import fields
-from hasys.guard.entries import Address, Entry, address, entry_from_json
+from hasys.guard.entries import Address, PlanEntry, entry_from_json, parse_address
 from hasys.guard.fields import BadMessage, is_number, parse_object
-from hasys.model.level import FIRST
-from hasys.model.networks import Fault, Trouble
+from hasys.model.level import BASE_LEVEL
+from hasys.model.networks import FaultLevel, InterfaceFault
 
-MAX_ANSWER = 4 * 1024 * 1024
+MAX_REPLY_BYTES = 4 * 1024 * 1024
 """Longest answer: status and hello list every group."""
 MAX_STORES = 100
 """Most stores; a cluster has no more members."""
-PATIENCE = 5.0
+DEFAULT_UNMOUNT_SECONDS = 5.0
 """Seconds; the schema's default of ``unmount_timeout``."""
 
 PERMITTED, PENDING = "permitted", "pending"
 """Plan states: the current grant names this group, epoch and version; or not (yet)."""
-ADOPTED = "the leader took it over"
+ADOPTED_CAUSE = "the leader took it over"
 """How the end of an oath begins, in a report, when the group went on."""
 
 
@@ -37,7 +37,7 @@ class Hello:
 
     pid: int
     cgroup: str
-    networks: tuple[Trouble, ...] | None = None
+    networks: tuple[InterfaceFault, ...] | None = None
     """As in :class:`Networks`, if the agent knows it already."""
 
 
@@ -50,7 +50,7 @@ class Gate:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreAt:
+class StoreEndpoint:
     """A store and where it takes keep-alives: one address per network, in the order of the networks."""
 
     name: str
@@ -62,8 +62,8 @@ class StoreAt:
 class Stores:
     """The stores of the cluster as of now, in place of those of node.yaml. Never none."""
 
-    stores: tuple[StoreAt, ...]
-    level: int = FIRST
+    stores: tuple[StoreEndpoint, ...]
+    level: int = BASE_LEVEL
     """What all of them understand (:mod:`hasys.model.level`)."""
 
 
@@ -75,8 +75,8 @@ class Plan:
     epoch: int
     version: int
     """``GroupStatus.resources_version`` that the plan was made from."""
-    entries: tuple[Entry, ...]
-    patience: float = PATIENCE
+    entries: tuple[PlanEntry, ...]
+    patience: float = DEFAULT_UNMOUNT_SECONDS
     """Seconds after the lease within which its disks must be let go: others count on it."""
 
 
@@ -105,7 +105,7 @@ class Status:
 class Networks:
     """Every interface that is not well, for the keep-alives; replaces what was said before."""
 
-    networks: tuple[Trouble, ...]
+    networks: tuple[InterfaceFault, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class Noted:
 
 
 @dataclass(frozen=True, slots=True)
-class StoodBy:
+class StandbyGroup:
     """A group that this node would run in its Active's place."""
 
     epoch: int
@@ -160,7 +160,7 @@ class StoodBy:
 class Standby:
     """Two nodes: what this node stands by for. Whether it may ever run it, the policy says."""
 
-    groups: Mapping[str, StoodBy]
+    groups: Mapping[str, StandbyGroup]
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +195,7 @@ def parse_request(line: bytes) -> tuple[int, Request]:
     if not is_number(id):
         raise BadMessage("id: expected a number from 0 to 2^63 - 1")
     try:
-        return id, _request(raw)
+        return id, _parse_request_body(raw)
     except BadMessage as e:
         raise BadMessage(str(e), id) from None
 
@@ -204,16 +204,16 @@ def request_to_json(request: Request) -> dict[str, Any]:
     """The fields of a request, without its id."""
     if isinstance(request, Plan):
         return {"op": "plan", **plan_to_json(request)}
-    told = asdict(request)
+    values = asdict(request)
     match request:
         case Hello(networks=None):
-            del told["networks"]
+            del values["networks"]
         case Hello(networks=networks) | Networks(networks) if networks is not None:
-            told["networks"] = [{**asdict(trouble), "fault": trouble.fault.name} for trouble in networks]
+            values["networks"] = [{**asdict(fault), "fault": fault.fault.name} for fault in networks]
         case Standby(groups):
             by = ((group, by.epoch, math.ceil(by.outlives * 1000)) for group, by in groups.items())
-            told["groups"] = [{"group": g, "epoch": e, "outlives_ms": ms} for g, e, ms in by]
-    return {"op": type(request).__name__.lower(), **told}
+            values["groups"] = [{"group": g, "epoch": e, "outlives_ms": ms} for g, e, ms in by]
+    return {"op": type(request).__name__.lower(), **values}
 
 
 def plan_to_json(plan: Plan) -> dict[str, Any]:
@@ -223,93 +223,99 @@ def plan_to_json(plan: Plan) -> dict[str, Any]:
         "epoch": plan.epoch,
         "version": plan.version,
         "entries": [e.to_json() for e in plan.entries],
-        **({} if plan.patience == PATIENCE else {"patience_ms": math.ceil(plan.patience * 1000)}),
+        **({} if plan.patience == DEFAULT_UNMOUNT_SECONDS else {"patience_ms": math.ceil(plan.patience * 1000)}),
     }
 
 
 def plan_from_json(raw: Mapping[str, Any]) -> Plan:
     """Raises :class:`BadMessage` naming the field."""
-    entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(fields.objects(raw, "entries")))
+    entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(fields.get_objects(raw, "entries")))
     if len(set(entries)) != len(entries):
         raise BadMessage("entries: the same entry twice")
-    patience = fields.number(raw, "patience_ms") / 1000 if "patience_ms" in raw else PATIENCE  # older ones say none
-    epoch, version = fields.number(raw, "epoch"), fields.number(raw, "version")
-    return Plan(fields.name(raw, "group"), epoch, version, entries, patience)
+    unmount_timeout = (
+        fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
+    )  # older ones say none
+    epoch, version = fields.get_number(raw, "epoch"), fields.get_number(raw, "version")
+    return Plan(fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout)
 
 
-def _request(raw: Mapping[str, Any]) -> Request:
+def _parse_request_body(raw: Mapping[str, Any]) -> Request:
     op = raw.get("op")
-    if not isinstance(op, str) or op not in _REQUESTS:
-        raise BadMessage(f"op: {fields.shown(op)} is unknown: use one of {', '.join(_REQUESTS)}")
+    if not isinstance(op, str) or op not in _REQUEST_TYPES:
+        raise BadMessage(f"op: {fields.safe_repr(op)} is unknown: use one of {', '.join(_REQUEST_TYPES)}")
     if op == "plan":
         return plan_from_json(raw)
-    given = [f.name for f in dataclasses.fields(_REQUESTS[op]) if f.name in raw or f.default is dataclasses.MISSING]
-    return _REQUESTS[op](**{name: _READ[name](raw, name) for name in given})
+    field_names = [
+        f.name for f in dataclasses.fields(_REQUEST_TYPES[op]) if f.name in raw or f.default is dataclasses.MISSING
+    ]
+    return _REQUEST_TYPES[op](**{name: _FIELD_PARSERS[name](raw, name) for name in field_names})
 
 
-def _cgroup(raw: Mapping[str, Any], field: str) -> str:
-    return fields.path(raw, field, field) if raw.get(field) else ""
+def _get_cgroup(raw: Mapping[str, Any], field: str) -> str:
+    return fields.get_path(raw, field, field) if raw.get(field) else ""
 
 
-def _flag(raw: Mapping[str, Any], field: str) -> bool:
+def _get_flag(raw: Mapping[str, Any], field: str) -> bool:
     value = raw.get(field)
     if not isinstance(value, bool):
-        raise BadMessage(f"{field}: {fields.shown(value)} is neither true nor false")
+        raise BadMessage(f"{field}: {fields.safe_repr(value)} is neither true nor false")
     return value
 
 
-def _addresses(raw: Mapping[str, Any], field: str) -> tuple[Address, ...]:
-    found = enumerate(fields.objects(raw, field))
-    return tuple(sorted({address(a.get("interface"), a.get("address"), f"{field}[{i}]") for i, a in found}))
+def _get_addresses(raw: Mapping[str, Any], field: str) -> tuple[Address, ...]:
+    items = enumerate(fields.get_objects(raw, field))
+    return tuple(sorted({parse_address(a.get("interface"), a.get("address"), f"{field}[{i}]") for i, a in items}))
 
 
-def _standbys(raw: Mapping[str, Any], field: str) -> dict[str, StoodBy]:
+def _get_standbys(raw: Mapping[str, Any], field: str) -> dict[str, StandbyGroup]:
     return {
-        fields.name(g, "group"): StoodBy(fields.number(g, "epoch"), fields.number(g, "outlives_ms") / 1000)
-        for g in fields.objects(raw, field)
+        fields.get_name(g, "group"): StandbyGroup(
+            fields.get_number(g, "epoch"), fields.get_number(g, "outlives_ms") / 1000
+        )
+        for g in fields.get_objects(raw, field)
     }
 
 
-def _stores(raw: Mapping[str, Any], field: str) -> tuple[StoreAt, ...]:
-    stores = tuple(_store(s, f"{field}[{i}].") for i, s in enumerate(fields.objects(raw, field)))
+def _get_stores(raw: Mapping[str, Any], field: str) -> tuple[StoreEndpoint, ...]:
+    stores = tuple(_parse_store(s, f"{field}[{i}].") for i, s in enumerate(fields.get_objects(raw, field)))
     if not 0 < len(stores) <= MAX_STORES or len({s.name for s in stores}) != len(stores):
         raise BadMessage(f"{field}: expected 1 to {MAX_STORES} of different names")
     return stores
 
 
-def _store(raw: Mapping[str, Any], where: str) -> StoreAt:
+def _parse_store(raw: Mapping[str, Any], where: str) -> StoreEndpoint:
     port, addresses = raw.get("port"), raw.get("addresses")
     if not is_number(port) or not 0 < port <= 65535:
-        raise BadMessage(f"{where}port: {fields.shown(port)} is no port")
+        raise BadMessage(f"{where}port: {fields.safe_repr(port)} is no port")
     if not isinstance(addresses, list) or not 0 < len(addresses) <= 8:
         raise BadMessage(f"{where}addresses: expected 1 to 8 IP addresses")
-    checked = tuple(address("any", a, f"{where}addresses").address for a in addresses)
-    return StoreAt(fields.name(raw, "name", where), checked, port)
+    checked = tuple(parse_address("any", a, f"{where}addresses").address for a in addresses)
+    return StoreEndpoint(fields.get_name(raw, "name", where), checked, port)
 
 
-def _troubles(raw: Mapping[str, Any], field: str) -> tuple[Trouble, ...]:
-    return tuple(_trouble(t, f"{field}[{i}]") for i, t in enumerate(fields.objects(raw, field)))
+def _get_faults(raw: Mapping[str, Any], field: str) -> tuple[InterfaceFault, ...]:
+    return tuple(_parse_fault(t, f"{field}[{i}]") for i, t in enumerate(fields.get_objects(raw, field)))
 
 
-def _trouble(raw: Mapping[str, Any], where: str) -> Trouble:
-    fault, unheard = raw.get("fault"), fields.listed(raw, "unheard")
-    if not isinstance(fault, str) or fault not in Fault.__members__:
-        raise BadMessage(f"{where}.fault: {fields.shown(fault)} is none of {', '.join(Fault.__members__)}")
-    names = tuple(fields.name({"name": name}, "name", f"{where}.unheard.") for name in unheard)
-    interface = fields.text(raw, "interface")
-    return Trouble(interface, Fault[fault], fields.text(raw, "text"), names, raw.get("gateway") is True)
+def _parse_fault(raw: Mapping[str, Any], where: str) -> InterfaceFault:
+    fault, unreachable = raw.get("fault"), fields.get_list(raw, "unheard")
+    if not isinstance(fault, str) or fault not in FaultLevel.__members__:
+        raise BadMessage(f"{where}.fault: {fields.safe_repr(fault)} is none of {', '.join(FaultLevel.__members__)}")
+    names = tuple(fields.get_name({"name": name}, "name", f"{where}.unheard.") for name in unreachable)
+    interface = fields.get_text(raw, "interface")
+    return InterfaceFault(interface, FaultLevel[fault], fields.get_text(raw, "text"), names, raw.get("gateway") is True)
 
 
-_REQUESTS: Mapping[str, type[Request]] = {
+_REQUEST_TYPES: Mapping[str, type[Request]] = {
     kind.__name__.lower(): kind
     for kind in (
         Hello, Gate, Stores, Plan, Networks, Standby, Permit, Release, Status, Alive, Swear, Forswear, Told, Noted,
         Serving, GoesAlone,
     )
 }  # fmt: skip
-_READ: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
-    "group": fields.name, "epoch": fields.number, "serial": fields.number, "cause": fields.text, "pid": fields.number,
-    "cgroup": _cgroup, "networks": _troubles, "addresses": _addresses, "stores": _stores, "level": fields.number,
-    "groups": _standbys, "ready": _flag, "alone": _flag,
+_FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
+    "group": fields.get_name, "epoch": fields.get_number, "serial": fields.get_number, "cause": fields.get_text, "pid": fields.get_number,
+    "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores, "level": fields.get_number,
+    "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
 }  # fmt: skip
 """How each field of a request is read. One with a default may be missing: an older agent does not say it."""

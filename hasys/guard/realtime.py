@@ -17,16 +17,16 @@ PRIORITY = 40
 
 def harden() -> list[str]:
     """Do all of it; returns one line for each thing that was not allowed. Call once, when everything is imported."""
-    missing = []
-    for step in (_lock_memory, _priority, _no_oom):
+    failures = []
+    for step in (_lock_memory, _set_priority, _disable_oom_kill):
         try:
             step()
         except OSError as e:
-            missing.append(f"{step.__doc__}: {e.strerror}")
+            failures.append(f"{step.__doc__}: {e.strerror}")
     gc.collect()
     gc.freeze()
     gc.disable()
-    return missing
+    return failures
 
 
 def _lock_memory() -> None:
@@ -34,11 +34,11 @@ def _lock_memory() -> None:
     memory.lock()
 
 
-def _priority() -> None:
+def _set_priority() -> None:
     """no real-time priority"""
     os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(PRIORITY))
 
 
-def _no_oom() -> None:
+def _disable_oom_kill() -> None:
     """not exempt from the out-of-memory killer"""
     Path("/proc/self/oom_score_adj").write_text("-1000")

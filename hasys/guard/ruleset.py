@@ -37,53 +37,54 @@ class Permission(StrEnum):
     ANNOUNCE = "announced"
 
 
-_MUTED4 = "{0} @gated4 {0} != @live4 {0} != @served4"
-_MUTED6 = "{0} @gated6 {0} != @live6 {0} != @served6"
-_QUIET4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
-_QUIET6 = "{0} @gated6 {0} != @live6 {0} != @announced6"
+_BLOCKED4 = "{0} @gated4 {0} != @live4 {0} != @served4"
+_BLOCKED6 = "{0} @gated6 {0} != @live6 {0} != @served6"
+_UNANNOUNCED4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
+_UNANNOUNCED6 = "{0} @gated6 {0} != @live6 {0} != @announced6"
 _SADDR6, _DADDR6, _TARGET6 = "@nh,64,128", "@nh,192,128", "@th,64,128"
-_NEIGHBOURS = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
+_NEIGHBOR_DISCOVERY = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
 """Neighbour discovery runs over IP, so a node that only announces an address must receive and send these messages."""
 
 _IPV6_CHAINS = {
-    "neighbours_in": (f"{_DADDR6} @announced6 {_NEIGHBOURS} return", "drop"),
-    "neighbours_out": (f"{_SADDR6} @announced6 {_NEIGHBOURS} return", "drop"),
-    "ipv6_named_in": (_MUTED6.format(_DADDR6) + " jump neighbours_in",),
-    "ipv6_named_out": (_MUTED6.format(_SADDR6) + " jump neighbours_out",),
-    "ipv6_other_in": (_MUTED6.format(_DADDR6) + " fib daddr type local jump neighbours_in",),
-    "ipv6_other_out": (_MUTED6.format(_SADDR6) + " fib saddr type local jump neighbours_out",),
-    "ipv6_loopback": (_MUTED6.format(_DADDR6) + " drop", _MUTED6.format(_SADDR6) + " drop"),
-    "ipv6_target": (_QUIET6.format(_TARGET6) + " drop",),
+    "neighbours_in": (f"{_DADDR6} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
+    "neighbours_out": (f"{_SADDR6} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
+    "ipv6_named_in": (_BLOCKED6.format(_DADDR6) + " jump neighbours_in",),
+    "ipv6_named_out": (_BLOCKED6.format(_SADDR6) + " jump neighbours_out",),
+    "ipv6_other_in": (_BLOCKED6.format(_DADDR6) + " fib daddr type local jump neighbours_in",),
+    "ipv6_other_out": (_BLOCKED6.format(_SADDR6) + " fib saddr type local jump neighbours_out",),
+    "ipv6_loopback": (_BLOCKED6.format(_DADDR6) + " drop", _BLOCKED6.format(_SADDR6) + " drop"),
+    "ipv6_target": (_UNANNOUNCED6.format(_TARGET6) + " drop",),
 }
 """The rules that look up IPv6 addresses. No protocol match may precede a lookup in the same rule: nft would then list
 the raw offset as ``ip6 daddr``, refuse that line when it loads a saved ruleset, and so refuse the whole firewall."""
 
-_NAMED_IN = (
-    _MUTED4.format("ip daddr") + " drop",
-    _QUIET4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # an announcement of the Active asks for itself
+_CARRIER_IN = (
+    _BLOCKED4.format("ip daddr") + " drop",
+    _UNANNOUNCED4.format("arp daddr ip")
+    + " arp saddr ip != @gated4 drop",  # an announcement of the Active asks for itself
     "meta protocol ip6 jump ipv6_named_in",
     "icmpv6 type nd-neighbor-solicit jump ipv6_target",
 )
-_NAMED_OUT = (
-    _MUTED4.format("ip saddr") + " drop",
-    _QUIET4.format("arp saddr ip") + " drop",
+_CARRIER_OUT = (
+    _BLOCKED4.format("ip saddr") + " drop",
+    _UNANNOUNCED4.format("arp saddr ip") + " drop",
     "meta protocol ip6 jump ipv6_named_out",
     "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _OTHER_IN = (
-    _MUTED4.format("ip daddr") + " fib daddr type local drop",
-    _QUIET4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",
+    _BLOCKED4.format("ip daddr") + " fib daddr type local drop",
+    _UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",
     "meta protocol ip6 jump ipv6_other_in",
 )
 _OTHER_OUT = (
-    _MUTED4.format("ip saddr") + " fib saddr type local drop",
-    _QUIET4.format("arp saddr ip") + " drop",
+    _BLOCKED4.format("ip saddr") + " fib saddr type local drop",
+    _UNANNOUNCED4.format("arp saddr ip") + " drop",
     "meta protocol ip6 jump ipv6_other_out",
     "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _LO_IN = (
-    _MUTED4.format("ip daddr") + " drop",
-    _MUTED4.format("ip saddr") + " drop",
+    _BLOCKED4.format("ip daddr") + " drop",
+    _BLOCKED4.format("ip saddr") + " drop",
     "meta protocol ip6 jump ipv6_loopback",
 )
 
@@ -97,7 +98,7 @@ def table_name(instance: str) -> str:
     return "hasys_" + instance.replace("-", "_")
 
 
-def element(address: str) -> str:
+def format_element(address: str) -> str:
     """How a set spells the address."""
     ip = ipaddress.ip_address(address)
     return str(ip) if ip.version == 4 else f"0x{int(ip):032x}"
@@ -111,11 +112,11 @@ def live_set(address: str) -> str:
     return permitted_set(Permission.ALL, address)
 
 
-def gated_set(address: str) -> str:
+def filtered_set(address: str) -> str:
     return "gated6" if ":" in address else "gated4"
 
 
-def base(table: str) -> str:
+def base_commands(table: str) -> str:
     """The table with its sets and the chain on lo; harmless when they are there already."""
     t = f"netdev {table}"
     return "\n".join((
@@ -126,17 +127,17 @@ def base(table: str) -> str:
         *(f"add set {t} {permission}6 {{ typeof {_TARGET6}; flags timeout; }}" for permission in Permission),
         f"add set {t} held {{ type mark; flags timeout; }}",
         *(_regular_chain(table, name, rules) for name, rules in _IPV6_CHAINS.items()),
-        _chain(table, "lo_in", "lo", "ingress", _LO_IN),
+        _base_chain(table, "lo_in", "lo", "ingress", _LO_IN),
     ))  # fmt: skip
 
 
-def interface_chains(table: str, interface: str, *, named: bool) -> str:
+def interface_chains(table: str, interface: str, *, carries_addresses: bool) -> str:
     """Both chains of an interface, their rules replaced in the same transaction."""
     name = chain_suffix(interface)
-    ingress, egress = (_NAMED_IN, _NAMED_OUT) if named else (_OTHER_IN, _OTHER_OUT)
+    ingress, egress = (_CARRIER_IN, _CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
     return "\n".join((
-        _chain(table, f"in_{name}", interface, "ingress", ingress),
-        _chain(table, f"out_{name}", interface, "egress", egress),
+        _base_chain(table, f"in_{name}", interface, "ingress", ingress),
+        _base_chain(table, f"out_{name}", interface, "egress", egress),
     ))  # fmt: skip
 
 
@@ -155,41 +156,41 @@ def chain_suffixes(listing: str) -> set[str]:
     return set(re.findall(r"^\s*chain in_(\S+) \{", listing, re.MULTILINE))
 
 
-def gate(table: str, addresses: Iterable[str]) -> list[str]:
+def filter_commands(table: str, addresses: Iterable[str]) -> list[str]:
     """Put addresses behind the gate."""
-    return [f"add element netdev {table} {gated_set(a)} {{ {element(a)} }}" for a in addresses]
+    return [f"add element netdev {table} {filtered_set(a)} {{ {format_element(a)} }}" for a in addresses]
 
 
 @functools.lru_cache(maxsize=4096)
-def key(address: str) -> bytes:
+def address_key(address: str) -> bytes:
     """The address as the kernel stores it in a set."""
     return ipaddress.ip_address(address).packed
 
 
-def mark(group: str) -> int:
+def group_mark(group: str) -> int:
     """The element of the set ``held`` that stands for a group: present while the kernel carries its lease."""
     return zlib.crc32(group.encode()) or 1
 
 
-FUSE = 0
+FUSE_MARK = 0
 """The element of the set ``held`` that no group has: see :mod:`hasys.guard.gate`."""
 
 
-def elements(listing: str) -> dict[str, int | None]:
+def parse_elements(listing: str) -> dict[str, int | None]:
     """What a listed set holds: address, or a group's mark in hex -> milliseconds until it expires, None = never."""
     start = listing.find("elements = {")
-    found: dict[str, int | None] = {}
+    result: dict[str, int | None] = {}
     for text, expires in _ELEMENT.findall(listing[start:] if start >= 0 else ""):
         name = str(ipaddress.IPv6Address(int(text, 16))) if len(text) == 34 and text[1] == "x" else text
-        found[name] = _milliseconds(expires) if expires else None
-    return found
+        result[name] = _parse_milliseconds(expires) if expires else None
+    return result
 
 
-def _milliseconds(text: str) -> int:
+def _parse_milliseconds(text: str) -> int:
     return sum(int(n) * _UNITS_MS[unit] for n, unit in _DURATION.findall(text))
 
 
-def _chain(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
+def _base_chain(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
     # Before everything else on the way in, after everything else on the way out.
     priority = -500 if hook == "ingress" else 500
     t = f"netdev {table} {name}"

@@ -16,108 +16,111 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 
 from hasys.config import NodeConfig
 from hasys.guard import realtime
-from hasys.guard.elements import Elements
-from hasys.guard.fence import Fencing, LinuxMachine
-from hasys.guard.gate import Gate, GateFailed
-from hasys.guard.nft import Nft, NftError, NftMissing
-from hasys.guard.plan import Book, Damaged, PlanFile
+from hasys.guard.elements import NftElements
+from hasys.guard.fence import FenceJob, LinuxMachine
+from hasys.guard.gate import AddressFilter, FilterError
+from hasys.guard.nft import Nft, NftError, NftUnavailable
+from hasys.guard.plan import PersistentState, StateFile, StateFileCorrupt
 from hasys.guard.ruleset import table_name
-from hasys.netlink import Route
+from hasys.netlink import RouteNetlink
 
 READY, BACK = "ready", "back"
 """What this process says when it stands, and what it is told when a guard is back."""
-BUDGETS = 2
+LEAD_BUDGETS = 2
 """Fence budgets before the end of a lease at which it acts: one is for a guard that comes at the last moment."""
-LOOK, SOON = 0.5, 0.01
+MAX_INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS = 0.5, 0.01
 """Seconds between two looks, at most; and while a lease is about to end under a living guard."""
-ORPHANED = 60.0
+ORPHAN_SECONDS = 60.0
 """Seconds for which it goes on when whoever started it has died."""
-LONGEST = 5.0
+FENCE_TIMEOUT_SECONDS = 5.0
 """Seconds for a fence: what is left then, such as a disk that hangs, is the next guard's."""
-_NEVER = float("-inf")
+_DISTANT_PAST = float("-inf")
 
 
-class StandIn:
-    """``load``: what the guard has planned; ``ends``: until when the kernel carries each of these groups; ``lock``: the
+class RestartWatchdog:
+    """``load``: what the guard has planned; ``lease_ends``: until when the kernel carries each of these groups; ``lock``: the
     guard's, true while it is ours."""
 
     def __init__(
         self,
-        load: Callable[[], Book],
-        ends: Callable[[Book], Mapping[str, float]],
+        load: Callable[[], PersistentState],
+        lease_ends: Callable[[PersistentState], Mapping[str, float]],
         lock: Callable[[], AbstractContextManager[bool]],
         machine: LinuxMachine,
-        budget: float,
+        fence_budget: float,
         clock: Callable[[], float] = time.monotonic,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
-        self._load, self._ends, self._lock, self._machine = load, ends, lock, machine
-        self._spare, self._clock, self._sleep = BUDGETS * budget, clock, sleep
-        self._ended: set[tuple[str, int]] = set()
+        self._load, self._lease_ends, self._lock, self._machine = load, lease_ends, lock, machine
+        self._lead, self._clock, self._sleep = LEAD_BUDGETS * fence_budget, clock, sleep
+        self._fenced: set[tuple[str, int]] = set()
 
-    def look(self) -> float:
+    def check(self) -> float:
         """Fence what is about to lose its right, if no guard is there; returns seconds until the next look."""
-        left = self._left()
-        if left > 0:
-            return min(left, LOOK)
-        with self._lock() as ours:
-            if ours and self._left() <= 0:  # a guard may have come and gone
+        remaining = self._time_left()
+        if remaining > 0:
+            return min(remaining, MAX_INTERVAL_SECONDS)
+        with self._lock() as locked:
+            if locked and self._time_left() <= 0:  # a guard may have come and gone
                 self._fence()
-        return SOON
+        return URGENT_INTERVAL_SECONDS
 
-    def _open(self, book: Book) -> list[str]:
-        return [group for group in book.held if (group, book.plans[group].plan.epoch) not in self._ended]
+    def _unfenced_groups(self, persistent: PersistentState) -> list[str]:
+        return [group for group in persistent.held if (group, persistent.plans[group].plan.epoch) not in self._fenced]
 
-    def _left(self) -> float:
+    def _time_left(self) -> float:
         """Seconds until it must act."""
-        book = self._load()
-        ends, now = self._ends(book), self._clock()
-        return min((ends.get(group, _NEVER) - self._spare - now for group in self._open(book)), default=LOOK)
+        persistent = self._load()
+        lease_ends, now = self._lease_ends(persistent), self._clock()
+        return min(
+            (lease_ends.get(group, _DISTANT_PAST) - self._lead - now for group in self._unfenced_groups(persistent)),
+            default=MAX_INTERVAL_SECONDS,
+        )
 
     def _fence(self) -> None:
         """All of the node: its groups lose their right by the same silence."""
-        book, began = self._load(), self._clock()
-        groups = tuple(book.plans[group] for group in self._open(book))
-        job = Fencing(groups, book.agent, "no guard is back", began, _muted, self._machine)
-        while not job.step(self._clock) and self._clock() < began + LONGEST:
-            self._sleep(job.pause)
-        self._ended |= {(stored.plan.group, stored.plan.epoch) for stored in groups}
+        persistent, started = self._load(), self._clock()
+        groups = tuple(persistent.plans[group] for group in self._unfenced_groups(persistent))
+        job = FenceJob(groups, persistent.agent, "no guard is back", started, _leave_to_kernel, self._machine)
+        while not job.step(self._clock) and self._clock() < started + FENCE_TIMEOUT_SECONDS:
+            self._sleep(job.retry_delay)
+        self._fenced |= {(stored.plan.group, stored.plan.epoch) for stored in groups}
 
 
-def _muted(groups: Iterable[str]) -> None:
+def _leave_to_kernel(groups: Iterable[str]) -> None:
     """The kernel does, at the end of the lease."""
 
 
 def run(config: NodeConfig) -> None:
     """Say that it stands, and go on until standard input says that a guard is back."""
-    standing = _of(config)
-    _look(standing)
+    watchdog = _create_watchdog(config)
+    _check(watchdog)
     realtime.harden()
     print(READY, flush=True)  # noqa: T201
-    while not select.select([sys.stdin], [], [], _look(standing))[0]:
+    while not select.select([sys.stdin], [], [], _check(watchdog))[0]:
         pass
     if sys.stdin.readline().strip() != BACK:
-        end = time.monotonic() + ORPHANED
-        while time.monotonic() < end:
-            time.sleep(_look(standing))
+        deadline = time.monotonic() + ORPHAN_SECONDS
+        while time.monotonic() < deadline:
+            time.sleep(_check(watchdog))
 
 
-def _look(standing: StandIn) -> float:
+def _check(watchdog: RestartWatchdog) -> float:
     try:
-        return standing.look()
-    except (Damaged, GateFailed, OSError):  # the next guard gives up everything then
-        return LOOK
+        return watchdog.check()
+    except (StateFileCorrupt, FilterError, OSError):  # the next guard gives up everything then
+        return MAX_INTERVAL_SECONDS
 
 
-def _of(config: NodeConfig) -> StandIn:
-    file, gate = PlanFile(config.run_dir), None
-    with suppress(NftMissing, NftError, OSError):  # the next guard gives up everything then
+def _create_watchdog(config: NodeConfig) -> RestartWatchdog:
+    state_file, address_filter = StateFile(config.run_dir), None
+    with suppress(NftUnavailable, NftError, OSError):  # the next guard gives up everything then
         table = table_name(config.instance)
-        gate = Gate(Nft(), Elements(table), table, time.monotonic)
+        address_filter = AddressFilter(Nft(), NftElements(table), table, time.monotonic)
 
-    def ends(book: Book) -> Mapping[str, float]:
-        held = {group: [a.address for a in book.plans[group].addresses] for group in book.held}
-        return gate.adopt(held) if gate is not None else {}
+    def lease_ends(persistent: PersistentState) -> Mapping[str, float]:
+        held = {group: [a.address for a in persistent.plans[group].addresses] for group in persistent.held}
+        return address_filter.adopt(held) if address_filter is not None else {}
 
     @contextmanager
     def lock() -> Iterator[bool]:
@@ -131,5 +134,5 @@ def _of(config: NodeConfig) -> StandIn:
         finally:
             os.close(descriptor)
 
-    budget = config.seed_timing().fence_budget
-    return StandIn(file.load, ends, lock, LinuxMachine(Route(), config.name), budget)
+    fence_budget = config.seed_timing().fence_budget
+    return RestartWatchdog(state_file.load, lease_ends, lock, LinuxMachine(RouteNetlink(), config.name), fence_budget)

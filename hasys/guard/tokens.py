@@ -13,14 +13,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from hasys.guard.fields import is_number
-from hasys.guard.ledger import Ledger
-from hasys.guard.loop import Loop
-from hasys.guard.worker import Writer
-from hasys.lease.effects import TokenDropped, TokenTaken
-from hasys.lease.keeping import Keeper
+from hasys.guard.ledger import GuardState
+from hasys.guard.loop import EventLoop
+from hasys.guard.worker import FileWriter
+from hasys.lease.effects import TokenAcquired, TokenDropped
+from hasys.lease.keeping import LeaseHolder
 from hasys.model.errors import Refused
 
-AGAIN = 1.0
+RETRY_SECONDS = 1.0
 """Seconds between attempts to write what could not be written."""
 
 
@@ -28,10 +28,10 @@ def load(path: Path) -> dict[str, int]:
     """What was kept, by group its epoch. Raises :class:`Refused` when it cannot be read: then nobody can say whether
     this node may start alone."""
     try:
-        found = dict(json.loads(path.read_bytes()).items())
-        if not all(is_number(epoch) for epoch in found.values()):
+        tokens = dict(json.loads(path.read_bytes()).items())
+        if not all(is_number(epoch) for epoch in tokens.values()):
             raise ValueError("an epoch that nobody counts to")
-        return found
+        return tokens
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, RecursionError) as e:
@@ -40,51 +40,58 @@ def load(path: Path) -> dict[str, int]:
         ) from None
 
 
-class Tokens:
-    """One per guard, in its thread. ``gone`` is called when a token is: every store should hear it at once."""
+class TokenStore:
+    """One per guard, in its thread. ``on_removed`` is called when a token is: every store should hear it at once."""
 
-    def __init__(self, ledger: Ledger, keeper: Keeper, disk: Writer, loop: Loop, gone: Callable[[], None]) -> None:
-        self._ledger, self._keeper, self._disk, self._loop, self._gone = ledger, keeper, disk, loop, gone
-        self._wanted = dict(keeper.tokens())
+    def __init__(
+        self,
+        state: GuardState,
+        holder: LeaseHolder,
+        writer: FileWriter,
+        loop: EventLoop,
+        on_removed: Callable[[], None],
+    ) -> None:
+        self._state, self._holder, self._writer, self._loop, self._on_removed = state, holder, writer, loop, on_removed
+        self._desired = dict(holder.tokens())
 
     def start(self) -> None:
         """What an earlier guard kept in one place, it may not have kept in the other."""
-        book = self._ledger.book
-        if dict(book.tokens) != self._wanted:
-            self._ledger.remember(replace(book, tokens=dict(self._wanted)))
+        persistent = self._state.persistent
+        if dict(persistent.tokens) != self._desired:
+            self._state.save_or_raise(replace(persistent, tokens=dict(self._desired)))
         self._write(lambda: None)
 
-    def taken(self, effect: TokenTaken) -> bool:
+    def add(self, effect: TokenAcquired) -> bool:
         """In the book; False when that cannot be stored."""
-        book = self._ledger.book
-        self._wanted[effect.group] = effect.epoch
-        if not self._ledger.save(replace(book, tokens={**book.tokens, effect.group: effect.epoch})):
+        persistent = self._state.persistent
+        self._desired[effect.group] = effect.epoch
+        if not self._state.save(replace(persistent, tokens={**persistent.tokens, effect.group: effect.epoch})):
             return False
         self._write(lambda: None)
         return True
 
-    def dropped(self, effect: TokenDropped) -> None:
+    def remove(self, effect: TokenDropped) -> None:
         """Off the disk, then out of the book, then said."""
-        if self._wanted.get(effect.group) == effect.epoch:
-            del self._wanted[effect.group]
-        self._write(lambda: self._forget(effect))
+        if self._desired.get(effect.group) == effect.epoch:
+            del self._desired[effect.group]
+        self._write(lambda: self._finish_removal(effect))
 
-    def _forget(self, effect: TokenDropped) -> None:
-        book = self._ledger.book
-        if book.tokens.get(effect.group) == effect.epoch:
-            left = {group: epoch for group, epoch in book.tokens.items() if group != effect.group}
-            if not self._ledger.save(replace(book, tokens=left)):
-                self._loop.at(self._loop.now() + AGAIN, lambda: self._forget(effect))
+    def _finish_removal(self, effect: TokenDropped) -> None:
+        persistent = self._state.persistent
+        if persistent.tokens.get(effect.group) == effect.epoch:
+            remaining = {group: epoch for group, epoch in persistent.tokens.items() if group != effect.group}
+            if not self._state.save(replace(persistent, tokens=remaining)):
+                self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self._finish_removal(effect))
                 return
-        self._keeper.token_gone(effect.group, effect.epoch, self._loop.now())
-        self._gone()
+        self._holder.on_token_removed(effect.group, effect.epoch, self._loop.now())
+        self._on_removed()
 
-    def _write(self, then: Callable[[], None]) -> None:
-        def done(error: OSError | None) -> None:
-            self._ledger.troubles["tokens"] = "" if error is None else f"tokens cannot be stored: {error.strerror}"
+    def _write(self, on_written: Callable[[], None]) -> None:
+        def on_result(error: OSError | None) -> None:
+            self._state.problems["tokens"] = "" if error is None else f"tokens cannot be stored: {error.strerror}"
             if error is None:
-                then()
+                on_written()
             else:
-                self._loop.at(self._loop.now() + AGAIN, lambda: self._write(then))
+                self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self._write(on_written))
 
-        self._disk.put(dict(self._wanted), done)
+        self._writer.submit(dict(self._desired), on_result)

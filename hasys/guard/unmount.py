@@ -13,11 +13,11 @@ from contextlib import suppress
 
 from hasys.disks import users
 from hasys.disks.device import Disk, disk_at
-from hasys.disks.kernel import let_go_of
-from hasys.disks.letting_go import ASK, KILL, End
-from hasys.disks.users import Sought, User
+from hasys.disks.kernel import release_disk
+from hasys.disks.letting_go import KILL, UNMOUNT_ONLY, ReleaseResult
+from hasys.disks.users import HolderCriteria, HolderProcess
 
-GONE = 1.0
+KILL_WAIT_SECONDS = 1.0
 """Seconds in which who was killed should have closed it."""
 
 
@@ -30,36 +30,36 @@ def main() -> int:
     parser.add_argument("--seq", default=0, type=int, help="the kernel's serial number of that disk")
     parser.add_argument("--opened", action="store_true", help="also end who has only the device itself open")
     parser.add_argument("--kill", action="store_true", help="kill the processes that use it")
-    given = parser.parse_args()
-    disk = Disk(given.device, given.number, given.seq) if given.number else disk_at(given.device)
-    end, blocker = let_go_of(disk, given.point, KILL if given.kill else ASK)
-    if end is End.FREE and given.opened:
-        blocker = _opened(disk, kill=given.kill)
+    args = parser.parse_args()
+    disk = Disk(args.device, args.number, args.seq) if args.number else disk_at(args.device)
+    result, blocker = release_disk(disk, args.point, KILL if args.kill else UNMOUNT_ONLY)
+    if result is ReleaseResult.FREE and args.opened:
+        blocker = _clear_raw_holders(disk, kill=args.kill)
     if blocker:
         sys.stdout.write(f"{blocker}\n")
     return 1 if blocker else 0
 
 
-def _opened(disk: Disk, *, kill: bool) -> str:
+def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
     """Who has the device itself open: that is no claim, and DRBD does not step back for it. What has other disks open
     too looks after all of them, as multipathd does, and is not killed."""
-    sought, spared = Sought(raw=frozenset({disk.now})), users.spared()
-    over = time.monotonic() + (GONE if kill else 0.0)
-    while found := [user for user in users.users(sought) if user.pid not in spared]:
-        keepers = [user for user in found if _has_others(user, disk.now)]
-        if time.monotonic() >= over or len(keepers) == len(found):
-            mend = f": tell {keepers[0].name} to leave {disk.path} alone" if keepers else ""
-            return ", ".join(map(str, found)) + mend
-        for user in found:
-            if user not in keepers:
-                users.kill(user, sought)
+    criteria, protected = HolderCriteria(raw_devices=frozenset({disk.current_number})), users.protected_pids()
+    deadline = time.monotonic() + (KILL_WAIT_SECONDS if kill else 0.0)
+    while holders := [process for process in users.find_holders(criteria) if process.pid not in protected]:
+        multi_disk_holders = [process for process in holders if _holds_other_disks(process, disk.current_number)]
+        if time.monotonic() >= deadline or len(multi_disk_holders) == len(holders):
+            advice = f": tell {multi_disk_holders[0].name} to leave {disk.path} alone" if multi_disk_holders else ""
+            return ", ".join(map(str, holders)) + advice
+        for process in holders:
+            if process not in multi_disk_holders:
+                users.kill(process, criteria)
         time.sleep(0.01)
     return ""
 
 
-def _has_others(user: User, number: str) -> bool:
+def _holds_other_disks(process: HolderProcess, number: str) -> bool:
     with suppress(OSError):  # it ended meanwhile
-        return any(file.raw not in ("", number) for file in users.opened(user.pid))
+        return any(file.raw_device not in ("", number) for file in users.open_files(process.pid))
     return False
 
 

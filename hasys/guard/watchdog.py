@@ -21,62 +21,62 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.config import Watchdog
-from hasys.guard.loop import Loop
-from hasys.procfs import text
+from hasys.config import WatchdogConfig
+from hasys.guard.loop import EventLoop
+from hasys.procfs import read_value
 
-TURN = 0.5
+IDLE_PET_SECONDS = 0.5
 """Seconds between pets while nothing is held."""
-OPEN_AGAIN = 10.0
+ARM_RETRY_SECONDS = 10.0
 """Seconds between attempts to arm one that could not be armed."""
-LOADING = 10.0
+MODPROBE_TIMEOUT_SECONDS = 10.0
 """Seconds that its driver may take to load."""
 _GETSUPPORT, _SETTIMEOUT, _GETTIMEOUT = 0x80285700, 0xC0045706, 0x80045707
 _MAGICCLOSE = 0x0100
 _INFO = struct.Struct("II32s")
 
 
-class LinuxDevice:
+class WatchdogDevice:
     """``/dev/watchdog``: armed from its opening on, and when this process dies too. Calls may raise ``OSError``."""
 
-    def __init__(self, settings: Watchdog, left: int | None = None, *, held: bool = False) -> None:
-        """``left``: the descriptor of an earlier guard. While something is ``held`` its timeout stays what it is."""
-        if left is not None and os.fstat(left).st_rdev != os.stat(settings.device).st_rdev:
-            _disarm(left)  # node.yaml names another one by now
-            left = None
-        self._fd = os.open(settings.device, os.O_WRONLY | os.O_CLOEXEC) if left is None else left
+    def __init__(self, settings: WatchdogConfig, inherited_fd: int | None = None, *, held: bool = False) -> None:
+        """``inherited_fd``: the descriptor of an earlier guard. While something is ``held`` its timeout stays what it is."""
+        if inherited_fd is not None and os.fstat(inherited_fd).st_rdev != os.stat(settings.device).st_rdev:
+            _disarm(inherited_fd)  # node.yaml names another one by now
+            inherited_fd = None
+        self._fd = os.open(settings.device, os.O_WRONLY | os.O_CLOEXEC) if inherited_fd is None else inherited_fd
         try:
-            self.timeout = self._timeout(None if left is not None and held else settings.timeout)
+            self.timeout = self._negotiate_timeout(None if inherited_fd is not None and held else settings.timeout)
             """Seconds, as the driver granted it."""
             options, _, name = _INFO.unpack(fcntl.ioctl(self._fd, _GETSUPPORT, bytes(_INFO.size)))
-            self.stoppable = told(settings.device, "nowayout") != 1
+            self.stoppable = read_sysfs_value(settings.device, "nowayout") != 1
             """An orderly end can disarm it."""
             ipmi = name.rstrip(b"\0") == b"IPMI"
             if self.stoppable and not options & _MAGICCLOSE and not ipmi:
-                why = "its driver switches it off when the guard dies (no magic close): load it with nowayout=1"
-                raise OSError(errno.EOPNOTSUPP, why)
-            if ipmi and left is None:
+                reason = "its driver switches it off when the guard dies (no magic close): load it with nowayout=1"
+                raise OSError(errno.EOPNOTSUPP, reason)
+            if ipmi and inherited_fd is None:
                 self.pet()  # it starts with the first pet; and it has the magic close, though it does not say so
         except OSError:
             self.disarm()
             raise
 
-    def _timeout(self, wanted: int | None) -> float:
+    def _negotiate_timeout(self, desired: int | None) -> float:
         """Seconds. Setting them pets as well, and not every driver can, nor grants what it is asked for."""
-        found = 0
+        current = 0
         with suppress(OSError):  # it does not know its timeout before one is set
-            found = self._ask(_GETTIMEOUT, 0)
-        if wanted is None or found == wanted:
-            return float(found)
+            current = self._ioctl(_GETTIMEOUT, 0)
+        if desired is None or current == desired:
+            return float(current)
         try:
-            return float(self._ask(_SETTIMEOUT, wanted))
+            return float(self._ioctl(_SETTIMEOUT, desired))
         except OSError as e:
-            if not found:
-                why = "its driver tells no timeout: nobody could know when it has reset this machine"
-                raise OSError(e.errno, why) from None
-            return float(found)
+            if not current:
+                reason = "its driver tells no timeout: nobody could know when it has reset this machine"
+                raise OSError(e.errno, reason) from None
+            return float(current)
 
-    def _ask(self, request: int, value: int) -> int:
+    def _ioctl(self, request: int, value: int) -> int:
         return int(struct.unpack("i", fcntl.ioctl(self._fd, request, struct.pack("i", value)))[0])
 
     def fileno(self) -> int:
@@ -94,13 +94,15 @@ class LinuxDevice:
         _disarm(self._fd)
 
 
-def load_driver(settings: Watchdog) -> None:
+def load_driver(settings: WatchdogConfig) -> None:
     """Load the kernel module that node.yaml names, when there is no device. Before anything is held: it takes time.
 
     By its name: distributions keep these modules from being loaded by what lists modules for the boot."""
     if settings.mode != "off" and settings.driver and not settings.device.exists():
         with suppress(OSError, subprocess.TimeoutExpired):  # then the device is missing, which is told
-            subprocess.run(["modprobe", settings.driver], stdin=subprocess.DEVNULL, timeout=LOADING, check=False)
+            subprocess.run(
+                ["modprobe", settings.driver], stdin=subprocess.DEVNULL, timeout=MODPROBE_TIMEOUT_SECONDS, check=False
+            )
 
 
 def _disarm(descriptor: int) -> None:
@@ -110,35 +112,41 @@ def _disarm(descriptor: int) -> None:
         os.close(descriptor)
 
 
-def told(device: Path, what: str) -> int:
+def read_sysfs_value(device: Path, attribute: str) -> int:
     """What its driver says under /sys; 0: nothing."""
     name = device.name if device.name != "watchdog" else "watchdog0"
-    said = text(f"/sys/class/watchdog/{name}/{what}")
-    return int(said) if said.isdecimal() else 0
+    value = read_value(f"/sys/class/watchdog/{name}/{attribute}")
+    return int(value) if value.isdecimal() else 0
 
 
-class WatchdogKeeper:
-    """Arms the watchdog, pets it, and says how it stands. ``held`` tells whether anything of a group may be here,
-    ``fencing`` whether something is being given up."""
+class WatchdogManager:
+    """Arms the watchdog, pets it, and says how it stands. ``is_holding`` tells whether anything of a group may be here,
+    ``is_fencing`` whether something is being given up."""
 
     def __init__(
         self,
-        settings: Watchdog,
-        loop: Loop,
-        late: float,
-        open: Callable[..., LinuxDevice] = LinuxDevice,
-        left: int | None = None,
+        settings: WatchdogConfig,
+        loop: EventLoop,
+        max_lag: float,
+        open: Callable[..., WatchdogDevice] = WatchdogDevice,
+        inherited_fd: int | None = None,
     ) -> None:
-        """``late``: half a lease, in seconds. ``left``: the open descriptor of an earlier guard."""
-        self.held: Callable[[], bool] = lambda: False
-        self.fencing: Callable[[], bool] = lambda: False
-        self.lost: Callable[[str], None] = lambda why: None
+        """``max_lag``: half a lease, in seconds. ``inherited_fd``: the open descriptor of an earlier guard."""
+        self.is_holding: Callable[[], bool] = lambda: False
+        self.is_fencing: Callable[[], bool] = lambda: False
+        self.on_lost: Callable[[str], None] = lambda reason: None
         """It is required and not there: nothing may be held."""
-        self.skipped = 0
+        self.skipped_pets = 0
         """Pets left out because the guard woke too late."""
-        self._settings, self._loop, self._late, self._open, self._left = settings, loop, late, open, left
-        self._device: LinuxDevice | None = None
-        self.missing = ""
+        self._settings, self._loop, self._max_lag, self._open, self._inherited_fd = (
+            settings,
+            loop,
+            max_lag,
+            open,
+            inherited_fd,
+        )
+        self._device: WatchdogDevice | None = None
+        self.error = ""
         """Why it is not armed though node.yaml asks for it."""
 
     @property
@@ -161,21 +169,21 @@ class WatchdogKeeper:
     @property
     def refusal(self) -> str:
         """Why nothing may be held here; empty: it may."""
-        if self._settings.mode != "required" or not self.missing:
+        if self._settings.mode != "required" or not self.error:
             return ""
-        return f"watchdog required: {self.missing}"
+        return f"watchdog required: {self.error}"
 
     def start(self) -> None:
         """Arm it, or take it up from an earlier guard, and go on from there."""
         if self._settings.mode != "off":
-            self._turn()
-        elif self._left is not None:
+            self._tick()
+        elif self._inherited_fd is not None:
             with suppress(OSError):
-                self._open(self._settings, self._left).disarm()
+                self._open(self._settings, self._inherited_fd).disarm()
 
-    def granted(self) -> None:
+    def on_grant(self) -> None:
         """A fresh grant covers all that is held."""
-        if not self.fencing():
+        if not self.is_fencing():
             self._pet()
 
     def stop(self) -> str:
@@ -183,7 +191,7 @@ class WatchdogKeeper:
         device, self._device = self._device, None
         if device is None:
             return ""
-        if self.held() or self.fencing():
+        if self.is_holding() or self.is_fencing():
             return (
                 "the watchdog stays armed, for something is held: it resets this machine within "
                 f"{device.timeout:g} s unless another guard goes on"
@@ -194,35 +202,37 @@ class WatchdogKeeper:
             return f"the watchdog cannot be disarmed: it resets this machine within {device.timeout:g} s"
         return ""
 
-    def _turn(self) -> None:
+    def _tick(self) -> None:
         if self._device is None:
             self._arm()
-        if not self.held() and not self.fencing():
+        if not self.is_holding() and not self.is_fencing():
             self._pet()
-        pause = TURN if self._device is not None else OPEN_AGAIN
-        self._loop.at(self._loop.now() + pause, self._turn)
+        delay = IDLE_PET_SECONDS if self._device is not None else ARM_RETRY_SECONDS
+        self._loop.call_at(self._loop.now() + delay, self._tick)
 
     def _arm(self) -> None:
-        name, left, self._left = self._settings.device, self._left, None
+        name, inherited_fd, self._inherited_fd = self._settings.device, self._inherited_fd, None
         try:
-            device = self._open(self._settings, left, held=self.held() or self.fencing())
+            device = self._open(self._settings, inherited_fd, held=self.is_holding() or self.is_fencing())
         except OSError as e:
             hint = ": another program has it, 'hasys doctor' names it" if e.errno == errno.EBUSY else ""
-            self._gone(f"{name}: {e.strerror or e}{hint}")
+            self._mark_unavailable(f"{name}: {e.strerror or e}{hint}")
             return
-        least = 4 * self._late
-        if device.timeout < least:
+        min_timeout = 4 * self._max_lag
+        if device.timeout < min_timeout:
             with suppress(OSError):
                 device.disarm()
-            self._gone(f"{name}: its timeout stays {device.timeout:g} s: one of {least:g} s or more is needed")
+            self._mark_unavailable(
+                f"{name}: its timeout stays {device.timeout:g} s: one of {min_timeout:g} s or more is needed"
+            )
             return
-        self._device, self.missing = device, ""
+        self._device, self.error = device, ""
 
     def _pet(self) -> None:
         if self._device is None:
             return
-        if self._loop.lag.last > self._late:
-            self.skipped += 1
+        if self._loop.lag.last > self._max_lag:
+            self.skipped_pets += 1
             return
         try:
             self._device.pet()
@@ -230,9 +240,9 @@ class WatchdogKeeper:
             device, self._device = self._device, None
             with suppress(OSError):
                 device.close()  # else it would be busy for ever
-            self._gone(f"{self._settings.device}: {e.strerror or e}")
+            self._mark_unavailable(f"{self._settings.device}: {e.strerror or e}")
 
-    def _gone(self, why: str) -> None:
-        self.missing = why
+    def _mark_unavailable(self, reason: str) -> None:
+        self.error = reason
         if self.refusal:
-            self.lost(self.refusal)
+            self.on_lost(self.refusal)

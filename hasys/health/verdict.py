@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from hasys.model.farms import seat
+from hasys.model.farms import instance_name
 from hasys.v1 import objects_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class GroupPermit:
     """What the guard says of a group."""
 
     epoch: int
@@ -18,25 +18,25 @@ class Held:
     """It may run here now."""
 
 
-def why_not(name: str, node: str, groups: Mapping[str, pb.Group], held: Mapping[str, Held]) -> str:
+def unhealthy_reason(name: str, node: str, groups: Mapping[str, pb.Group], permits: Mapping[str, GroupPermit]) -> str:
     """Why clients should go elsewhere, for whoever asks: no other names, no messages. Empty: it serves here."""
     group = groups.get(name)
     if group is None or "@" in name:
         return "it is not known here"
     is_farm = group.spec.mode == pb.GroupSpec.Farm
-    own = groups.get(seat(name, node)) if is_farm else group
-    known = held.get(own.metadata.name) if own is not None else None
-    if own is None or (known is None and own.status.assignment.node != node):
+    local = groups.get(instance_name(name, node)) if is_farm else group
+    permit = permits.get(local.metadata.name) if local is not None else None
+    if local is None or (permit is None and local.status.assignment.node != node):
         return "it does not run here"
-    if known is None or not known.permitted:
+    if permit is None or not permit.permitted:
         return "this node may not serve it now"
-    a = own.status.assignment
-    if known.epoch > a.epoch:
+    assignment = local.status.assignment
+    if permit.epoch > assignment.epoch:
         return ""  # by an operator's word while there is no majority: the store does not know it yet
-    if a.node != node or known.epoch < a.epoch:
+    if assignment.node != node or permit.epoch < assignment.epoch:
         return "it does not run here"
-    if own.status.phase not in ("Running", "Degraded"):
-        return f"it is {own.status.phase or 'Stopped'}"
+    if local.status.phase not in ("Running", "Degraded"):
+        return f"it is {local.status.phase or 'Stopped'}"
     if is_farm and not int(group.status.farm.shares.get(node, "") or "0", 16):
         return "it gets no new clients here"
     return ""

@@ -8,22 +8,22 @@ from dataclasses import dataclass
 
 from hasys.api.schema import formats
 from hasys.importing import shellvars
-from hasys.importing.result import Imported, label, nodes_of
+from hasys.importing.result import ImportResult, parse_nodes, to_label
 from hasys.importing.shellvars import Assignment
 
-_SECONDS = re.compile(r"\d{1,5}(\.\d{1,3})?")
-_OFF = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
-_INTERVAL = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
-_MISSES = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
-_MEMBERS = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
+_SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
+_DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
+_INTERVAL_NAME = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
+_MISS_COUNT_NAME = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
+_MEMBER_VARIABLES = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
 """Group, this server, and the addresses of both: public, then heartbeat."""
-_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_", "FCONDITION_")
-LONGEST_FAST, LONGEST_DEFAULT = 0.8, 3.0
+_VARIABLE_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_", "FCONDITION_")
+FAST_PROFILE_MAX_SECONDS, DEFAULT_PROFILE_MAX_SECONDS = 0.8, 3.0
 """Seconds of silence until HA_SYS acted, up to which the profile fast, and default, is the nearest one."""
-GATE, EVERY = "failover-condition", "5s"
-SHORTEST = 0.2
+GATE_MONITOR_NAME, DEFAULT_GATE_INTERVAL = "failover-condition", "5s"
+MIN_INTERVAL_SECONDS = 0.2
 """Seconds: the least interval of a monitor."""
-_ELSEWHERE = {
+_HINTS_BY_PREFIX = {
     "HB_GATEWAYIP": "default gateways are watched by themselves, another one by a Monitor 'ping'",
     "HB_SCK": "hasys has ports of its own: 7411 to 7413, see 'hasys doctor'",
     "HM_SCK": "hasys has ports of its own: 7411 to 7413, see 'hasys doctor'",
@@ -38,7 +38,7 @@ _ELSEWHERE = {
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ImportOptions:
     """What the file does not say, from the command line."""
 
     group: str
@@ -48,147 +48,166 @@ class Wanted:
     mount_point: str = ""
 
 
-def translate(text: str, wanted: Wanted) -> Imported:
+def translate(text: str, options: ImportOptions) -> ImportResult:
     """The manifests for these settings. Never raises for a strange file: what is not understood is left and named."""
-    made = Imported()
-    assignments, other = shellvars.read(text)
-    for line in other:
-        made.leave(line, "no assignment")
-    known: dict[str, Assignment] = {}
-    for one in assignments:
-        earlier = known.pop(one.name, None)
+    result = ImportResult()
+    assignments, unparsed = shellvars.parse_assignments(text)
+    for line in unparsed:
+        result.skip(line, "no assignment")
+    settings: dict[str, Assignment] = {}
+    for setting in assignments:
+        earlier = settings.pop(setting.name, None)
         if earlier is not None:  # as in a shell
-            made.leave(f"line {earlier.line}: {one.name}={earlier.value}", f"line {one.line} sets it again")
-        if one.trouble:
-            made.leave(f"line {one.line}: {one.name}", one.trouble)
+            result.skip(f"line {earlier.line}: {setting.name}={earlier.value}", f"line {setting.line} sets it again")
+        if setting.error:
+            result.skip(f"line {setting.line}: {setting.name}", setting.error)
         else:
-            known[one.name] = one
-    gate = _condition(made, known)
-    policy = {"failover": {"gates": [GATE]}} if gate else {}
-    made.add("Group", wanted.group, {"nodes": nodes_of(wanted.nodes), **policy})
+            settings[setting.name] = setting
+    gate = _translate_condition(result, settings)
+    policy = {"failover": {"gates": [GATE_MONITOR_NAME]}} if gate else {}
+    result.add("Group", options.group, {"nodes": parse_nodes(options.nodes), **policy})
     if gate:
-        made.add("Monitor", GATE, gate, wanted.group)
-    _disk(made, known, wanted)
-    _heartbeat(made, known, wanted)
-    _members(made, known, wanted)
-    for name, one in known.items():
-        why = next(
-            (why for beginning, why in _ELSEWHERE.items() if name.startswith(beginning)),
+        result.add("Monitor", GATE_MONITOR_NAME, gate, options.group)
+    _translate_disk(result, settings, options)
+    _translate_heartbeat(result, settings, options)
+    _report_members(result, settings, options)
+    for name, setting in settings.items():
+        hint = next(
+            (hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)),
             "there is no setting like it: 'hasys get -o yaml' shows what there is",
         )
-        made.leave(f"line {one.line}: {name}={one.value}", why)
-    return made
+        result.skip(f"line {setting.line}: {name}={setting.value}", hint)
+    return result
 
 
 def is_settings_file(text: str) -> bool:
     """Return whether the text assigns at least one variable of HA_SYS."""
-    return any(one.name.startswith(_PREFIXES) for one in shellvars.read(text)[0])
+    return any(assignment.name.startswith(_VARIABLE_PREFIXES) for assignment in shellvars.parse_assignments(text)[0])
 
 
-def _disk(made: Imported, known: dict[str, Assignment], wanted: Wanted) -> None:
-    wait = _seconds(made, known, "SHARED_DISK_MANAGEMENT_WAIT_TIME")
-    if wanted.device and wanted.mount_point:
-        spec: dict[str, object] = {"device": wanted.device, "mountPoint": wanted.mount_point}
-        if wait is not None:
-            spec["unmountTimeout"] = wait
-        made.add("SharedDisk", "shared-disk", spec, wanted.group)
-    elif wait is not None:
-        made.leave(
+def _translate_disk(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
+    timeout = _pop_duration(result, settings, "SHARED_DISK_MANAGEMENT_WAIT_TIME")
+    if options.device and options.mount_point:
+        spec: dict[str, object] = {"device": options.device, "mountPoint": options.mount_point}
+        if timeout is not None:
+            spec["unmountTimeout"] = timeout
+        result.add("SharedDisk", "shared-disk", spec, options.group)
+    elif timeout is not None:
+        result.skip(
             "SHARED_DISK_MANAGEMENT_WAIT_TIME",
-            f"name the disk: --device and --mount-point; or set spec.unmountTimeout: {wait} of your SharedDisk",
+            f"name the disk: --device and --mount-point; or set spec.unmountTimeout: {timeout} of your SharedDisk",
         )
 
 
-def _condition(made: Imported, known: dict[str, Assignment]) -> dict[str, object]:
+def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) -> dict[str, object]:
     """The monitor of a script that decides whether a failover may proceed: a gate. Empty: there is none.
 
     HA_SYS says only whether there is one, Y or N: its script has a fixed name, which is not in this file.
     """
-    condition = known.pop("FAILOVER_CONDITION_MANAGEMENT", None)
-    period = _seconds(made, known, "FCONDITION_WTIME")
-    if period is not None and float(period.removesuffix("s")) < SHORTEST:
-        made.leave(f"FCONDITION_WTIME={period}", f"a monitor looks every {SHORTEST:g} s at most; {EVERY} counts")
+    condition = settings.pop("FAILOVER_CONDITION_MANAGEMENT", None)
+    period = _pop_duration(result, settings, "FCONDITION_WTIME")
+    if period is not None and float(period.removesuffix("s")) < MIN_INTERVAL_SECONDS:
+        result.skip(
+            f"FCONDITION_WTIME={period}",
+            f"a monitor looks every {MIN_INTERVAL_SECONDS:g} s at most; {DEFAULT_GATE_INTERVAL} counts",
+        )
         period = None
-    if condition is None or condition.value.lower() in _OFF:
+    if condition is None or condition.value.lower() in _DISABLED_VALUES:
         if period is not None:
-            made.leave("FCONDITION_WTIME", "no failover condition is switched on")
+            result.skip("FCONDITION_WTIME", "no failover condition is switched on")
         return {}
     if not condition.value.startswith("/"):
-        made.leave(
+        result.skip(
             f"line {condition.line}: FAILOVER_CONDITION_MANAGEMENT={condition.value}",
             "name your condition script in a Monitor, and that one in spec.failover.gates of the group:"
-            f" script: {{command: [PATH]}}, on: Standby, interval: {period or EVERY}, failures: 1;"
+            f" script: {{command: [PATH]}}, on: Standby, interval: {period or DEFAULT_GATE_INTERVAL}, failures: 1;"
             " its exit status tells, 0 for yes",
         )
         return {}
-    every = period or EVERY
-    made.note(
-        f"{condition.value}: asked every {every} on each node that does not run the group, not at the failover; it must"
+    interval = period or DEFAULT_GATE_INTERVAL
+    result.note(
+        f"{condition.value}: asked every {interval} on each node that does not run the group, not at the failover; it must"
         " tell there, with exit status 0, that the group may come"
     )
-    return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": every, "failures": 1}
+    return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": interval, "failures": 1}
 
 
-def _members(made: Imported, known: dict[str, Assignment], wanted: Wanted) -> None:
+def _report_members(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
     """Names and addresses of the two servers are what ``hasys init`` asks for."""
-    lines = sorted((known[name] for name in _MEMBERS if name in known), key=lambda one: one.line)
-    if not lines:
+    assignments = sorted(
+        (settings[name] for name in _MEMBER_VARIABLES if name in settings), key=lambda assignment: assignment.line
+    )
+    if not assignments:
         return
-    own, peer = ([_address(made, known, f"HB_TCP{network}{whose}") for network in "GH"] for whose in ("", "1"))
+    own, peer = (
+        [_pop_address(result, settings, f"HB_TCP{network}{suffix}") for network in "GH"] for suffix in ("", "1")
+    )
     if own[0] == own[1] != "ADDRESS" and peer[0] == peer[1]:  # there is no separate heartbeat network
         own, peer = own[:1], peer[:1]
-    group, server = (known.pop(name, None) for name in ("HB_GRPN", "HB_SYSN"))
-    names = [node.partition("=")[0] for node in wanted.nodes]
-    here = label(server.value, "") if server is not None else ""
-    first = here if here in names else names[0]
+    group, server = (settings.pop(name, None) for name in ("HB_GRPN", "HB_SYSN"))
+    names = [node.partition("=")[0] for node in options.nodes]
+    local_name = to_label(server.value, "") if server is not None else ""
+    first = local_name if local_name in names else names[0]
     second = next((name for name in names if name != first), "PEER")
-    cluster = wanted.cluster or (label(group.value, "") if group is not None else "") or "NAME"
-    called = f" ({server.value} is {first} here)" if server is not None and server.value != first else ""
-    made.leave(
-        f"line {', '.join(str(one.line) for one in lines)}: {', '.join(one.name for one in lines)}",
-        f"they make the cluster{called}: hasys init --cluster {cluster} --node {first}={','.join(own)}"
+    cluster = options.cluster or (to_label(group.value, "") if group is not None else "") or "NAME"
+    rename_hint = f" ({server.value} is {first} here)" if server is not None and server.value != first else ""
+    result.skip(
+        f"line {', '.join(str(assignment.line) for assignment in assignments)}: {', '.join(assignment.name for assignment in assignments)}",
+        f"they make the cluster{rename_hint}: hasys init --cluster {cluster} --node {first}={','.join(own)}"
         f" --node {second}={','.join(peer)} --witness w=ADDRESS --out {cluster}",
     )
 
 
-def _address(made: Imported, known: dict[str, Assignment], name: str) -> str:
-    one = known.pop(name, None)
-    if one is None:
+def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: str) -> str:
+    setting = settings.pop(name, None)
+    if setting is None:
         return "ADDRESS"
-    if formats.ip_address(one.value):
-        made.leave(f"line {one.line}: {name}={one.value}", "is no IP address")
+    if formats.check_ip_address(setting.value):
+        result.skip(f"line {setting.line}: {name}={setting.value}", "is no IP address")
         return "ADDRESS"
-    return one.value
+    return setting.value
 
 
-def _heartbeat(made: Imported, known: dict[str, Assignment], wanted: Wanted) -> None:
+def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
     """Interval x misses is the silence after which HA_SYS acted; hasys has profiles for that."""
-    interval = _one(known, _INTERVAL)
-    misses = _one(known, _MISSES)
+    interval = _find_unique_number(settings, _INTERVAL_NAME)
+    misses = _find_unique_number(settings, _MISS_COUNT_NAME)
     if interval is None or misses is None or interval is misses:  # HB_FAIL_TIME might be either
         return  # whatever there is of HB_ is named by the caller
-    silence = float(interval.value) * float(misses.value)
-    profile = "fast" if silence <= LONGEST_FAST else "default" if silence <= LONGEST_DEFAULT else "wan"
-    del known[interval.name], known[misses.name]
-    told = f"{interval.name}={interval.value} x {misses.name}={misses.value} is {silence:g} s: profile {profile}"
-    if wanted.cluster:
-        made.add("Cluster", wanted.cluster, {"profile": profile})
+    detection_time = float(interval.value) * float(misses.value)
+    profile = (
+        "fast"
+        if detection_time <= FAST_PROFILE_MAX_SECONDS
+        else "default"
+        if detection_time <= DEFAULT_PROFILE_MAX_SECONDS
+        else "wan"
+    )
+    del settings[interval.name], settings[misses.name]
+    summary = (
+        f"{interval.name}={interval.value} x {misses.name}={misses.value} is {detection_time:g} s: profile {profile}"
+    )
+    if options.cluster:
+        result.add("Cluster", options.cluster, {"profile": profile})
     else:
-        made.leave(told, "name the cluster to change its profile: --cluster")
+        result.skip(summary, "name the cluster to change its profile: --cluster")
 
 
-def _one(known: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
+def _find_unique_number(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
     """The one setting with such a name and a number above zero; None when there are several or none."""
-    found = [one for name, one in known.items() if pattern.fullmatch(name) and _SECONDS.fullmatch(one.value)]
-    return found[0] if len(found) == 1 and float(found[0].value) > 0 else None
+    matches = [
+        setting
+        for name, setting in settings.items()
+        if pattern.fullmatch(name) and _SECONDS_PATTERN.fullmatch(setting.value)
+    ]
+    return matches[0] if len(matches) == 1 and float(matches[0].value) > 0 else None
 
 
-def _seconds(made: Imported, known: dict[str, Assignment], name: str) -> str | None:
-    """A setting in seconds as a duration, taken out of ``known``."""
-    one = known.pop(name, None)
-    if one is None:
+def _pop_duration(result: ImportResult, settings: dict[str, Assignment], name: str) -> str | None:
+    """A setting in seconds as a duration, taken out of ``settings``."""
+    setting = settings.pop(name, None)
+    if setting is None:
         return None
-    if not _SECONDS.fullmatch(one.value) or float(one.value) > 3600:
-        made.leave(f"line {one.line}: {name}={one.value}", "expected seconds, at most 3600")
+    if not _SECONDS_PATTERN.fullmatch(setting.value) or float(setting.value) > 3600:
+        result.skip(f"line {setting.line}: {name}={setting.value}", "expected seconds, at most 3600")
         return None
-    return f"{one.value}s"
+    return f"{setting.value}s"

@@ -9,38 +9,38 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.formats import label as label_fault
+from hasys.api.schema.formats import check_label as label_fault
 
-LONGEST = 256 * 1024
+MAX_INPUT_CHARS = 256 * 1024
 """Characters of a settings file; the longest real ones have a tenth of it."""
 
 
 @dataclass
-class Imported:
-    """Collected while reading. ``left`` has one line per setting that was not translated, with the reason."""
+class ImportResult:
+    """Collected while reading. ``skipped`` has one line per setting that was not translated, with the reason."""
 
     objects: list[dict[str, Any]] = field(default_factory=list)
-    left: list[str] = field(default_factory=list)
+    skipped: list[str] = field(default_factory=list)
     _notes: dict[str, set[int]] = field(default_factory=dict)
     """What works differently -> the lines of the file that say so."""
-    _numbers: dict[tuple[str, str], int] = field(default_factory=dict)
+    _last_suffixes: dict[tuple[str, str], int] = field(default_factory=dict)
     """(group, name) of every object -> the number of the last one that wanted the same name."""
 
     def add(self, kind: str, name: str, spec: Mapping[str, Any], group: str = "") -> str:
         """One object; its name is made unique in the group. Returns the name."""
-        unique, number = name, self._numbers.get((group, name), 1)
-        while (group, unique) in self._numbers:
-            number += 1
-            unique = f"{name[:58]}-{number}"
-        self._numbers[group, name] = number
-        self._numbers.setdefault((group, unique), 1)
+        unique, suffix = name, self._last_suffixes.get((group, name), 1)
+        while (group, unique) in self._last_suffixes:
+            suffix += 1
+            unique = f"{name[:58]}-{suffix}"
+        self._last_suffixes[group, name] = suffix
+        self._last_suffixes.setdefault((group, unique), 1)
         metadata = {"name": unique, **({"group": group} if group else {})}
         self.objects.append({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": dict(spec)})
         return unique
 
-    def leave(self, where: str, why: str) -> None:
+    def skip(self, location: str, reason: str) -> None:
         """A setting that is not carried over."""
-        self.left.append(f"{where}: {why}")
+        self.skipped.append(f"{location}: {reason}")
 
     def note(self, text: str, line: int = 0) -> None:
         """A setting that is carried over, and what is different. 0: no single line says it."""
@@ -54,44 +54,44 @@ class Imported:
             for text, lines in self._notes.items()
         ]
 
-    def manifest(self, source: str) -> str:
+    def render_manifest(self, source: str) -> str:
         """The objects as YAML, with what was left out, and what is different, as a comment on top."""
-        head = [f"# Made by 'hasys import' from {one_line(source)}. Read it before you apply it."]
-        if self.left:
-            head += ["# Not translated:", *(f"#   {one_line(line)}" for line in self.left)]
+        header = [f"# Made by 'hasys import' from {to_comment_text(source)}. Read it before you apply it."]
+        if self.skipped:
+            header += ["# Not translated:", *(f"#   {to_comment_text(line)}" for line in self.skipped)]
         if self.notes:
-            head += ["# Different from now on:", *(f"#   {one_line(line)}" for line in self.notes)]
+            header += ["# Different from now on:", *(f"#   {to_comment_text(line)}" for line in self.notes)]
         body = yaml.safe_dump_all(self.objects, sort_keys=False, default_flow_style=None, width=110)
-        return "\n".join(head) + "\n" + (body if self.objects else "")
+        return "\n".join(header) + "\n" + (body if self.objects else "")
 
 
-def label(text: str, otherwise: str) -> str:
+def to_label(text: str, default: str) -> str:
     """A DNS label that resembles the text."""
-    found = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[:60].strip("-")
-    return found or otherwise
+    label = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[:60].strip("-")
+    return label or default
 
 
-def one_line(text: str) -> str:
+def to_comment_text(text: str) -> str:
     """Printable, on one line, bounded: it stands in a comment."""
     return "".join(c if c.isprintable() else "?" for c in text)[:500]
 
 
-def node_fault(given: str) -> str:
+def node_fault(argument: str) -> str:
     """What is wrong with ``n1`` or ``n1=100``; empty: nothing."""
-    name, equals, priority = given.partition("=")
-    if wrong := label_fault(name):
-        return wrong
+    name, equals, priority = argument.partition("=")
+    if error := label_fault(name):
+        return error
     if equals and not (priority.isdecimal() and len(priority) < 5 and int(priority) <= 1000):
-        return f"{given}: the priority is a number from 0 to 1000"
+        return f"{argument}: the priority is a number from 0 to 1000"
     return ""
 
 
-def nodes_of(given: Sequence[str]) -> list[dict[str, Any]]:
+def parse_nodes(arguments: Sequence[str]) -> list[dict[str, Any]]:
     """``n1=100`` and ``n2`` as the nodes of a group; without a priority, each has 50 less than the one before."""
     nodes, priority = [], 100
-    for one in given:
-        name, _, own = one.partition("=")
-        priority = int(own) if own else priority
+    for argument in arguments:
+        name, _, explicit = argument.partition("=")
+        priority = int(explicit) if explicit else priority
         nodes.append({"name": name, "priority": max(0, priority)})
         priority -= 50
     return nodes

@@ -8,41 +8,41 @@ from dataclasses import dataclass
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
 _EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*;?\s*(#.*)?")
 """Says nothing: whoever reads the file knows its variables."""
-_END = re.compile(r"(;\s*(export\s+[A-Za-z_][A-Za-z0-9_]*\s*;?\s*)?)?(#.*)?")
-_PLAIN = re.compile(r"[^\s\"'\\$`;&|<>()#]*")
+_LINE_END = re.compile(r"(;\s*(export\s+[A-Za-z_][A-Za-z0-9_]*\s*;?\s*)?)?(#.*)?")
+_UNQUOTED_TEXT = re.compile(r"[^\s\"'\\$`;&|<>()#]*")
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """One line. ``trouble`` says why the value is not known; then ``value`` is its text as it stands."""
+    """One line. ``error`` says why the value is not known; then ``value`` is its text as it stands."""
 
     line: int
     name: str
     value: str
-    trouble: str = ""
+    error: str = ""
 
 
-def read(text: str) -> tuple[list[Assignment], list[str]]:
+def parse_assignments(text: str) -> tuple[list[Assignment], list[str]]:
     """The assignments in order, and one line of text for each line that is none."""
-    found: list[Assignment] = []
-    other: list[str] = []
+    assignments: list[Assignment] = []
+    unparsed: list[str] = []
     for number, line in enumerate(text.split("\n"), start=1):
         if not line.strip() or line.lstrip().startswith("#") or _EXPORT.fullmatch(line):
             continue
         match = _ASSIGNMENT.fullmatch(line)
         if match is None:
-            other.append(f"line {number}: {line.strip()[:80]}")
+            unparsed.append(f"line {number}: {line.strip()[:80]}")
             continue
-        value = _value(match[2])
+        value = _parse_value(match[2])
         if value is None:
             raw = match[2].strip()[:80]
-            found.append(Assignment(number, match[1], raw, "its value takes a shell to know: write it out"))
+            assignments.append(Assignment(number, match[1], raw, "its value takes a shell to know: write it out"))
         else:
-            found.append(Assignment(number, match[1], value))
-    return found, other
+            assignments.append(Assignment(number, match[1], value))
+    return assignments, unparsed
 
 
-def _value(text: str) -> str | None:
+def _parse_value(text: str) -> str | None:
     """The value of a word without expansions; None when only a shell can tell. Comments behind it are dropped."""
     parts: list[str] = []
     position = 0
@@ -50,17 +50,17 @@ def _value(text: str) -> str | None:
         quote = text[position]
         if quote in "\"'":
             end = text.find(quote, position + 1)
-            inside = text[position + 1 : end]
-            if end < 0 or (quote == '"' and set(inside) & set("$`\\")):
+            quoted = text[position + 1 : end]
+            if end < 0 or (quote == '"' and set(quoted) & set("$`\\")):
                 return None
-            parts.append(inside)
+            parts.append(quoted)
             position = end + 1
             continue
-        match = _PLAIN.match(text, position)
+        match = _UNQUOTED_TEXT.match(text, position)
         assert match is not None, "the pattern matches the empty text"
         if not match[0]:
             return None
         parts.append(match[0])
         position = match.end()
     rest = text[position:].strip()
-    return "".join(parts) if _END.fullmatch(rest) else None
+    return "".join(parts) if _LINE_END.fullmatch(rest) else None

@@ -17,24 +17,24 @@ from typing import Any
 
 VERSION = 1
 NONCE_BYTES = 32
-NEWCOMER, DOOR = "newcomer", "door"
-SHORT, LONG = 2048, 1 << 20
+CLIENT_SIDE, SERVER_SIDE = "newcomer", "door"
+MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES = 2048, 1 << 20
 """Bytes of a line: of one that a stranger may send, and of the one with the folder."""
 
 
-class Malformed(Exception):
+class JoinProtocolError(Exception):
     """The other side does not speak as these two do."""
 
 
-def proof(secret: str, side: str, fingerprint: bytes, nonces: tuple[bytes, bytes]) -> str:
+def compute_proof(secret: str, side: str, fingerprint: bytes, nonces: tuple[bytes, bytes]) -> str:
     """That ``side`` knows the secret, for the connection with this certificate and these nonces (newcomer, door)."""
-    said = b"|".join([b"hasys join", side.encode(), fingerprint.hex().encode(), *(n.hex().encode() for n in nonces)])
-    return hmac.new(secret.encode(), said, hashlib.sha256).hexdigest()
+    message = b"|".join([b"hasys join", side.encode(), fingerprint.hex().encode(), *(n.hex().encode() for n in nonces)])
+    return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 
 
-def proves(said: object, expected: str) -> bool:
+def is_valid_proof(received: object, expected: str) -> bool:
     """In the same time whatever was said."""
-    return isinstance(said, str) and said.isascii() and hmac.compare_digest(said, expected)
+    return isinstance(received, str) and received.isascii() and hmac.compare_digest(received, expected)
 
 
 def fingerprint(certificate: bytes) -> bytes:
@@ -42,31 +42,31 @@ def fingerprint(certificate: bytes) -> bytes:
     return hashlib.sha256(certificate).digest()
 
 
-def number(said: object) -> bytes:
-    """A nonce as it was said. Raises :class:`Malformed`."""
+def parse_nonce(received: object) -> bytes:
+    """A nonce as it was said. Raises :class:`JoinProtocolError`."""
     try:
-        nonce = bytes.fromhex(said) if isinstance(said, str) else b""
+        nonce = bytes.fromhex(received) if isinstance(received, str) else b""
     except ValueError:
         nonce = b""
     if len(nonce) != NONCE_BYTES:
-        raise Malformed("no nonce")
+        raise JoinProtocolError("no nonce")
     return nonce
 
 
-async def say(writer: asyncio.StreamWriter, words: Mapping[str, Any]) -> None:
+async def send_message(writer: asyncio.StreamWriter, message: Mapping[str, Any]) -> None:
     """One line. Raises ``OSError``."""
-    writer.write(json.dumps(words).encode() + b"\n")
+    writer.write(json.dumps(message).encode() + b"\n")
     await writer.drain()
 
 
-async def hear(reader: asyncio.StreamReader) -> dict[str, Any]:
-    """One line; the reader's own limit bounds it. Raises :class:`Malformed`, ``ConnectionError`` at the end."""
+async def receive_message(reader: asyncio.StreamReader) -> dict[str, Any]:
+    """One line; the reader's own limit bounds it. Raises :class:`JoinProtocolError`, ``ConnectionError`` at the end."""
     try:
-        words = json.loads(await reader.readuntil(b"\n"))
+        message = json.loads(await reader.readuntil(b"\n"))
     except asyncio.IncompleteReadError:
         raise ConnectionResetError("the connection was closed") from None
     except (asyncio.LimitOverrunError, ValueError, RecursionError):
-        raise Malformed("no answer of hasys") from None
-    if not isinstance(words, dict):
-        raise Malformed("no answer of hasys")
-    return words
+        raise JoinProtocolError("no answer of hasys") from None
+    if not isinstance(message, dict):
+        raise JoinProtocolError("no answer of hasys")
+    return message

@@ -12,17 +12,17 @@ from dataclasses import dataclass
 
 from hasys.model.errors import ConfigRefused
 
-DOOR_PORT = 7410
+JOIN_PORT = 7410
 """Where folders are handed out, unless the token names another port."""
 ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 """Without I, L, O and U."""
-_SECRET, _CHECK, _GROUP = 17, 3, 5
+_SECRET_CHARS, _CHECKSUM_CHARS, _GROUP_CHARS = 17, 3, 5
 """Characters of the secret (85 bits), of the check behind it, and between two hyphens."""
-_READ_AS = str.maketrans("ILO", "110")
+_LOOK_ALIKES = str.maketrans("ILO", "110")
 
 
 @dataclass(frozen=True, slots=True)
-class Token:
+class JoinToken:
     """Good for one member, once."""
 
     address: str
@@ -30,40 +30,43 @@ class Token:
     secret: str
 
     def __str__(self) -> str:
-        code = self.secret + _check(self.address, self.port, self.secret)
-        groups = [code[i : i + _GROUP] for i in range(0, len(code), _GROUP)]
-        port = [str(self.port)] if self.port != DOOR_PORT else []
+        code = self.secret + _checksum(self.address, self.port, self.secret)
+        groups = [code[i : i + _GROUP_CHARS] for i in range(0, len(code), _GROUP_CHARS)]
+        port = [str(self.port)] if self.port != JOIN_PORT else []
         return "-".join([self.address, *port, *groups])
 
 
-def create(address: str, port: int = DOOR_PORT) -> Token:
+def create_token(address: str, port: int = JOIN_PORT) -> JoinToken:
     """A new one for the door at this address."""
-    return Token(address, port, "".join(secrets.choice(ALPHABET) for _ in range(_SECRET)))
+    return JoinToken(address, port, "".join(secrets.choice(ALPHABET) for _ in range(_SECRET_CHARS)))
 
 
-def parse(text: str) -> Token:
+def parse_token(text: str) -> JoinToken:
     """The token that somebody typed. Raises :class:`ConfigRefused` with what is wrong; never repeats the secret."""
-    where, _, rest = "".join(text.split()).partition("-")
+    host, _, rest = "".join(text.split()).partition("-")
     try:
-        address = str(ipaddress.ip_address(where.lower()))
+        address = str(ipaddress.ip_address(host.lower()))
     except ValueError:
         raise ConfigRefused(
             "the token does not begin with an IP address and a hyphen, as in 192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC:"
             " compare it with the line that was printed"
         ) from None
     rest = rest.replace("-", "").upper()
-    port, code = rest[: -(_SECRET + _CHECK)], rest[-(_SECRET + _CHECK) :].translate(_READ_AS)
-    if missing := _SECRET + _CHECK - len(code):
+    port, code = (
+        rest[: -(_SECRET_CHARS + _CHECKSUM_CHARS)],
+        rest[-(_SECRET_CHARS + _CHECKSUM_CHARS) :].translate(_LOOK_ALIKES),
+    )
+    if missing := _SECRET_CHARS + _CHECKSUM_CHARS - len(code):
         raise ConfigRefused(f"the token is too short: {missing} characters are missing after the address")
     if port and not re.fullmatch(r"[1-9][0-9]{0,4}", port):
         raise ConfigRefused("the token is too long: compare it with the line that was printed")
-    secret, check = code[:_SECRET], code[_SECRET:]
-    if check != _check(address, int(port or DOOR_PORT), secret):
+    secret, checksum = code[:_SECRET_CHARS], code[_SECRET_CHARS:]
+    if checksum != _checksum(address, int(port or JOIN_PORT), secret):
         raise ConfigRefused("the token is typed wrong somewhere: compare it with the line that was printed")
-    return Token(address, int(port or DOOR_PORT), secret)
+    return JoinToken(address, int(port or JOIN_PORT), secret)
 
 
-def _check(address: str, port: int, secret: str) -> str:
+def _checksum(address: str, port: int, secret: str) -> str:
     """Over all of it: a wrong address must not be asked either."""
     digest = int.from_bytes(hashlib.sha256(f"{address} {port} {secret}".encode()).digest())
-    return "".join(ALPHABET[(digest >> 5 * i) & 31] for i in range(_CHECK))
+    return "".join(ALPHABET[(digest >> 5 * i) & 31] for i in range(_CHECKSUM_CHARS))

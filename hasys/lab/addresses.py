@@ -19,7 +19,7 @@ from hasys.lab.shell import in_netns
 
 _RTM_NEWADDR, _RTM_DELADDR = 20, 21
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_GROUPS = 0x10 | 0x100  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
+_MULTICAST_GROUPS = 0x10 | 0x100  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,17 +46,17 @@ class AddressLog:
 
     def follow(self, machine: str, netns: str) -> None:
         """From now on also this machine; a namespace that goes away ends it by itself."""
-        s = in_netns(netns, _subscribe)
-        self._machines[s.fileno()] = (machine, s)
-        self._poll.register(s, select.EPOLLIN)
+        sock = in_netns(netns, _subscribe)
+        self._machines[sock.fileno()] = (machine, sock)
+        self._poll.register(sock, select.EPOLLIN)
 
     def unfollow(self, machine: str) -> None:
         """Let go of a machine's namespace: a socket left open would keep it alive."""
-        for fd, (name, s) in list(self._machines.items()):
+        for fd, (name, sock) in list(self._machines.items()):
             if name == machine:
                 self._poll.unregister(fd)
                 del self._machines[fd]
-                s.close()
+                sock.close()
 
     def events(self, address: str, since: float = 0.0) -> list[AddressEvent]:
         """Events about an address (without prefix length) since an instant."""
@@ -65,8 +65,8 @@ class AddressLog:
     def close(self) -> None:
         os.write(self._wake_write, b"x")
         self._thread.join()
-        for _, s in self._machines.values():
-            s.close()
+        for _, sock in self._machines.values():
+            sock.close()
         self._poll.close()
         os.close(self._wake_read)
         os.close(self._wake_write)
@@ -82,9 +82,9 @@ class AddressLog:
         entry = self._machines.get(fd)
         if entry is None:
             return
-        machine, s = entry
+        machine, sock = entry
         try:
-            data = s.recv(65536)
+            data = sock.recv(65536)
         except OSError:  # closed by unfollow(), or nothing left
             return
         now = time.monotonic()
@@ -92,9 +92,9 @@ class AddressLog:
 
 
 def _subscribe() -> socket.socket:
-    s = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
-    s.bind((0, _GROUPS))
-    return s
+    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE)
+    sock.bind((0, _MULTICAST_GROUPS))
+    return sock
 
 
 def parse(data: bytes) -> Iterator[tuple[str, bool]]:
@@ -105,14 +105,14 @@ def parse(data: bytes) -> Iterator[tuple[str, bool]]:
         if length < 24:
             return
         if kind in (_RTM_NEWADDR, _RTM_DELADDR):
-            attributes = dict(_attributes(data[offset + 24 : offset + length]))
+            attributes = dict(_parse_attributes(data[offset + 24 : offset + length]))
             raw = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
             if raw and len(raw) in (4, 16):
                 yield str(ipaddress.ip_address(raw)), kind == _RTM_NEWADDR
         offset += (length + 3) & ~3
 
 
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     offset = 0
     while offset + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, offset)

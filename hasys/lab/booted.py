@@ -20,7 +20,7 @@ UNIT = "LAB_UNIT"
 DOWN = "down.target"
 """Isolated, it stops every service in the order of a shutdown; the machine itself stays."""
 
-_BOOT = f"""
+_BOOT_SCRIPT = f"""
 set -e
 disk=$1/$(hostname) log=$1/$(hostname).log
 mkdir -p /run/targets "$disk/systemd/system/service.d"
@@ -68,7 +68,7 @@ class NoSystemd(LabError):
 
 def boot(disks: str, *, whole: bool = False) -> tuple[str, ...]:
     """The command that is PID 1 of a machine; words after it mean nothing."""
-    return ("sh", "-c", _BOOT, "boot", disks, "whole" if whole else "")
+    return ("sh", "-c", _BOOT_SCRIPT, "boot", disks, "whole" if whole else "")
 
 
 def start(cluster: Cluster, *, whole: bool = False) -> None:
@@ -78,39 +78,39 @@ def start(cluster: Cluster, *, whole: bool = False) -> None:
         machine = cluster.machine(name)
         wait_booted(machine)
         config = str(cluster.folder / name / "node.yaml")
-        said = machine.run(*hasys_command(), "install", "--config", config, "--start", timeout=120)
-        if f"hasys-demo-{name}.service runs" not in said:
-            raise LabError(f"install on {name}: {said.strip()}")
+        output = machine.run(*hasys_command(), "install", "--config", config, "--start", timeout=120)
+        if f"hasys-demo-{name}.service runs" not in output:
+            raise LabError(f"install on {name}: {output.strip()}")
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
     """A machine on which hasys is installed and nothing else was done: with an /etc/hasys of its own, on its disk."""
     machine = lab.machine(name, host, boot(str(lab.record.data), whole=whole), pid1=True)
     wait_booted(machine)
-    home = machine.disk / "hasys"
-    machine.run("sh", "-c", f"mkdir -p /etc/hasys {home} && mount --bind {home} /etc/hasys")
+    config_dir = machine.disk / "hasys"
+    machine.run("sh", "-c", f"mkdir -p /etc/hasys {config_dir} && mount --bind {config_dir} /etc/hasys")
     return machine
 
 
 def disk_at(machine: Machine, path: str) -> None:
     """A folder of a ``whole`` machine becomes a disk of its own, with the files that are there: what keeps data has a
     real file system below it, not the layers that the machine's other folders are made of."""
-    own = machine.disk / "own" / f"{path.replace('/', '-')}.disk"
+    backing_dir = machine.disk / "own" / f"{path.replace('/', '-')}.disk"
     script = 'mkdir -p "$1" "$2" && cp -a "$1/." "$2" && mount --bind "$2" "$1" && echo "$1" >>"$3"'
-    machine.run("sh", "-ec", script, "disk", path, str(own), str(machine.disk / "folders"), timeout=120)
+    machine.run("sh", "-ec", script, "disk", path, str(backing_dir), str(machine.disk / "folders"), timeout=120)
 
 
 def wait_booted(machine: Machine, timeout: float = 20.0) -> None:
     """Wait until systemd takes orders. Raises :class:`NoSystemd` where this computer lets none run."""
     try:
-        until(lambda: _answers(machine), timeout, f"systemd of {machine.name}")
+        until(lambda: _is_systemd_responding(machine), timeout, f"systemd of {machine.name}")
     except TimeoutError:
         if "Failed to" in machine.tail() or not machine.on:
             raise NoSystemd(f"systemd cannot be process 1 of a namespace here: {machine.tail(1)}") from None
         raise
 
 
-def _answers(machine: Machine) -> bool:
+def _is_systemd_responding(machine: Machine) -> bool:
     try:
         return machine.run("systemctl", "show", "--property=Version", "--value").strip() != ""
     except LabError:

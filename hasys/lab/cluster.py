@@ -55,7 +55,7 @@ class Cluster:
         self._hosts = {name: host for host, name in enumerate(self._roles, start=1)}
         self._feed: StatusFeed | None = None
         self._profile = profile
-        self._init(profile, options)
+        self._init_cluster(profile, options)
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -80,12 +80,12 @@ class Cluster:
 
     def restore(self, timeout: float = READY) -> None:
         """After a fault: end silent losses, plug in cables, switch on what is off, and wait for every member."""
-        self._repair()
+        self._undo_faults()
         self.wait_ready(timeout)
 
     def settle(self, group: str, *, redundant: bool = True, timeout: float = 2 * READY) -> str:
         """Undo all faults as :meth:`restore` does, then call :meth:`wait_settled`."""
-        self._repair()
+        self._undo_faults()
         return self.wait_settled(group, redundant=redundant, timeout=timeout)
 
     def wait_settled(self, group: str, *, redundant: bool = True, timeout: float = 2 * READY) -> str:
@@ -94,16 +94,16 @@ class Cluster:
         A single status must show every member ready and the group running (and redundant, if ``redundant``). Every
         voter must also have caught up, because the majority may need it after the next fault.
         """
-        what = f"every member to be ready and {group} to " + ("be redundant" if redundant else "run")
+        description = f"every member to be ready and {group} to " + ("be redundant" if redundant else "run")
         status = self.wait_now(
             lambda s: is_ready(s) and runs(s, group) and (not redundant or group_of(s, group)["redundant"]),
             timeout,
-            what,
+            description,
         )
-        until(self._all_vote, timeout, "every voter to follow or to lead")
+        until(self._are_voters_caught_up, timeout, "every voter to follow or to lead")
         return str(group_of(status, group)["active"])
 
-    def _all_vote(self) -> bool:
+    def _are_voters_caught_up(self) -> bool:
         """Return whether every voter's store is reachable and up to date."""
         try:
             members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
@@ -127,13 +127,13 @@ class Cluster:
         With etcd a killed store restarts before its leadership expires. Pass ``freeze`` to suspend it instead.
         """
         machine = self.machine(leader)
-        struck = machine.freeze("store") if freeze else machine.kill("store")
+        pids = machine.freeze("store") if freeze else machine.kill("store")
         try:
             self.wait(lambda s: s["cluster"]["leader"] not in ("", leader), timeout, "another leader")
         finally:
-            machine.thaw(struck if freeze else ())
+            machine.thaw(pids if freeze else ())
 
-    def _repair(self) -> None:
+    def _undo_faults(self) -> None:
         self.lab.heal()
         for name in self.members:
             machine = self.machine(name)
@@ -154,19 +154,21 @@ class Cluster:
 
     def hasys(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
         """Run a command on the client machine. Raises :class:`CommandFailed` with exit status and message."""
-        full = self.lab.client.command(*self.command(*argv))
+        command = self.lab.client.command(*self.command(*argv))
         try:
-            done = subprocess.run(full, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
+            result = subprocess.run(command, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
         except subprocess.TimeoutExpired:
             raise LabError(f"hasys {' '.join(argv)}: no end after {timeout:g} s") from None
-        if done.returncode:
-            raise CommandFailed(argv, done.returncode, done.stderr or done.stdout)
-        return done.stdout
+        if result.returncode:
+            raise CommandFailed(argv, result.returncode, result.stderr or result.stdout)
+        return result.stdout
 
     def on_node(self, name: str, *argv: str) -> subprocess.CompletedProcess[str]:
         """Run a hasys command on a node, without standard input, and return the result whatever its exit status."""
-        full = self.machine(name).command(*self.command(*argv))
-        return subprocess.run(full, capture_output=True, text=True, timeout=40, check=False, stdin=subprocess.DEVNULL)
+        command = self.machine(name).command(*self.command(*argv))
+        return subprocess.run(
+            command, capture_output=True, text=True, timeout=40, check=False, stdin=subprocess.DEVNULL
+        )
 
     def group(self, name: str) -> dict[str, Any]:
         """Return one group of the current status. Raises :class:`KeyError`."""
@@ -174,8 +176,8 @@ class Cluster:
 
     def status(self) -> dict[str, Any]:
         """``hasys status -o json``."""
-        found: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
-        return found
+        status: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
+        return status
 
     def apply(self, manifest: str) -> str:
         """Apply manifests; returns what was printed."""
@@ -190,14 +192,14 @@ class Cluster:
 
     def wait_running(self, group: str, active: str | None = None, timeout: float = READY) -> str:
         """Wait until a group runs (on ``active``, if given) with all its resources; returns its Active node."""
-        what = f"group {group} to run" + (f" on {active}" if active else "")
-        status = self.wait_now(lambda s: runs(s, group, active), timeout, what)
+        description = f"group {group} to run" + (f" on {active}" if active else "")
+        status = self.wait_now(lambda s: runs(s, group, active), timeout, description)
         return str(group_of(status, group)["active"])
 
     def wait_redundant(self, group: str, timeout: float = READY) -> str:
         """Wait until a group runs and another node could take over; returns its Active node."""
-        what = f"group {group} to run and to be redundant"
-        status = self.wait_now(lambda s: runs(s, group) and group_of(s, group)["redundant"], timeout, what)
+        description = f"group {group} to run and to be redundant"
+        status = self.wait_now(lambda s: runs(s, group) and group_of(s, group)["redundant"], timeout, description)
         return str(group_of(status, group)["active"])
 
     @property
@@ -222,23 +224,23 @@ class Cluster:
         What the feed says is as old as a busy computer takes to hand it on, and what held before a fault may be what is
         waited for after it. So the feed only tells when to ask.
         """
-        end = time.monotonic() + timeout
+        deadline = time.monotonic() + timeout
         while True:
-            self.wait(condition, end - time.monotonic(), what)
+            self.wait(condition, deadline - time.monotonic(), what)
             with suppress(CommandFailed):  # no majority just now
                 status = self.status()
                 if holds(condition, status):
                     return status
 
-    def _init(self, profile: str, options: Sequence[str]) -> None:
+    def _init_cluster(self, profile: str, options: Sequence[str]) -> None:
         argv = ["init", "--cluster", "demo", "--profile", profile, "--out", str(self.folder), *options]
         for name, host in self._hosts.items():
             argv += [f"--{self._roles[name]}", f"{name}=10.77.0.{host},10.78.0.{host}"]
-        self._make(*argv)
+        self._run_offline(*argv)
 
-    def _make(self, *words: str) -> None:
+    def _run_offline(self, *argv: str) -> None:
         """A command that needs no cluster yet."""
-        run(*hasys_command(), *words)
+        run(*hasys_command(), *argv)
 
 
 def hasys_command() -> list[str]:
@@ -254,11 +256,11 @@ def is_ready(status: Status) -> bool:
 
 def runs(status: Status, group: str, active: str | None = None) -> bool:
     """The group runs (on ``active``, if given) with all its resources. Raises :class:`KeyError`."""
-    found = group_of(status, group)
-    node = found.get("active")
-    there = bool(node) and active in (None, node)
-    return found["phase"] == "Running" and there and all(
-        r["state"] == "Running" and r["node"] == node for r in found["resources"]
+    view = group_of(status, group)
+    node = view.get("active")
+    is_on_expected_node = bool(node) and active in (None, node)
+    return view["phase"] == "Running" and is_on_expected_node and all(
+        r["state"] == "Running" and r["node"] == node for r in view["resources"]
     )  # fmt: skip
 
 
@@ -266,8 +268,8 @@ def group_of(status: Mapping[str, Any], name: str) -> dict[str, Any]:
     """One group of a status. Raises :class:`KeyError`."""
     for group in status["groups"]:
         if group["name"] == name:
-            found: dict[str, Any] = group
-            return found
+            view: dict[str, Any] = group
+            return view
     raise KeyError(f"status shows no group {name}")
 
 
@@ -275,9 +277,9 @@ def group_manifest(
     name: str = "web", nodes: Mapping[str, int] | None = None, failover: Mapping[str, Any] | None = None
 ) -> str:
     """A Mirror group; ``nodes`` is name -> priority, ``failover`` its settings of that name."""
-    listed = ", ".join(f"{{name: {n}, priority: {p}}}" for n, p in (nodes or {"n1": 100, "n2": 50}).items())
+    entries = ", ".join(f"{{name: {n}, priority: {p}}}" for n, p in (nodes or {"n1": 100, "n2": 50}).items())
     policy = f", failover: {json.dumps(failover)}" if failover else ""
-    return f"---\napiVersion: hasys/v1\nkind: Group\nmetadata: {{name: {name}}}\nspec: {{nodes: [{listed}]{policy}}}\n"
+    return f"---\napiVersion: hasys/v1\nkind: Group\nmetadata: {{name: {name}}}\nspec: {{nodes: [{entries}]{policy}}}\n"
 
 
 def address_manifest(address: str, name: str = "web-ip", group: str = "web") -> str:

@@ -14,18 +14,20 @@ FOLDERS = ("/etc/postgresql", "/var/lib/postgresql", "/var/log/postgresql")
 
 def version() -> str:
     """The newest that is installed here; "" when none is."""
-    found = [p.parents[1].name for p in PROGRAMS.glob("*/bin/postgres") if Path("/usr/bin/pg_createcluster").exists()]
-    return max(found, key=float, default="")
+    versions = [
+        p.parents[1].name for p in PROGRAMS.glob("*/bin/postgres") if Path("/usr/bin/pg_createcluster").exists()
+    ]
+    return max(versions, key=float, default="")
 
 
 def install(machine: Machine, *, starts: bool = True) -> None:
     """What ``apt install postgresql`` leaves on a machine of its own: an empty database that runs, unless ``starts`` is
     false."""
     for path in FOLDERS:
-        own = machine.disk / path.strip("/").replace("/", "-")
-        own.mkdir(exist_ok=True)  # it may be a disk of its own
-        machine.devices[path] = str(own)
-        machine.run("mount", "--bind", str(own), path)
+        backing_dir = machine.disk / path.strip("/").replace("/", "-")
+        backing_dir.mkdir(exist_ok=True)  # it may be a disk of its own
+        machine.devices[path] = str(backing_dir)
+        machine.run("mount", "--bind", str(backing_dir), path)
     machine.run("chown", "postgres:postgres", *FOLDERS)
     machine.run("pg_createcluster", version(), "main", timeout=120)
     if starts:
@@ -48,7 +50,7 @@ class Writer(Instrument):
 
     def confirmed(self) -> set[int]:
         """The rows that the database said to be committed, until now."""
-        return {number for number, question in enumerate(self.questions()) if question.received}
+        return {number for number, request in enumerate(self.questions()) if request.received}
 
     def lost(self) -> int:
         """How many of them are missing."""

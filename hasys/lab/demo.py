@@ -22,23 +22,23 @@ from hasys.lab.shell import LabError
 from hasys.lab.verdict import Outage
 
 VIP, PORT, GROUP = "10.77.0.100", 8080, "web"
-_LOOK = 2.0
+_PAUSE_SECONDS = 2.0
 """Seconds given to a spectator between two acts."""
 
 
 def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
     """Play the demo; returns the exit status: 0 when everything went as promised. ``data``: with a database;
     ``manager``: whoever opens the page plays it."""
-    lack = missing()
-    if data and not lack and not database.version():
-        lack = "--data needs PostgreSQL: apt install postgresql"
-    if lack:
-        click.echo(f"hasys demo {lack}", err=True)
+    unmet = missing()
+    if data and not unmet and not database.version():
+        unmet = "--data needs PostgreSQL: apt install postgresql"
+    if unmet:
+        click.echo(f"hasys demo {unmet}", err=True)
         return 1
-    signal.signal(signal.SIGTERM, _leave)
+    signal.signal(signal.SIGTERM, _on_sigterm)
     try:
-        service = _Database if data else _Web
-        return _open_page(service) if manager else _play(keep, service)
+        demo_class = _DatabaseDemo if data else _WebDemo
+        return _run_with_manager(demo_class) if manager else _run_scripted(keep, demo_class)
     except (LabError, TimeoutError, AssertionError) as e:
         click.echo(f"hasys demo failed: {e}", err=True)
         return 1
@@ -47,37 +47,37 @@ def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
         return 130
 
 
-def _play(keep: bool, service: type[_Web]) -> int:
+def _run_scripted(keep: bool, demo_class: type[_WebDemo]) -> int:
     with Lab() as lab:
         with open_screen() as screen:
-            story = service(lab, screen)
-            story.build()
-            story.serve()
-            story.power_cut()
-            story.return_of_the_lost()
-            story.switchover()
-            story.verdict()
+            demo = demo_class(lab, screen)
+            demo.build()
+            demo.serve()
+            demo.power_cut()
+            demo.return_of_the_lost()
+            demo.switchover()
+            demo.verdict()
         if keep:
-            click.echo(_invitation(lab, story))
+            click.echo(_keep_lab(lab, demo))
     return 0
 
 
-def _open_page(service: type[_Web]) -> int:
+def _run_with_manager(demo_class: type[_WebDemo]) -> int:
     """Until Ctrl-C."""
     with Lab() as lab:
         with open_screen() as screen:
-            story = service(lab, screen)
-            story.build()
-            story.serve()
-        page = story.page()
-        click.echo(f"\nOpen this page, and pull a plug there: {page.url}")
+            demo = demo_class(lab, screen)
+            demo.build()
+            demo.serve()
+        playground = demo.page()
+        click.echo(f"\nOpen this page, and pull a plug there: {playground.url}")
         click.echo("(The browser warns of the certificate, which was made just now: go on. Ctrl-C ends it all.)")
-        with closing(page):
-            page.play(lambda: False)
+        with closing(playground):
+            playground.play(lambda: False)
     return 0
 
 
-class _Web:
+class _WebDemo:
     """The acts, in their order, with a web server."""
 
     group, served = GROUP, "the web server"
@@ -86,9 +86,9 @@ class _Web:
         self._lab = lab
         self._screen = screen
         self._cluster = Cluster(lab)
-        self._began = time.monotonic()
-        self._service: Instrument
-        self._address: Probe
+        self._started_at = time.monotonic()
+        self._service_probe: Instrument
+        self._address_probe: Probe
         self._watch: Watch
         self._url = ""
 
@@ -109,11 +109,11 @@ class _Web:
             + application_manifest(["python3", "-m", "http.server", str(PORT), "--directory", str(site)])
         )
         active = self._cluster.wait_redundant(self.group)
-        self._address = self._lab.probe(VIP)
-        self._service = self._lab.http_probe(VIP, PORT)
+        self._address_probe = self._lab.probe(VIP)
+        self._service_probe = self._lab.http_probe(VIP, PORT)
         self._watch = self._lab.watch([VIP], self._cluster.nodes)
-        self._screen.listen(self._address)
-        self._service.wait_answer(10)
+        self._screen.listen(self._address_probe)
+        self._service_probe.wait_answer(10)
         forward = PortForward(self._lab.client.netns, (VIP, PORT))
         self._lab.on_close(forward.close)
         self._url = f"http://127.0.0.1:{forward.port}"
@@ -124,65 +124,65 @@ class _Web:
         self._pause()
 
     def power_cut(self) -> None:
-        active = self._active()
+        active = self._wait_for_active()
         self._screen.say(f"pulling the plug of {active} ...")
-        struck = time.monotonic()
+        fault_time = time.monotonic()
         self._lab.power_off(active)
-        self._address.wait_answer(15, since=struck)
-        self._service.wait_answer(15, since=struck)
-        now = self._cluster.wait_running(self.group)
-        self._report(f"{active} lost its power, {now} took over", struck)
+        self._address_probe.wait_answer(15, since=fault_time)
+        self._service_probe.wait_answer(15, since=fault_time)
+        new_active = self._cluster.wait_running(self.group)
+        self._report_outage(f"{active} lost its power, {new_active} took over", fault_time)
         self._pause()
 
     def return_of_the_lost(self) -> None:
-        before = self._active()
-        struck = time.monotonic()
+        before = self._wait_for_active()
+        start_time = time.monotonic()
         self._cluster.restore()
         after = self._cluster.wait_redundant(self.group)
         if after != before:
             raise AssertionError(f"the group moved from {before} to {after} although nothing had happened to it")
-        self._report(f"the lost machine is back as Standby, {after} keeps the service", struck)
+        self._report_outage(f"the lost machine is back as Standby, {after} keeps the service", start_time)
 
     def switchover(self) -> None:
-        struck = time.monotonic()
+        start_time = time.monotonic()
         self._cluster.hasys("switchover", self.group, "--reason", "demo")
-        now = self._cluster.wait_running(self.group)
-        self._service.wait_answer(10)
-        self._report(f"switchover: {now} serves", struck)
+        new_active = self._cluster.wait_running(self.group)
+        self._service_probe.wait_answer(10)
+        self._report_outage(f"switchover: {new_active} serves", start_time)
         self._pause()
 
     def verdict(self) -> None:
         self._watch.assert_never_two()
         self._screen.say("never did two machines hold the address (each was asked every 4 ms)")
-        self._screen.say(f"done in {time.monotonic() - self._began:.0f} s")
+        self._screen.say(f"done in {time.monotonic() - self._started_at:.0f} s")
 
     def page(self) -> Playground:
         """The web manager beside the cluster."""
-        return Playground(self._lab, self._cluster, self._service, self._url or self.served)
+        return Playground(self._lab, self._cluster, self._service_probe, self._url or self.served)
 
     def environment(self) -> dict[str, str]:
         """What a kept lab's script sets, so that ``hasys`` works as typed."""
         path = f"{Path(hasys_command()[0]).parent}:{os.environ.get('PATH', '')}"
         return {"PATH": path, "HASYS_CONTEXT": str(self._cluster.client_settings)}
 
-    def _active(self) -> str:
+    def _wait_for_active(self) -> str:
         return self._cluster.wait_running(self.group)
 
-    def _report(self, what: str, struck: float) -> None:
-        address, service = self._address.outage(struck), self._service.outage(struck)
+    def _report_outage(self, event: str, since: float) -> None:
+        address, service = self._address_probe.outage(since), self._service_probe.outage(since)
         self._screen.say(
-            f"{what}; the client missed the address for {_felt(address)}, {self.served} for {_felt(service)}"
+            f"{event}; the client missed the address for {_format_outage(address)}, {self.served} for {_format_outage(service)}"
         )
 
     def _pause(self) -> None:
-        time.sleep(_LOOK)
+        time.sleep(_PAUSE_SECONDS)
 
 
-def _felt(outage: Outage) -> str:
+def _format_outage(outage: Outage) -> str:
     return f"{outage.longest:.2f} s" if outage.longest >= 1 else f"{outage.longest * 1000:.0f} ms"
 
 
-class _Database(_Web):
+class _DatabaseDemo(_WebDemo):
     """The same with a PostgreSQL that has its data on both servers; at the end its rows are counted."""
 
     group, served = "db", "the database"
@@ -196,37 +196,37 @@ class _Database(_Web):
 
     def serve(self) -> None:
         first, manifest = self._cluster.machine("n1"), self._lab.record.data / "db.yaml"
-        new = self._cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
-        first.run("env", f"HOME={first.disk}", *new)
+        new_command = self._cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+        first.run("env", f"HOME={first.disk}", *new_command)
         self._cluster.apply(manifest.read_text())
         self._screen.say("hasys new postgresql, hasys apply: the database of n1 is copied to n2 ...")
         active = self._cluster.wait_redundant(self.group, timeout=60)
-        self._address = self._lab.probe(VIP)
-        self._rows = database.Writer(self._lab, VIP, first.disk / ".pgpass")
-        self._service = self._rows
+        self._address_probe = self._lab.probe(VIP)
+        self._writer = database.Writer(self._lab, VIP, first.disk / ".pgpass")
+        self._service_probe = self._writer
         self._watch = self._lab.watch([VIP], self._cluster.nodes)
-        self._screen.listen(self._service)
-        self._service.wait_answer(10)
+        self._screen.listen(self._service_probe)
+        self._service_probe.wait_answer(10)
         self._screen.say(f"{active} takes writes; the client inserts a row every 5 ms")
         self._pause()
 
     def verdict(self) -> None:
-        lost, confirmed = self._rows.lost(), len(self._rows.confirmed())
+        lost, acknowledged = self._writer.lost(), len(self._writer.confirmed())
         if lost:
-            raise AssertionError(f"{lost} of {confirmed} confirmed rows are missing")
-        self._screen.say(f"{confirmed} rows were confirmed, and all of them are there")
+            raise AssertionError(f"{lost} of {acknowledged} confirmed rows are missing")
+        self._screen.say(f"{acknowledged} rows were confirmed, and all of them are there")
         super().verdict()
 
 
-def _invitation(lab: Lab, story: _Web) -> str:
+def _keep_lab(lab: Lab, demo: _WebDemo) -> str:
     """Leave the lab to the user, with commands to try."""
-    script = lab.keep(story.environment())
+    script = lab.keep(demo.environment())
     return "\n".join(
         [
             "",
             "The cluster is left running. Try:",
             f"  {script} client hasys status -w",
-            f"  {script} client hasys switchover {story.group}",
+            f"  {script} client hasys switchover {demo.group}",
             f"  {script} client hasys events -f",
             f"  {script} n1                        # a shell on n1",
             f"  {script} off n1                    # pull its plug",
@@ -235,6 +235,6 @@ def _invitation(lab: Lab, story: _Web) -> str:
     )
 
 
-def _leave(signum: int, frame: FrameType | None) -> None:
+def _on_sigterm(signum: int, frame: FrameType | None) -> None:
     """SIGTERM cleans up like Ctrl-C."""
     raise KeyboardInterrupt

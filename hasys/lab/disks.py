@@ -30,11 +30,11 @@ class SharedDisk:
             f.truncate(megabytes << 20)
         run("mkfs.ext4", "-q", str(image))
         self.device = run("losetup", "--find", "--show", str(image)).strip()
-        self._hold = os.open(self.device, os.O_RDONLY | os.O_CLOEXEC)
+        self._fd = os.open(self.device, os.O_RDONLY | os.O_CLOEXEC)
         run("losetup", "--detach", self.device)  # in use: the kernel does it at the last close
 
     def close(self) -> None:
-        os.close(self._hold)
+        os.close(self._fd)
 
 
 @dataclass
@@ -47,39 +47,41 @@ class MountWatch:
     looks: int = 0
 
     def __post_init__(self) -> None:
-        found = os.stat(self.device).st_rdev
-        self._number = f"{os.major(found)}:{os.minor(found)}"
-        self._over = threading.Event()
-        self._thread = threading.Thread(target=self._follow, name="mount-watch", daemon=True)
+        rdev = os.stat(self.device).st_rdev
+        self._device_number = f"{os.major(rdev)}:{os.minor(rdev)}"
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._poll, name="mount-watch", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
-        self._over.set()
+        self._stop.set()
         self._thread.join()
 
     @property
     def now(self) -> frozenset[str]:
         """The machines that have the disk mounted."""
-        return frozenset(m.name for m in self.machines if self._has(m))
+        return frozenset(m.name for m in self.machines if self._has_mounted(m))
 
     def twice(self) -> list[tuple[float, frozenset[str]]]:
         """Return every moment at which more than one machine had the disk mounted."""
-        return [(at, who) for at, who in self.held if len(who) > 1]
+        return [(timestamp, machines) for timestamp, machines in self.held if len(machines) > 1]
 
-    def _follow(self) -> None:
-        last: Mapping[str, bool] = {}
-        while not self._over.wait(PERIOD):
-            seen = {m.name: self._has(m) for m in self.machines}
+    def _poll(self) -> None:
+        previous: Mapping[str, bool] = {}
+        while not self._stop.wait(PERIOD):
+            current = {m.name: self._has_mounted(m) for m in self.machines}
             self.looks += 1
-            if seen != last:
-                last = seen
-                self.held.append((time.monotonic(), frozenset(name for name, has in seen.items() if has)))
+            if current != previous:
+                previous = current
+                self.held.append(
+                    (time.monotonic(), frozenset(name for name, is_mounted in current.items() if is_mounted))
+                )
 
-    def _has(self, machine: Machine) -> bool:
+    def _has_mounted(self, machine: Machine) -> bool:
         if not machine.on or not machine.init:
             return False
         try:
-            table = mounts.parse(Path(f"/proc/{machine.init}/mountinfo").read_text())
+            table = mounts.parse_mountinfo(Path(f"/proc/{machine.init}/mountinfo").read_text())
         except OSError:
             return False  # the machine lost power
-        return any(m.device == self._number for m in table)
+        return any(m.device == self._device_number for m in table)

@@ -13,7 +13,7 @@ from hasys.lab.machine import Machine
 
 Status = Mapping[str, Any]
 
-_AGAIN = 0.3
+_RESTART_SECONDS = 0.3
 """Seconds before a command that ended (no server reached) is started again."""
 
 
@@ -25,7 +25,7 @@ class StatusFeed:
         self._command = list(command)
         self._changed = threading.Condition()
         self._latest: Status | None = None
-        self._arrived = 0.0
+        self._arrived_at = 0.0
         self._listener: Callable[[Status], None] | None = None
         self._closing = threading.Event()
         self._process: subprocess.Popen[bytes] | None = None
@@ -50,13 +50,15 @@ class StatusFeed:
         started = time.monotonic()
         with self._changed:
             while True:
-                if self._latest is not None and self._arrived > started and holds(condition, self._latest):
+                if self._latest is not None and self._arrived_at > started and holds(condition, self._latest):
                     return self._latest
-                left = started + timeout - time.monotonic()
-                if left <= 0:
-                    seen = brief(self._latest) if self._latest and self._arrived > started else "no status at all"
-                    raise TimeoutError(f"after {timeout:g} s still waiting for {what}; last seen: {seen}")
-                self._changed.wait(left)
+                remaining = started + timeout - time.monotonic()
+                if remaining <= 0:
+                    last_seen = (
+                        brief(self._latest) if self._latest and self._arrived_at > started else "no status at all"
+                    )
+                    raise TimeoutError(f"after {timeout:g} s still waiting for {what}; last seen: {last_seen}")
+                self._changed.wait(remaining)
 
     def close(self) -> None:
         """End the command and the thread."""
@@ -71,16 +73,16 @@ class StatusFeed:
             assert self._process.stdout
             with self._process.stdout as lines:
                 for line in lines:
-                    self._take(line)
-            self._closing.wait(_AGAIN)
+                    self._handle_line(line)
+            self._closing.wait(_RESTART_SECONDS)
 
-    def _take(self, line: bytes) -> None:
+    def _handle_line(self, line: bytes) -> None:
         try:
             status = json.loads(line)
         except ValueError:  # cut off in the middle of a line
             return
         with self._changed:
-            self._latest, self._arrived = status, time.monotonic()
+            self._latest, self._arrived_at = status, time.monotonic()
             self._changed.notify_all()
         if self._listener is not None:
             self._listener(status)

@@ -37,15 +37,15 @@ class PortForward:
     def _accept(self) -> None:
         with suppress(OSError):
             while True:
-                outside, _ = self._listener.accept()
-                threading.Thread(target=self._relay, args=(outside,), name="port-forward", daemon=True).start()
+                client, _ = self._listener.accept()
+                threading.Thread(target=self._relay, args=(client,), name="port-forward", daemon=True).start()
 
-    def _relay(self, outside: socket.socket) -> None:
-        with suppress(OSError), outside, in_netns(self._netns, socket.socket) as inside:
-            inside.settimeout(_CONNECT_TIMEOUT)
-            outside.settimeout(_IDLE_TIMEOUT)
-            inside.connect(self._target)
-            peers = {outside: inside, inside: outside}
+    def _relay(self, client: socket.socket) -> None:
+        with suppress(OSError), client, in_netns(self._netns, socket.socket) as upstream:
+            upstream.settimeout(_CONNECT_TIMEOUT)
+            client.settimeout(_IDLE_TIMEOUT)
+            upstream.connect(self._target)
+            peers = {client: upstream, upstream: client}
             while peers and (readable := select.select(list(peers), [], [], _IDLE_TIMEOUT)[0]):
                 for source in readable:
                     if data := source.recv(65536):

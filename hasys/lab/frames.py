@@ -7,12 +7,12 @@ import socket
 import struct
 from dataclasses import dataclass, field
 
-from hasys.model.icmp import checksum, echo_request
+from hasys.model.icmp import build_echo_request, checksum
 
 ARP, IPV4, IPV6 = 0x0806, 0x0800, 0x86DD
 ARP_TAGS = 8
 """An ARP answer carries no payload; the sender address of the request, one of this many, tells which one it answers."""
-_ANSWER = struct.Struct("!HHQ")
+_ECHO_FIELDS = struct.Struct("!HHQ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,43 +29,45 @@ class Asker:
 
     def echo(self, target: bytes, address: str, number: int) -> bytes:
         """ICMP or ICMPv6 echo request to ``address`` in a frame to ``target``'s MAC."""
-        made = self._heads.get((target, address))
-        if made is None:
-            made = self._heads[target, address] = self._head(target, address)
-        head, kind, beside = made
-        return head + echo_request(kind, self.ident, number, beside)
+        cached = self._heads.get((target, address))
+        if cached is None:
+            cached = self._heads[target, address] = self._build_headers(target, address)
+        headers, icmp_type, pseudo_sum = cached
+        return headers + build_echo_request(icmp_type, self.ident, number, pseudo_sum)
 
-    def _head(self, target: bytes, address: str) -> tuple[bytes, int, int]:
-        to, length = ipaddress.ip_address(address), len(echo_request(0, 0, 0))
-        if isinstance(to, ipaddress.IPv4Address):
-            head = struct.pack("!BBHHHBBH", 0x45, 0, 20 + length, 0, 0, 64, socket.IPPROTO_ICMP, 0)
-            head += self.ipv4.packed + to.packed
-            head = head[:10] + struct.pack("!H", checksum(head)) + head[12:]
-            return target + self.mac + struct.pack("!H", IPV4) + head, 8, 0
-        head = struct.pack("!IHBB", 0x60000000, length, socket.IPPROTO_ICMPV6, 64) + self.ipv6.packed + to.packed
-        pseudo = head[8:] + struct.pack("!II", length, socket.IPPROTO_ICMPV6)
-        return target + self.mac + struct.pack("!H", IPV6) + head, 128, ~checksum(pseudo) & 0xFFFF
+    def _build_headers(self, target: bytes, address: str) -> tuple[bytes, int, int]:
+        destination, length = ipaddress.ip_address(address), len(build_echo_request(0, 0, 0))
+        if isinstance(destination, ipaddress.IPv4Address):
+            header = struct.pack("!BBHHHBBH", 0x45, 0, 20 + length, 0, 0, 64, socket.IPPROTO_ICMP, 0)
+            header += self.ipv4.packed + destination.packed
+            header = header[:10] + struct.pack("!H", checksum(header)) + header[12:]
+            return target + self.mac + struct.pack("!H", IPV4) + header, 8, 0
+        header = (
+            struct.pack("!IHBB", 0x60000000, length, socket.IPPROTO_ICMPV6, 64) + self.ipv6.packed + destination.packed
+        )
+        pseudo = header[8:] + struct.pack("!II", length, socket.IPPROTO_ICMPV6)
+        return target + self.mac + struct.pack("!H", IPV6) + header, 128, ~checksum(pseudo) & 0xFFFF
 
     def who_has(self, target: bytes, address: str, number: int) -> bytes:
         """ARP request for ``address`` in a frame to ``target``'s MAC alone, tagged with ``number`` modulo ARP_TAGS."""
         tag = number % ARP_TAGS
-        made = self._arps.get((target, address, tag))
-        if made is None:
+        frame = self._arps.get((target, address, tag))
+        if frame is None:
             body = struct.pack("!HHBBH", 1, IPV4, 6, 4, 1) + self.mac + (self.ipv4 - 1 - tag).packed
             body += bytes(6) + ipaddress.IPv4Address(address).packed
-            made = self._arps[target, address, tag] = target + self.mac + struct.pack("!H", ARP) + body
-        return made
+            frame = self._arps[target, address, tag] = target + self.mac + struct.pack("!H", ARP) + body
+        return frame
 
     def echo_answer(self, frame: bytes) -> tuple[str, int] | None:
         """(address that answers, number of the question) when this is an echo reply to us."""
-        kind = int.from_bytes(frame[12:14], "big")
-        if kind == IPV4 and frame[23] == socket.IPPROTO_ICMP and frame[34] == 0:
+        ethertype = int.from_bytes(frame[12:14], "big")
+        if ethertype == IPV4 and frame[23] == socket.IPPROTO_ICMP and frame[34] == 0:
             family, sender, start = socket.AF_INET, frame[26:30], 38
-        elif kind == IPV6 and frame[20] == socket.IPPROTO_ICMPV6 and frame[54] == 129:
+        elif ethertype == IPV6 and frame[20] == socket.IPPROTO_ICMPV6 and frame[54] == 129:
             family, sender, start = socket.AF_INET6, frame[22:38], 58
         else:
             return None
-        ident, _, number = _ANSWER.unpack_from(frame, start)
+        ident, _, number = _ECHO_FIELDS.unpack_from(frame, start)
         return (socket.inet_ntop(family, sender), number) if ident == self.ident else None
 
     def arp_answer(self, frame: bytes) -> tuple[str, int] | None:

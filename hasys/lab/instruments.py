@@ -14,9 +14,9 @@ from hasys.lab.records import Question, read
 from hasys.lab.shell import LabError, until
 from hasys.lab.verdict import Outage, Overlap, outage, overlaps, pauses
 
-_BEFORE = 10.0
+_LOOKBACK_SECONDS = 10.0
 """Seconds before a window in which the last answer before it is looked for."""
-_DARK = 0.010
+_MAX_GAP_SECONDS = 0.010
 """Seconds: longer pauses of the watcher are reported as times of which nothing is known."""
 
 
@@ -47,7 +47,7 @@ class Instrument:
     def outage(self, start: float, end: float | None = None) -> Outage:
         """What the client saw from ``start`` to ``end`` (default: now); see :mod:`hasys.lab.verdict`."""
         end = time.monotonic() if end is None else end  # before reading, which takes its time
-        return outage(self.questions(start - _BEFORE), start, end)
+        return outage(self.questions(start - _LOOKBACK_SECONDS), start, end)
 
     def close(self) -> None:
         """Let go of the record. The process ends with its machine."""
@@ -76,17 +76,17 @@ class Watch(Instrument):
 
     def asked(self, address: str, since: float = 0.0) -> dict[str, list[Question]]:
         """The questions about one address, by machine."""
-        wanted = self._addresses.index(address)
-        found: dict[str, list[Question]] = defaultdict(list)
+        address_index = self._addresses.index(address)
+        by_machine: dict[str, list[Question]] = defaultdict(list)
         for q in self.questions(since):
-            if q.target >> 8 == wanted:
-                found[self._machines[q.target & 255]].append(q)
-        return dict(found)
+            if q.target >> 8 == address_index:
+                by_machine[self._machines[q.target & 255]].append(q)
+        return dict(by_machine)
 
     def holders(self, address: str) -> list[str]:
         """Who answered a question of the last 50 ms."""
         recent = self.asked(address, since=time.monotonic() - 0.05)
-        return sorted(name for name, asked in recent.items() if any(q.received for q in asked))
+        return sorted(name for name, requests in recent.items() if any(q.received for q in requests))
 
     def last_answer(self, address: str, machine: str, since: float = 0.0) -> float | None:
         """When the machine last answered for the address; None: never since then."""
@@ -99,10 +99,10 @@ class Watch(Instrument):
 
     def assert_never_two(self, since: float = 0.0) -> None:
         """Raises :class:`AssertionError` naming who held an address together, and for how long."""
-        found = self.overlaps(since)
-        if found:
-            raise AssertionError("two holders at once: " + "; ".join(map(str, found[:5])))
+        conflicts = self.overlaps(since)
+        if conflicts:
+            raise AssertionError("two holders at once: " + "; ".join(map(str, conflicts[:5])))
 
     def dark(self, since: float = 0.0) -> list[tuple[float, float]]:
         """Times in which the watcher itself did not ask for more than 10 ms."""
-        return pauses(self.questions(since), _DARK)
+        return pauses(self.questions(since), _MAX_GAP_SECONDS)

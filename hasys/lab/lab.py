@@ -49,9 +49,9 @@ class Lab:
     """Machines and instruments of one lab."""
 
     def __init__(self) -> None:
-        lack = missing()
-        if lack:
-            raise LabError(lack)
+        unmet = missing()
+        if unmet:
+            raise LabError(unmet)
         registry.clear_stale()
         self.record: Record = registry.claim()
         self.switch = Switch(self.record.netns("switch"))
@@ -59,13 +59,13 @@ class Lab:
         self._instruments: list[Instrument] = []
         self._kept = False
         self.addresses = AddressLog()
-        self._at_close: list[Callable[[], None]] = [self.addresses.close]
+        self._close_callbacks: list[Callable[[], None]] = [self.addresses.close]
 
     def __enter__(self) -> Self:
         try:
             self.switch.create()
             for spec in (CLIENT, _OBSERVER):
-                self._add(spec).power_on()
+                self._add_machine(spec).power_on()
         except BaseException:
             self.close()
             raise
@@ -80,7 +80,7 @@ class Lab:
         """Remove everything, unless :meth:`keep` was called."""
         if self._kept:
             return
-        self._wind_up()
+        self._run_close_callbacks()
         self.record.remove()
         for machine in self.machines.values():
             machine.reap()
@@ -90,22 +90,22 @@ class Lab:
 
     def on_close(self, action: Callable[[], None]) -> None:
         """Call ``action`` before the machines go."""
-        self._at_close.append(action)
+        self._close_callbacks.append(action)
 
-    def _wind_up(self) -> None:
+    def _run_close_callbacks(self) -> None:
         """Stop what runs in this process."""
-        while self._at_close:
-            self._at_close.pop()()
+        while self._close_callbacks:
+            self._close_callbacks.pop()()
 
     def keep(self, environment: Mapping[str, str] | None = None) -> Path:
         """Leave the lab running after this process; returns the script that enters its machines and removes it."""
         (self.record.folder / "keep").touch()
         self._kept = True
-        self._wind_up()
+        self._run_close_callbacks()
         for machine in (self.client, self.machines[OBSERVER]):
             machine.kill_all()
         script = self.record.folder / "lab"
-        script.write_text(self._script(environment or {}))
+        script.write_text(self._control_script(environment or {}))
         script.chmod(0o700)
         return script
 
@@ -113,7 +113,7 @@ class Lab:
 
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Machine:
         """A new machine, switched on. ``host`` ends its addresses; ``boot`` starts with it (see :class:`Spec`)."""
-        machine = self._add(Spec(name, host, len(self.switch.networks), boot=tuple(boot), pid1=pid1))
+        machine = self._add_machine(Spec(name, host, len(self.switch.networks), boot=tuple(boot), pid1=pid1))
         self.power_on(name)
         return machine
 
@@ -155,28 +155,28 @@ class Lab:
 
     def probe(self, address: str, period: float = 0.005) -> Probe:
         """Ask ``address`` by ICMP echo from the client every ``period`` seconds, from now on."""
-        return self._keep(Probe(self.client, "icmp", address, period))
+        return self._register(Probe(self.client, "icmp", address, period))
 
     def http_probe(self, address: str, port: int, period: float = 0.05) -> Probe:
         """GET / from a web server every ``period`` seconds, from now on."""
-        return self._keep(Probe(self.client, "http", f"{address}/{port}", period))
+        return self._register(Probe(self.client, "http", f"{address}/{port}", period))
 
     def watch(self, addresses: Sequence[str], machines: Sequence[str]) -> Watch:
         """Record from now on who of ``machines`` holds which of ``addresses``."""
-        return self._keep(Watch(self.machines[OBSERVER], addresses, [self.machines[name] for name in machines]))
+        return self._register(Watch(self.machines[OBSERVER], addresses, [self.machines[name] for name in machines]))
 
-    def _keep(self, instrument: AnyInstrument) -> AnyInstrument:
+    def _register(self, instrument: AnyInstrument) -> AnyInstrument:
         self._instruments.append(instrument)
         return instrument
 
-    def _add(self, spec: Spec) -> Machine:
+    def _add_machine(self, spec: Spec) -> Machine:
         if spec.name in self.machines or any(m.spec.host == spec.host for m in self.machines.values()):
             raise LabError(f"{spec.name}: name or host number {spec.host} is taken in this lab")
         machine = Machine(spec, self.record, self.switch)
         self.machines[spec.name] = machine
         return machine
 
-    def _script(self, environment: Mapping[str, str]) -> str:
+    def _control_script(self, environment: Mapping[str, str]) -> str:
         """A shell script: ``lab NAME [COMMAND...]`` enters a machine, ``lab off NAME`` pulls its plug."""
         cases = "\n".join(
             f'  {m.name}) shift; exec {shlex.join(m.command())} "$@" ;;' for m in self.machines.values() if m.on

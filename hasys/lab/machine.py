@@ -24,7 +24,7 @@ from hasys.lab.registry import Record, kill_cgroup
 from hasys.lab.shell import LabError, in_netns, run, until
 from hasys.lab.switch import NETWORKS, Direction, Switch, port_name
 
-_INIT = """
+_INIT_SCRIPT = """
 set -e
 name=$1 mode=$2 log=$3 devices=$4; shift 4
 hostname "$name"
@@ -88,7 +88,7 @@ class Machine:
     struck: list[float] = field(default_factory=list, init=False)
     """When its guard was killed or frozen: no promise is made of what ran then."""
     _unshare: subprocess.Popen[bytes] | None = field(default=None, init=False)
-    _init: int = field(default=0, init=False)
+    _init_pid: int = field(default=0, init=False)
     _children: list[subprocess.Popen[bytes]] = field(default_factory=list, init=False)
 
     @property
@@ -140,13 +140,13 @@ class Machine:
             raise LabError(f"{self.name} is on already")
         self.disk.mkdir(exist_ok=True)
         self.cgroup.mkdir()
-        self._wire()
+        self._set_up_network()
         mode = "pid1" if self.spec.pid1 else "init"
         with self.log.open("ab") as log:
-            self._unshare = self._start(
+            self._unshare = self._popen(
                 ["nsenter", f"--net=/run/netns/{self.netns}", "unshare", "--fork", "--kill-child", "--pid", "--mount",
-                 "--uts", "--cgroup", "--mount-proc", "sh", "-c", _INIT, "init", self.name, mode,
-                 str(self.log), " ".join(f"{own}:{path}" for path, own in self.devices.items() if own != path),
+                 "--uts", "--cgroup", "--mount-proc", "sh", "-c", _INIT_SCRIPT, "init", self.name, mode,
+                 str(self.log), " ".join(f"{source}:{path}" for path, source in self.devices.items() if source != path),
                  *self.spec.boot],
                 output=subprocess.PIPE, errors=log,
             )  # fmt: skip
@@ -155,7 +155,7 @@ class Machine:
                 ready = booted.readline()
             if not ready:
                 raise LabError(f"{self.name} did not boot: {self.tail(5)}")
-        self._init = _only_child(self._unshare.pid)
+        self._init_pid = _only_child(self._unshare.pid)
 
     def power_off(self) -> None:
         """Pull the plug: links down first, then every process gone, then the network namespace thrown away."""
@@ -170,8 +170,8 @@ class Machine:
     def shutdown(self, role: str, timeout: float = 30.0) -> None:
         """Orderly: SIGTERM to the process of that role, wait for its end (seconds), then the power goes off."""
         (self.root / "run/halt").touch()
-        asked = self.kill(role, signal.SIGTERM)
-        until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in asked), timeout, f"{role} of {self.name} to end")
+        pids = self.kill(role, signal.SIGTERM)
+        until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), timeout, f"{role} of {self.name} to end")
         self.power_off()
 
     def reap(self) -> None:
@@ -182,9 +182,9 @@ class Machine:
         self._unshare = None
         self._children.clear()
 
-    def _wire(self) -> None:
+    def _set_up_network(self) -> None:
         run("ip", "netns", "add", self.netns)
-        in_netns(self.netns, self._sysctl)
+        in_netns(self.netns, self._apply_sysctl)
         lines = ["link set lo up"]
         for n in range(self.spec.networks):
             self.switch.connect(self.name, n, self.netns, self.mac(n))
@@ -195,7 +195,7 @@ class Machine:
             ]
         run("ip", "-n", self.netns, "-batch", "-", feed="\n".join(lines) + "\n")
 
-    def _sysctl(self) -> None:
+    def _apply_sysctl(self) -> None:
         for key, value in _SYSCTL.items():
             Path("/proc/sys", key).write_text(value)
 
@@ -204,26 +204,26 @@ class Machine:
     @property
     def init(self) -> int:
         """Host pid of its PID 1."""
-        return self._init
+        return self._init_pid
 
     @property
     def root(self) -> Path:
         """The machine's file system as seen from outside."""
-        return Path(f"/proc/{self._init}/root")
+        return Path(f"/proc/{self._init_pid}/root")
 
     def command(self, *argv: str) -> list[str]:
         """The command line that runs ``argv`` inside, for a person or for Popen."""
-        return ["nsenter", "-t", str(self._init), "--all", "--", *argv]
+        return ["nsenter", "-t", str(self._init_pid), "--all", "--", *argv]
 
     def run(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
         """Run a program inside, with ``feed`` as its input, and return its output. Raises :class:`LabError`."""
-        return run(*self._join(self.command(*argv)), feed=feed, timeout=timeout)
+        return run(*self._in_cgroup(self.command(*argv)), feed=feed, timeout=timeout)
 
     def spawn(
         self, *argv: str, output: int = subprocess.DEVNULL, pass_fds: tuple[int, ...] = ()
     ) -> subprocess.Popen[bytes]:
         """Start a program inside that runs until it ends, is ended, or the machine goes off."""
-        child = self._start(self.command(*argv), output, pass_fds=pass_fds)
+        child = self._popen(self.command(*argv), output, pass_fds=pass_fds)
         self._children = [c for c in self._children if c.poll() is None] + [child]
         return child
 
@@ -233,38 +233,46 @@ class Machine:
         begins (``nginx: master``). None: all but PID 1 and the lab's helpers.
 
         A program of a role counts once: between fork and exec, each child that it starts has its command line."""
-        found = self._matching(role)
+        argv_by_pid = self._find_processes(role)
         if role is None:
-            return list(found)
-        return [pid for pid, argv in found.items() if (stat := procfs.stat(pid)) and found.get(stat.parent) != argv]
+            return list(argv_by_pid)
+        return [
+            pid
+            for pid, argv in argv_by_pid.items()
+            if (stat := procfs.stat(pid)) and argv_by_pid.get(stat.parent) != argv
+        ]
 
-    def _matching(self, role: str | None) -> dict[int, list[str]]:
-        matches = _matcher(role)
-        lines = {pid: _argv(pid) for pid in cgroup.processes(self.cgroup) if pid != self._init and _inside(pid)}
-        return {pid: argv for pid, argv in lines.items() if matches(argv)}
+    def _find_processes(self, role: str | None) -> dict[int, list[str]]:
+        matches = _role_matcher(role)
+        argv_by_pid = {
+            pid: _read_argv(pid)
+            for pid in cgroup.processes(self.cgroup)
+            if pid != self._init_pid and _is_inside_machine(pid)
+        }
+        return {pid: argv for pid, argv in argv_by_pid.items() if matches(argv)}
 
     def kill(self, role: str, signum: int = signal.SIGKILL) -> list[int]:
         """Send a signal to every process of a role; returns their host pids. Raises :class:`LabError` if none runs."""
-        pids = list(self._matching(role))
+        pids = list(self._find_processes(role))
         if not pids:
             raise LabError(f"{self.name} runs no {role}")
-        self._strike(pids, signum)
+        self._send_signal(pids, signum)
         return pids
 
     def kill_all(self, *words: str) -> None:
         """SIGKILL every process inside (but PID 1) whose command line has all these words; none is fine."""
-        self._strike([pid for pid in self.processes() if set(words) <= set(_argv(pid))], signal.SIGKILL)
+        self._send_signal([pid for pid in self.processes() if set(words) <= set(_read_argv(pid))], signal.SIGKILL)
 
     def freeze(self, *roles: str) -> list[int]:
         """SIGSTOP every hasys process, or those of the roles; returns what to hand to :meth:`thaw`."""
-        pids = [pid for role in roles or ("hasys",) for pid in self._matching(role)]
+        pids = [pid for role in roles or ("hasys",) for pid in self._find_processes(role)]
         if not pids:
             raise LabError(f"{self.name} runs no {' or '.join(roles) or 'hasys'}")
-        self._strike(pids, signal.SIGSTOP)
+        self._send_signal(pids, signal.SIGSTOP)
         return pids
 
-    def _strike(self, pids: Sequence[int], signum: int) -> None:
-        if any(_is_hasys(_argv(pid), "guard") for pid in pids):
+    def _send_signal(self, pids: Sequence[int], signum: int) -> None:
+        if any(_is_hasys(_read_argv(pid), "guard") for pid in pids):
             self.struck.append(time.monotonic())
         for pid in pids:
             with suppress(ProcessLookupError):  # the end of one may be that of the next
@@ -284,7 +292,7 @@ class Machine:
         cpu = re.search(r"usage_usec (\d+)", (self.cgroup / "cpu.stat").read_text())
         if cpu is None:
             raise LabError(f"{self.cgroup}: no usage_usec in cpu.stat")
-        memory = [_memory(pid) for pid in self.processes()]
+        memory = [_read_memory(pid) for pid in self.processes()]
         return Usage(int(cpu[1]) / 1e6, sum(r for r, _ in memory), sum(p for _, p in memory))
 
     def tail(self, lines: int = 20) -> str:
@@ -296,22 +304,22 @@ class Machine:
 
     def cable(self, plugged: bool, networks: Sequence[int] | None = None) -> None:
         """Pull the cables of some networks (default: all) or plug them in again."""
-        self.switch.carrier(self._ports(networks), up=plugged)
+        self.switch.carrier(self._select_ports(networks), up=plugged)
 
     def drop(self, direction: Direction = Direction.BOTH, networks: Sequence[int] | None = None) -> None:
         """Lose its frames silently; :meth:`Switch.heal` ends it."""
-        self.switch.drop(self._ports(networks), direction)
+        self.switch.drop(self._select_ports(networks), direction)
 
-    def _ports(self, networks: Sequence[int] | None) -> list[str]:
+    def _select_ports(self, networks: Sequence[int] | None) -> list[str]:
         return self.ports if networks is None else [port_name(self.name, n) for n in networks]
 
     # --------------------------------------------------------------- plumbing
 
-    def _join(self, argv: Sequence[str]) -> list[str]:
+    def _in_cgroup(self, argv: Sequence[str]) -> list[str]:
         """``argv`` as a member of the machine's cgroup: whatever it starts dies with the machine."""
         return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup / "cgroup.procs"), *argv]
 
-    def _start(
+    def _popen(
         self,
         argv: Sequence[str],
         output: int = subprocess.DEVNULL,
@@ -319,7 +327,7 @@ class Machine:
         pass_fds: tuple[int, ...] = (),
     ) -> subprocess.Popen[bytes]:
         return subprocess.Popen(
-            self._join(argv), stdin=subprocess.DEVNULL, stdout=output, stderr=errors, pass_fds=pass_fds,
+            self._in_cgroup(argv), stdin=subprocess.DEVNULL, stdout=output, stderr=errors, pass_fds=pass_fds,
             start_new_session=True,
         )  # fmt: skip
 
@@ -327,7 +335,7 @@ class Machine:
 _HASYS_ROLES = ("node", "store", "guard", "agent", "witness")
 
 
-def _matcher(role: str | None) -> Callable[[list[str]], bool]:
+def _role_matcher(role: str | None) -> Callable[[list[str]], bool]:
     if role is None:
         return lambda argv: True
     if role == "hasys":
@@ -344,29 +352,29 @@ def _is_hasys(argv: list[str], role: str) -> bool:
     return any(a == role and b == "run" for a, b in pairwise(argv)) and "hasys" in " ".join(argv)
 
 
-def _argv(pid: int) -> list[str]:
+def _read_argv(pid: int) -> list[str]:
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")[:-1]
     except OSError:
         return []
 
 
-def _inside(pid: int) -> bool:
+def _is_inside_machine(pid: int) -> bool:
     """The process lives in a pid namespace of its own, so it is no helper (nsenter, unshare) of the lab."""
     try:
         status = Path(f"/proc/{pid}/status").read_text()
     except OSError:
         return False
-    numbers = re.search(r"^NSpid:\s*(.*)$", status, re.MULTILINE)
-    return numbers is not None and len(numbers[1].split()) > len(_own_pids())
+    match = re.search(r"^NSpid:\s*(.*)$", status, re.MULTILINE)
+    return match is not None and len(match[1].split()) > len(_own_namespace_pids())
 
 
-def _own_pids() -> list[str]:
-    numbers = re.search(r"^NSpid:\s*(.*)$", Path("/proc/self/status").read_text(), re.MULTILINE)
-    return numbers[1].split() if numbers else []
+def _own_namespace_pids() -> list[str]:
+    match = re.search(r"^NSpid:\s*(.*)$", Path("/proc/self/status").read_text(), re.MULTILINE)
+    return match[1].split() if match else []
 
 
-def _memory(pid: int) -> tuple[int, int]:
+def _read_memory(pid: int) -> tuple[int, int]:
     """(RSS, PSS) of a process in bytes; zeros when it has just ended."""
     try:
         text = Path(f"/proc/{pid}/smaps_rollup").read_text()

@@ -19,7 +19,7 @@ from hasys.lab.lab import Lab
 from hasys.lab.shell import LabError, until
 from hasys.modules import filling
 from hasys.modules.module import Module
-from hasys.modules.trial import Trial, answers
+from hasys.modules.trial import ModuleTest, values_for_test
 
 FAULTS = ("kill", "move", "power")
 PROGRESS = 180.0
@@ -31,7 +31,7 @@ READ = 300.0
 INSTALL = 600.0
 """Seconds for what is typed on a server, and for the module."""
 
-_CLIENT = """
+_CLIENT_SCRIPT = """
 n=0
 while :; do
   n=$((n + 1))
@@ -61,44 +61,50 @@ class Outcome:
 class Play:
     """One module on one cluster that is not started yet."""
 
-    def __init__(self, cluster: Cluster, module: Module, source: str, trial: Trial) -> None:
+    def __init__(self, cluster: Cluster, module: Module, source: str, trial: ModuleTest) -> None:
         """``source``: what ``hasys module install`` is told."""
         self.cluster = cluster
         self.group = module.name
-        self._source, self._trial = source, trial
-        self.answers = answers(module, trial)
-        defaults = {one.name: one.default for one in module.parameters if one.default}
-        self._words = filling.words(module, {**defaults, **self.answers}, self.group)
-        copied = self._words.get("data", "directory") == "directory"  # else a volume or a shared disk is mounted there
-        self._folders = [self._words[one.name] for one in module.parameters if copied and one.type == "directory"]
-        self._acknowledged = cluster.lab.record.data / "acknowledged"
+        self._source, self._test = source, trial
+        self.answers = values_for_test(module, trial)
+        defaults = {parameter.name: parameter.default for parameter in module.parameters if parameter.default}
+        self._variables = filling.display_values(module, {**defaults, **self.answers}, self.group)
+        is_replicated_directory = (
+            self._variables.get("data", "directory") == "directory"
+        )  # else a volume or a shared disk is mounted there
+        self._data_dirs = [
+            self._variables[parameter.name]
+            for parameter in module.parameters
+            if is_replicated_directory and parameter.type == "directory"
+        ]
+        self._ack_log = cluster.lab.record.data / "acknowledged"
         self.active = ""
         """The node that has the service, or answers for a farm."""
 
     def prepare(self) -> None:
         """Two servers on which the service runs, each for itself. Raises :class:`LabError`."""
-        missing = missing_packages(self._trial.packages)
+        missing = missing_packages(self._test.packages)
         if missing:
             raise LabError(f"the test needs programs that are not here: apt install {' '.join(missing)}")
         self.cluster.lab.record.data.chmod(0o711)  # the service's user must get there
         booted.start(self.cluster, whole=True)
-        with ThreadPoolExecutor() as both:
-            list(both.map(self._furnish, self.cluster.nodes))
+        with ThreadPoolExecutor() as executor:
+            list(executor.map(self._set_up_server, self.cluster.nodes))
         self.cluster.wait_ready()
 
-    def _furnish(self, node: str) -> None:
+    def _set_up_server(self, node: str) -> None:
         """What somebody types on a new server."""
         machine = self.cluster.machine(node)
-        for folder in self._folders:
-            booted.disk_at(machine, folder)
+        for directory in self._data_dirs:
+            booted.disk_at(machine, directory)
         try:
-            machine.run("sh", "-ec", self._said(self._trial.server), timeout=INSTALL)
+            machine.run("sh", "-ec", self._substitute(self._test.server), timeout=INSTALL)
         except LabError as e:
             raise LabError(f"server: {e}\n{machine.tail()}") from None
 
     def install(self, *options: str) -> str:
         """The one command, typed on the first server; returns what it printed. Raises :class:`LabError`."""
-        settings = [word for name, answer in self.answers.items() for word in ("--set", f"{name}={answer}")]
+        settings = [argument for name, value in self.answers.items() for argument in ("--set", f"{name}={value}")]
         command = self.cluster.command("module", "install", self._source, "--group", self.group, *settings, *options)
         first = self.cluster.machine(self.cluster.nodes[0])
         try:
@@ -109,19 +115,19 @@ class Play:
     def begin(self) -> None:
         """The client comes, and stays."""
         client = self.cluster.lab.client
-        if self._trial.client:
-            client.spawn("sh", "-c", self._said(self._trial.client))
-        client.spawn("sh", "-c", _CLIENT, "client", self._said(self._trial.write), str(self._acknowledged))
+        if self._test.client:
+            client.spawn("sh", "-c", self._substitute(self._test.client))
+        client.spawn("sh", "-c", _CLIENT_SCRIPT, "client", self._substitute(self._test.write), str(self._ack_log))
         self.served()
         self.whole()
 
     def strike(self, fault: str) -> Outcome:
         """Do one thing to the server that has the service, and undo it. Raises :class:`TimeoutError` when the client is
         not served again."""
-        struck = time.clock_gettime(time.CLOCK_BOOTTIME)
+        fault_time = time.clock_gettime(time.CLOCK_BOOTTIME)
         match fault:
             case "kill":
-                self.cluster.machine(self.active).kill(self._trial.kill)
+                self.cluster.machine(self.active).kill(self._test.kill)
             case "move":
                 self.cluster.hasys("switchover", self.group, timeout=PROGRESS)
             case "power":
@@ -132,28 +138,30 @@ class Play:
         self.whole()
         self.served()
         acknowledged = self.acknowledged()
-        return Outcome(fault, len(self._missing(set(acknowledged))), _longest(acknowledged, struck))
+        return Outcome(fault, len(self._find_lost(set(acknowledged))), _longest_gap(acknowledged, fault_time))
 
     def acknowledged(self) -> Mapping[int, float]:
         """Number -> when the client was told that it is safe."""
-        lines = self._acknowledged.read_text().splitlines() if self._acknowledged.exists() else []
-        return {int(number): float(when) for number, when in (line.split() for line in lines)}
+        lines = self._ack_log.read_text().splitlines() if self._ack_log.exists() else []
+        return {int(number): float(timestamp) for number, timestamp in (line.split() for line in lines)}
 
     def there(self) -> set[int]:
         """Every number that the service has."""
-        said = self.cluster.lab.client.run("sh", "-c", self._said(self._trial.read), timeout=READ)
-        return {int(word) for word in said.split()}
+        output = self.cluster.lab.client.run("sh", "-c", self._substitute(self._test.read), timeout=READ)
+        return {int(word) for word in output.split()}
 
     def whole(self) -> None:
         """Wait until the next fault can come."""
 
-        def ready(status: Status) -> bool:
+        def is_recovered(status: Status) -> bool:
             group = group_of(status, self.group)
-            seats = group.get("seats", [])
-            there = all(seat["phase"] == "Running" for seat in seats) if seats else runs(status, self.group)
-            return there and bool(group["redundant"])
+            instances = group.get("seats", [])
+            is_running = (
+                all(instance["phase"] == "Running" for instance in instances) if instances else runs(status, self.group)
+            )
+            return is_running and bool(group["redundant"])
 
-        status = self.cluster.wait_now(ready, PROGRESS, f"{self.group} to run and to be redundant")
+        status = self.cluster.wait_now(is_recovered, PROGRESS, f"{self.group} to run and to be redundant")
         self.active = str(group_of(status, self.group)["active"])
 
     def served(self) -> None:
@@ -161,28 +169,28 @@ class Play:
         before = len(self.acknowledged())
         until(lambda: len(self.acknowledged()) > before + 2, PROGRESS, "the client to be served", every=0.1)
 
-    def _missing(self, acknowledged: set[int]) -> set[int]:
+    def _find_lost(self, acknowledged: set[int]) -> set[int]:
         """What does not come in a while either: mail waits in a queue before it is delivered. Raises :class:`LabError`
         when nothing can be read then."""
-        missing: set[int] = acknowledged if self._trial.read else set()
-        end = time.monotonic() + LATE
+        missing: set[int] = acknowledged if self._test.read else set()
+        deadline = time.monotonic() + LATE
         while missing:
             try:
                 missing = acknowledged - self.there()
             except LabError:
-                if time.monotonic() > end:
+                if time.monotonic() > deadline:
                     raise
                 time.sleep(0.5)
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 break
         return missing
 
-    def _said(self, text: str) -> str:
-        return filling.said(text, self._words)
+    def _substitute(self, text: str) -> str:
+        return filling.substitute(text, self._variables)
 
 
 @contextmanager
-def staged(module: Module, source: str, trial: Trial) -> Iterator[Play]:
+def staged(module: Module, source: str, trial: ModuleTest) -> Iterator[Play]:
     """A lab for it, gone afterwards."""
     with Lab() as lab:
         yield Play(Cluster(lab), module, source, trial)
@@ -194,11 +202,13 @@ def missing_packages(packages: Sequence[str]) -> list[str]:
         return []
     query = ["dpkg-query", "-W", "-f=${db:Status-Status}"]
     state = {p: subprocess.run([*query, p], capture_output=True, text=True, check=False).stdout for p in packages}
-    return [package for package, said in state.items() if said != "installed"]
+    return [package for package, status in state.items() if status != "installed"]
 
 
-def _longest(acknowledged: Mapping[int, float], since: float) -> float:
+def _longest_gap(acknowledged: Mapping[int, float], since: float) -> float:
     """Seconds between two answers, the last one before ``since`` included."""
     times = sorted(acknowledged.values())
-    before = [when for when in times if when <= since][-1:]
-    return max((b - a for a, b in pairwise([*before, *(when for when in times if when > since)])), default=0.0)
+    before = [timestamp for timestamp in times if timestamp <= since][-1:]
+    return max(
+        (b - a for a, b in pairwise([*before, *(timestamp for timestamp in times if timestamp > since)])), default=0.0
+    )

@@ -25,12 +25,12 @@ from hasys.lab.lab import Lab
 from hasys.lab.shell import LabError
 
 PORT = 7443
-_TOLD = 0.1
+_UPDATE_SECONDS = 0.1
 """Seconds between looks at what the client sees."""
-_SILENT = 0.25
+_OUTAGE_THRESHOLD_SECONDS = 0.25
 """Seconds without an answer that the page calls a silence."""
 
-_GUEST = """
+_DEMO_ACCESS_MANIFEST = """
 apiVersion: hasys/v1
 kind: Access
 metadata: {name: demo}
@@ -45,78 +45,87 @@ class Playground:
         """``service``: a client that asks at the address ``asked`` all the time."""
         self._lab = lab
         self._cluster = cluster
-        self._service = service
-        self._asked = asked
-        self._struck: float | None = None
-        self._ours, theirs = socket.socketpair()
-        self._ours.setblocking(False)
-        self._heard = b""
-        listening = _listen()
+        self._service_probe = service
+        self._service_address = asked
+        self._powered_off_at: float | None = None
+        self._control, manager_control = socket.socketpair()
+        self._control.setblocking(False)
+        self._buffer = b""
+        listener = _listen()
         token = secrets.token_urlsafe(12)
-        self.url = f"https://{socket.gethostname()}:{listening.getsockname()[1]}/enter#{token}"
-        cluster.apply(_GUEST)
-        home = lab.record.data / "manager"
-        shutil.copytree(cluster.client_settings.parent, home / "clusters" / "demo")
-        page, stage = (fcntl.fcntl(one.fileno(), fcntl.F_DUPFD, 20) for one in (listening, theirs))
+        self.url = f"https://{socket.gethostname()}:{listener.getsockname()[1]}/enter#{token}"
+        cluster.apply(_DEMO_ACCESS_MANIFEST)
+        data_dir = lab.record.data / "manager"
+        shutil.copytree(cluster.client_settings.parent, data_dir / "clusters" / "demo")
+        page_fd, control_fd = (fcntl.fcntl(sock.fileno(), fcntl.F_DUPFD, 20) for sock in (listener, manager_control))
         # Descriptors that are handed over begin with number 3: see sd_listen_fds(3).
-        moved = f'exec "$@" 3<&{page} 4<&{stage} {page}<&- {stage}<&-'
-        kept = ("LISTEN_FDS=2", "LISTEN_FDNAMES=page:demo", f"HASYS_DEMO={token}")
+        renumber_fds = f'exec "$@" 3<&{page_fd} 4<&{control_fd} {page_fd}<&- {control_fd}<&-'
+        environment = ("LISTEN_FDS=2", "LISTEN_FDNAMES=page:demo", f"HASYS_DEMO={token}")
         self._manager = lab.client.spawn(
-            "env", *kept, "bash", "-c", moved, "bash", *hasys_command(), "manager", "run", "--data", str(home),
-            pass_fds=(page, stage), output=subprocess.DEVNULL,
+            "env", *environment, "bash", "-c", renumber_fds, "bash", *hasys_command(), "manager", "run", "--data", str(data_dir),
+            pass_fds=(page_fd, control_fd), output=subprocess.DEVNULL,
         )  # fmt: skip
-        for descriptor in (page, stage):
+        for descriptor in (page_fd, control_fd):
             os.close(descriptor)
-        theirs.close()
-        listening.close()
+        manager_control.close()
+        listener.close()
 
     def play(self, until: Callable[[], bool]) -> None:
         """Do what the page asks for until ``until`` says so. Raises :class:`LabError` when the manager ends."""
         while not until():
             if self._manager.poll() is not None:
                 raise LabError(f"the manager ended with {self._manager.returncode}")
-            self._tell()
-            if select.select([self._ours], [], [], _TOLD)[0]:
-                self._heard += self._ours.recv(65536)
-                *lines, self._heard = self._heard.split(b"\n")
+            self._send_update()
+            if select.select([self._control], [], [], _UPDATE_SECONDS)[0]:
+                self._buffer += self._control.recv(65536)
+                *lines, self._buffer = self._buffer.split(b"\n")
                 for line in lines:
-                    self._switch(**json.loads(line))
+                    self._set_power(**json.loads(line))
 
     def close(self) -> None:
         """The manager ends with its machine."""
-        self._ours.close()
+        self._control.close()
 
-    def _switch(self, machine: str, on: bool) -> None:
+    def _set_power(self, machine: str, on: bool) -> None:
         """Typed twice is done once."""
         if self._cluster.machine(machine).on == on:
             return
         if on:
             self._lab.power_on(machine)
         else:
-            self._struck = time.monotonic()
+            self._powered_off_at = time.monotonic()
             self._lab.power_off(machine)
 
-    def _tell(self) -> None:
-        told = {"machines": {name: self._cluster.machine(name).on for name in self._cluster.members}, **self._seen()}
+    def _send_update(self) -> None:
+        update = {
+            "machines": {name: self._cluster.machine(name).on for name in self._cluster.members},
+            **self._client_view(),
+        }
         with suppress(BlockingIOError):  # the manager starts, or is busy: it hears the next one
-            self._ours.send(json.dumps(told).encode() + b"\n")
+            self._control.send(json.dumps(update).encode() + b"\n")
 
-    def _seen(self) -> dict[str, Any]:
+    def _client_view(self) -> dict[str, Any]:
         """What the client sees. Seconds."""
         now = time.monotonic()
-        answers = [q.received for q in self._service.questions(now - 60) if q.received is not None]
-        silent = now - max(answers, default=now - 60)
-        outage = self._service.outage(self._struck, now).longest if self._struck is not None else None
-        return {"service": self._asked, "silent": silent if silent > _SILENT else None, "outage": outage}
+        response_times = [q.received for q in self._service_probe.questions(now - 60) if q.received is not None]
+        response_age = now - max(response_times, default=now - 60)
+        outage = (
+            self._service_probe.outage(self._powered_off_at, now).longest if self._powered_off_at is not None else None
+        )
+        return {
+            "service": self._service_address,
+            "silent": response_age if response_age > _OUTAGE_THRESHOLD_SECONDS else None,
+            "outage": outage,
+        }
 
 
 def _listen() -> socket.socket:
     """The usual port, or another one where it is taken. A browser that is early waits for the manager."""
-    made = socket.socket()
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    sock = socket.socket()
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
-        made.bind(("", PORT))
+        sock.bind(("", PORT))
     except OSError:
-        made.bind(("", 0))
-    made.listen()
-    return made
+        sock.bind(("", 0))
+    sock.listen()
+    return sock

@@ -59,8 +59,8 @@ class PowerSwitch:
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                code, said = switch._answer(json.loads(self.rfile.readline()))
-                self.wfile.write(json.dumps({"code": code, "said": said}).encode() + b"\n")
+                code, message = switch._handle_request(json.loads(self.rfile.readline()))
+                self.wfile.write(json.dumps({"code": code, "said": message}).encode() + b"\n")
 
         self._server = socketserver.ThreadingUnixStreamServer(str(path), Handler)
 
@@ -72,7 +72,7 @@ class PowerSwitch:
         self._server.shutdown()
         self._server.server_close()
 
-    def _answer(self, request: dict[str, str]) -> tuple[int, str]:
+    def _handle_request(self, request: dict[str, str]) -> tuple[int, str]:
         """Exit status and text, as the protocol has them."""
         action, plug = request["action"], request["plug"]
         if request["password"] != self._password:

@@ -21,25 +21,25 @@ from hasys.lab.records import Pacer, Recorder, be_punctual
 from hasys.lab.shell import in_netns
 from hasys.model import icmp
 
-checksum, echo_request = icmp.checksum, icmp.echo_request  # earlier versions defined them here
+checksum, echo_request = icmp.checksum, icmp.build_echo_request  # earlier versions defined them here
 
-_GIVE_UP = 1.0
+_HTTP_TIMEOUT_SECONDS = 1.0
 """Seconds after which a GET without an answer is abandoned."""
 
 
 def reach(netns: str, address: str, timeout: float) -> bool:
     """Send one echo request from a network namespace, and return whether it was answered within ``timeout`` seconds."""
-    v6 = ":" in address
-    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+    is_ipv6 = ":" in address
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if is_ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
     ident = int.from_bytes(os.urandom(2), "big")
-    with in_netns(netns, lambda: socket.socket(family, socket.SOCK_RAW, protocol)) as s, suppress(OSError):
+    with in_netns(netns, lambda: socket.socket(family, socket.SOCK_RAW, protocol)) as sock, suppress(OSError):
         deadline = time.monotonic() + timeout
-        s.sendto(echo_request(128 if v6 else 8, ident, 1), (address, 0))
-        while (left := deadline - time.monotonic()) > 0:
-            s.settimeout(left)
-            data = s.recv(512)
-            message = data if v6 else data[(data[0] & 15) * 4 :]
-            if message[0] == (129 if v6 else 0) and message[4:6] == ident.to_bytes(2, "big"):
+        sock.sendto(echo_request(128 if is_ipv6 else 8, ident, 1), (address, 0))
+        while (remaining := deadline - time.monotonic()) > 0:
+            sock.settimeout(remaining)
+            data = sock.recv(512)
+            message = data if is_ipv6 else data[(data[0] & 15) * 4 :]
+            if message[0] == (129 if is_ipv6 else 0) and message[4:6] == ident.to_bytes(2, "big"):
                 return True
     return False
 
@@ -48,22 +48,22 @@ class EchoProbe:
     """ICMP echo through a raw socket; IPv4 or IPv6."""
 
     def __init__(self, address: str, recorder: Recorder) -> None:
-        self._v6 = ipaddress.ip_address(address).version == 6
+        self._is_ipv6 = ipaddress.ip_address(address).version == 6
         family, protocol = (
-            (socket.AF_INET6, socket.IPPROTO_ICMPV6) if self._v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+            (socket.AF_INET6, socket.IPPROTO_ICMPV6) if self._is_ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
         )
         self._socket = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
-        self._to = (address, 0)
+        self._destination = (address, 0)
         self._ident = os.getpid() & 0xFFFF
-        self._request, self._reply = (128, 129) if self._v6 else (8, 0)
+        self._request_type, self._reply_type = (128, 129) if self._is_ipv6 else (8, 0)
         self._recorder = recorder
-        self._open: set[int] = set()
+        self._pending: set[int] = set()
 
     def ask(self) -> None:
         number = self._recorder.asked(time.monotonic_ns())
-        self._open.add(number)
+        self._pending.add(number)
         with suppress(OSError):  # no neighbour, no buffer: a question that stays without an answer
-            self._socket.sendto(echo_request(self._request, self._ident, number), self._to)
+            self._socket.sendto(echo_request(self._request_type, self._ident, number), self._destination)
 
     def listen(self, timeout: float) -> None:
         """Take answers for at most ``timeout`` seconds."""
@@ -72,14 +72,16 @@ class EchoProbe:
         with suppress(OSError):
             while True:
                 data, sender = self._socket.recvfrom(512)
-                self._take(data if self._v6 else data[(data[0] & 15) * 4 :], sender[0], time.monotonic_ns())
+                self._handle_reply(
+                    data if self._is_ipv6 else data[(data[0] & 15) * 4 :], sender[0], time.monotonic_ns()
+                )
 
-    def _take(self, message: bytes, sender: str, received: int) -> None:
-        if len(message) < 16 or message[0] != self._reply or sender != self._to[0]:
+    def _handle_reply(self, message: bytes, sender: str, received: int) -> None:
+        if len(message) < 16 or message[0] != self._reply_type or sender != self._destination[0]:
             return
         ident, number = struct.unpack("!4xH2xQ", message[:16])
-        if ident == self._ident and number in self._open:
-            self._open.remove(number)
+        if ident == self._ident and number in self._pending:
+            self._pending.remove(number)
             self._recorder.answered(number, received)
 
 
@@ -87,46 +89,46 @@ class HttpProbe:
     """One GET per period, each over a connection of its own, all in one thread."""
 
     def __init__(self, address: str, port: int, recorder: Recorder) -> None:
-        self._to = (address, port)
+        self._destination = (address, port)
         self._family = socket.AF_INET6 if ":" in address else socket.AF_INET
         self._recorder = recorder
-        self._open: dict[int, tuple[socket.socket, int, int]] = {}
+        self._pending: dict[int, tuple[socket.socket, int, int]] = {}
         self._poll = select.epoll()
 
     def ask(self) -> None:
         now = time.monotonic_ns()
         number = self._recorder.asked(now)
-        for fd, (_, _, since) in list(self._open.items()):
-            if now - since > _GIVE_UP * 1e9:
+        for fd, (_, _, sent_at) in list(self._pending.items()):
+            if now - sent_at > _HTTP_TIMEOUT_SECONDS * 1e9:
                 self._close(fd)
-        s = socket.socket(self._family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        s.connect_ex(self._to)
-        self._open[s.fileno()] = (s, number, now)
-        self._poll.register(s, select.EPOLLOUT)
+        sock = socket.socket(self._family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        sock.connect_ex(self._destination)
+        self._pending[sock.fileno()] = (sock, number, now)
+        self._poll.register(sock, select.EPOLLOUT)
 
     def listen(self, timeout: float) -> None:
         """Move connections on for at most ``timeout`` seconds."""
         for fd, events in self._poll.poll(timeout):
-            s, number, _ = self._open[fd]
+            sock, number, _ = self._pending[fd]
             try:
-                self._step(s, fd, number, events)
+                self._advance(sock, fd, number, events)
             except OSError:
                 self._close(fd)
 
-    def _step(self, s: socket.socket, fd: int, number: int, events: int) -> None:
+    def _advance(self, sock: socket.socket, fd: int, number: int, events: int) -> None:
         if events & select.EPOLLOUT:
-            s.send(f"GET / HTTP/1.0\r\nHost: {self._to[0]}\r\n\r\n".encode())
+            sock.send(f"GET / HTTP/1.0\r\nHost: {self._destination[0]}\r\n\r\n".encode())
             self._poll.modify(fd, select.EPOLLIN)
             return
-        if s.recv(4096).startswith((b"HTTP/1.0 200", b"HTTP/1.1 200")):
+        if sock.recv(4096).startswith((b"HTTP/1.0 200", b"HTTP/1.1 200")):
             self._recorder.answered(number, time.monotonic_ns())
         self._close(fd)
 
     def _close(self, fd: int) -> None:
-        s, _, _ = self._open.pop(fd)
+        sock, _, _ = self._pending.pop(fd)
         with suppress(OSError):
             self._poll.unregister(fd)
-        s.close()
+        sock.close()
 
 
 def main() -> None:

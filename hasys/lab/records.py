@@ -13,7 +13,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 
 _RECORD = struct.Struct("<qqHHI")
-_ANSWERED = struct.Struct("<q")
+_RECEIVED_FIELD = struct.Struct("<q")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,13 +45,13 @@ class Recorder:
     def answered(self, number: int, received: int) -> None:
         """Note the answer to a question; of several answers the last counts, so callers pass only the first."""
         if 0 <= number < self.count:
-            os.pwrite(self._fd, _ANSWERED.pack(received), number * _RECORD.size + 8)
+            os.pwrite(self._fd, _RECEIVED_FIELD.pack(received), number * _RECORD.size + 8)
 
 
 def read(fd: int, since: float = 0.0) -> list[Question]:
     """What was asked since an instant, up to now, in the order of asking."""
     count = os.fstat(fd).st_size // _RECORD.size
-    first = bisect_left(range(count), since, key=lambda i: _sent(fd, i))
+    first = bisect_left(range(count), since, key=lambda i: _sent_at(fd, i))
     data = os.pread(fd, (count - first) * _RECORD.size, first * _RECORD.size)
     return [
         Question(sent / 1e9, received / 1e9 if received else None, target, kind)
@@ -59,7 +59,7 @@ def read(fd: int, since: float = 0.0) -> list[Question]:
     ]
 
 
-def _sent(fd: int, number: int) -> float:
+def _sent_at(fd: int, number: int) -> float:
     """When a question was sent; records are in that order."""
     nanoseconds: int = _RECORD.unpack(os.pread(fd, _RECORD.size, number * _RECORD.size))[0]
     return nanoseconds / 1e9
@@ -69,22 +69,22 @@ class Pacer:
     """Ticks at a fixed period without drift; after an oversleep it goes on from now instead of catching up."""
 
     def __init__(self, period: float) -> None:
-        self._period = round(period * 1e9)
-        self._next = time.monotonic_ns()
+        self._period_ns = round(period * 1e9)
+        self._next_tick_ns = time.monotonic_ns()
 
     def due(self) -> bool:
         """Is it time for the next tick? If so, that tick is used up."""
         now = time.monotonic_ns()
-        if now < self._next:
+        if now < self._next_tick_ns:
             return False
-        self._next += self._period
-        if self._next <= now:
-            self._next = now + self._period
+        self._next_tick_ns += self._period_ns
+        if self._next_tick_ns <= now:
+            self._next_tick_ns = now + self._period_ns
         return True
 
     def remaining(self) -> float:
         """Seconds until the next tick."""
-        return max(0, self._next - time.monotonic_ns()) / 1e9
+        return max(0, self._next_tick_ns - time.monotonic_ns()) / 1e9
 
 
 def be_punctual(priority: int) -> None:

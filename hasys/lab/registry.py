@@ -37,8 +37,8 @@ def pids_below(path: Path) -> list[int]:
 
 def cgroup_mount() -> Path:
     """Where this host has its cgroup v2 tree. Raises :class:`LabError` when there is none."""
-    if found := cgroup.mount():
-        return found
+    if mount_point := cgroup.mount_point():
+        return mount_point
     raise LabError("no cgroup v2 tree is mounted: mount -t cgroup2 none /sys/fs/cgroup/unified")
 
 
@@ -71,10 +71,10 @@ class Record:
         try:
             pid, started = map(int, (self.folder / "owner").read_text().split())
         except (OSError, ValueError):
-            return self._age() > 60  # half made: the owner died within claim()
+            return self._age_seconds() > 60  # half made: the owner died within claim()
         return started_at(pid) != started
 
-    def _age(self) -> float:
+    def _age_seconds(self) -> float:
         """Seconds since the folder changed; 0 when it has just been removed."""
         try:
             return time.time() - self.folder.stat().st_mtime
@@ -118,7 +118,7 @@ def clear_stale() -> list[str]:
     """Remove what labs of dead processes left behind; returns their ids."""
     if not ROOT.is_dir():
         return []
-    with _alone():
+    with _cleanup_lock():
         stale = [r for r in (Record(p.name) for p in ROOT.iterdir()) if r.orphaned()]
         for record in stale:
             record.remove()
@@ -126,21 +126,21 @@ def clear_stale() -> list[str]:
 
 
 @contextmanager
-def _alone() -> Iterator[None]:
+def _cleanup_lock() -> Iterator[None]:
     """One process at a time: labs that start together would remove the same things under each other's hands."""
-    folder = os.open(ROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(ROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fcntl.flock(folder, fcntl.LOCK_EX)
+        fcntl.flock(fd, fcntl.LOCK_EX)
         yield
     finally:
-        os.close(folder)
+        os.close(fd)
 
 
 def kill_cgroup(path: Path) -> None:
     """Kill every process below ``path`` and remove the tree. Raises :class:`LabError` when something does not die."""
     cgroup.kill(path)
     deadline = time.monotonic() + DIES
-    while cgroup.populated(path):
+    while cgroup.is_populated(path):
         if time.monotonic() > deadline:
             raise LabError(f"{path}: processes {cgroup.processes(path)} did not die within {DIES:g} s")
         time.sleep(0.002)

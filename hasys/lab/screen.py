@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.live import Live
 
-_CELL = 0.2
+_CELL_SECONDS = 0.2
 """Seconds per cell of the client's strip."""
-_CELLS = 72
+_CELL_COUNT = 72
 
 
 class Screen:
@@ -28,8 +28,8 @@ class Screen:
     differently."""
 
     def __init__(self) -> None:
-        self._began = time.monotonic()
-        self._shown = ""
+        self._started_at = time.monotonic()
+        self._last_status_line = ""
 
     def __enter__(self) -> Screen:
         return self
@@ -41,23 +41,23 @@ class Screen:
 
     def say(self, text: str) -> None:
         """One step of the story."""
-        click.echo(f"{self._stamp()}  {text}")
+        click.echo(f"{self._timestamp()}  {text}")
 
     def follow(self, feed: StatusFeed) -> None:
         """From now on show the cluster's status."""
-        feed.on_change(self._show)
+        feed.on_change(self._print_status)
 
     def listen(self, probe: Instrument) -> None:
         """From now on show what the client sees, where that can be drawn."""
 
-    def _stamp(self) -> str:
-        return f"{time.monotonic() - self._began:5.1f} s"
+    def _timestamp(self) -> str:
+        return f"{time.monotonic() - self._started_at:5.1f} s"
 
-    def _show(self, status: Status) -> None:
+    def _print_status(self, status: Status) -> None:
         line = brief(status)
-        if line != self._shown:
-            self._shown = line
-            click.echo(f"{self._stamp()}    status: {line}")
+        if line != self._last_status_line:
+            self._last_status_line = line
+            click.echo(f"{self._timestamp()}    status: {line}")
 
 
 Plain = Screen
@@ -69,15 +69,15 @@ class Terminal(Screen):
 
     def __init__(self) -> None:
         super().__init__()
-        self._story: list[str] = []
+        self._narration: list[str] = []
         self._feed: StatusFeed | None = None
         self._probe: Instrument | None = None
-        self._live = self._open()
+        self._live = self._start_live()
 
-    def _open(self) -> Live:
+    def _start_live(self) -> Live:
         from rich.live import Live
 
-        live = Live(get_renderable=self._page, refresh_per_second=8)
+        live = Live(get_renderable=self._render, refresh_per_second=8)
         live.start()
         return live
 
@@ -87,7 +87,7 @@ class Terminal(Screen):
         self._live.stop()
 
     def say(self, text: str) -> None:
-        self._story.append(f"{self._stamp()}  {text}")
+        self._narration.append(f"{self._timestamp()}  {text}")
         self._live.refresh()
 
     def follow(self, feed: StatusFeed) -> None:
@@ -96,17 +96,17 @@ class Terminal(Screen):
     def listen(self, probe: Instrument) -> None:
         self._probe = probe
 
-    def _page(self) -> RenderableType:
+    def _render(self) -> RenderableType:
         from rich.console import Group
         from rich.text import Text
 
         parts: list[RenderableType] = []
         status = self._feed.latest if self._feed else None
         if status is not None:
-            parts += [_tables(status), Text()]
+            parts += [_status_table(status), Text()]
         if self._probe is not None:
-            parts += [_strip(self._probe), Text()]
-        return Group(*parts, *(Text(line) for line in self._story))
+            parts += [_timeline(self._probe), Text()]
+        return Group(*parts, *(Text(line) for line in self._narration))
 
 
 _STYLES = {
@@ -115,7 +115,7 @@ _STYLES = {
 }  # fmt: skip
 
 
-def _tables(status: Status) -> RenderableType:
+def _status_table(status: Status) -> RenderableType:
     from rich.table import Table
 
     table = Table(title=f"cluster {status['cluster']['name']}, leader {status['cluster'].get('leader') or '-'}")
@@ -125,39 +125,44 @@ def _tables(status: Status) -> RenderableType:
     for node in status["nodes"]:
         name = node["name"]
         roles = [_styled(g.get("nodes", {}).get(name, "")) for g in groups]
-        running = [
+        resources = [
             f"{r['name']} {_styled(r['state'])}" for g in groups for r in g["resources"] if r.get("node") == name
         ]
-        table.add_row(name, _styled(node["state"]), *roles, ", ".join(running))
+        table.add_row(name, _styled(node["state"]), *roles, ", ".join(resources))
     return table
 
 
-def _styled(word: str) -> str:
-    style = _STYLES.get(word)
-    return f"[{style}]{word}[/{style}]" if style else word
+def _styled(state: str) -> str:
+    style = _STYLES.get(state)
+    return f"[{style}]{state}[/{style}]" if style else state
 
 
-def _strip(probe: Instrument) -> RenderableType:
+def _timeline(probe: Instrument) -> RenderableType:
     """The client's last seconds: a cell is green when every question of its time was answered, red when none was."""
     from rich.text import Text
 
-    end = time.monotonic() - _CELL
+    end = time.monotonic() - _CELL_SECONDS
     text = Text("client  ")
-    for share in answered_share(probe.questions(end - _CELLS * _CELL), end - _CELLS * _CELL, _CELL, _CELLS):
+    for share in answered_share(
+        probe.questions(end - _CELL_COUNT * _CELL_SECONDS),
+        end - _CELL_COUNT * _CELL_SECONDS,
+        _CELL_SECONDS,
+        _CELL_COUNT,
+    ):
         text.append("█", style="dim" if share is None else "green" if share == 1 else "red" if share == 0 else "yellow")
-    text.append(f"  the last {_CELLS * _CELL:.0f} s")
+    text.append(f"  the last {_CELL_COUNT * _CELL_SECONDS:.0f} s")
     return text
 
 
 def answered_share(questions: Sequence[Question], start: float, cell: float, cells: int) -> list[float | None]:
     """For each of ``cells`` slices of time, the share of its questions that was answered; None: none was asked."""
-    asked, answered = [0] * cells, [0] * cells
+    sent, answered = [0] * cells, [0] * cells
     for q in questions:
         i = int((q.sent - start) / cell)
         if q.sent >= start and i < cells:
-            asked[i] += 1
+            sent[i] += 1
             answered[i] += q.received is not None
-    return [a / n if n else None for a, n in zip(answered, asked, strict=True)]
+    return [a / n if n else None for a, n in zip(answered, sent, strict=True)]
 
 
 def open_screen() -> Screen:

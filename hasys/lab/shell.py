@@ -26,15 +26,15 @@ class LabError(Exception):
 def run(*argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
     """Run a program and return its standard output. Raises :class:`LabError` when it fails or takes too long."""
     try:
-        done = subprocess.run(argv, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
+        result = subprocess.run(argv, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
     except FileNotFoundError:
         raise LabError(f"{argv[0]} is not installed") from None
     except subprocess.TimeoutExpired:
         raise LabError(f"{' '.join(argv)}: no end after {timeout:g} s") from None
-    if done.returncode:
-        said = (done.stderr or done.stdout).strip().replace("\n", "; ")
-        raise LabError(f"{' '.join(argv)}: exit {done.returncode}: {said}")
-    return done.stdout
+    if result.returncode:
+        output = (result.stderr or result.stdout).strip().replace("\n", "; ")
+        raise LabError(f"{' '.join(argv)}: exit {result.returncode}: {output}")
+    return result.stdout
 
 
 def until(condition: Callable[[], T | None], timeout: float, what: str, every: float = 0.02) -> T:
@@ -60,14 +60,14 @@ def in_netns(name: str, function: Callable[[], T]) -> T:
     result: list[T] = []
     failure: list[BaseException] = []
 
-    def body() -> None:
+    def thread_main() -> None:
         try:
             enter_netns(name)
             result.append(function())
         except BaseException as e:  # handed to the caller's thread below
             failure.append(e)
 
-    thread = threading.Thread(target=body, name=f"netns-{name}")
+    thread = threading.Thread(target=thread_main, name=f"netns-{name}")
     thread.start()
     thread.join()
     if failure:

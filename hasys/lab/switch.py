@@ -58,13 +58,13 @@ class Switch:
                 f"link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
                 f"link set {bridge} up",
             ]
-        self._ip(lines)
-        self._nft(_RULES)
+        self._run_ip(lines)
+        self._run_nft(_RULES)
 
     def connect(self, machine: str, network: int, netns: str, mac: str) -> None:
         """Lay a cable from a new port to ``eth<network>`` of the machine in ``netns``."""
         port = port_name(machine, network)
-        self._ip(
+        self._run_ip(
             [
                 f"link add {port} type veth peer name eth{network} address {mac} netns {netns}",
                 f"link set {port} master {self.networks[network]}",
@@ -74,30 +74,30 @@ class Switch:
 
     def disconnect(self, ports: Iterable[str]) -> None:
         """Take ports away, cables and all."""
-        self._ip([f"link del {port}" for port in ports])
+        self._run_ip([f"link del {port}" for port in ports])
 
     def carrier(self, ports: Iterable[str], up: bool) -> None:
         """Plug in or pull out the cables of these ports (all in one go): the machine sees its carrier come or go."""
-        self._ip([f"link set {port} {'up' if up else 'down'}" for port in ports])
+        self._run_ip([f"link set {port} {'up' if up else 'down'}" for port in ports])
 
     def drop(self, ports: Sequence[str], direction: Direction) -> None:
         """Lose every frame of these ports in that direction, from one instant on, without a sign of it."""
         elements = ", ".join(f'"{p}"' for p in ports)
-        self._nft("".join(f"add element bridge lab {s} {{ {elements} }}\n" for s in direction.value))
+        self._run_nft("".join(f"add element bridge lab {s} {{ {elements} }}\n" for s in direction.value))
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Lose every frame that goes from the first port of a pair to the second."""
         elements = ", ".join(f'"{a}" . "{b}"' for a, b in pairs)
-        self._nft(f"add element bridge lab cut {{ {elements} }}")
+        self._run_nft(f"add element bridge lab cut {{ {elements} }}")
 
     def heal(self) -> None:
         """End every drop and cut. Pulled cables stay pulled."""
-        self._nft("".join(f"flush set bridge lab {s}\n" for s in ("from", "to", "cut")))
+        self._run_nft("".join(f"flush set bridge lab {s}\n" for s in ("from", "to", "cut")))
 
-    def _ip(self, lines: list[str]) -> None:
+    def _run_ip(self, lines: list[str]) -> None:
         run("ip", "-n", self.netns, "-batch", "-", feed="\n".join(lines) + "\n")
 
-    def _nft(self, commands: str) -> None:
+    def _run_nft(self, commands: str) -> None:
         run("ip", "netns", "exec", self.netns, "nft", "-f", "-", feed=commands)
 
 

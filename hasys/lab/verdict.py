@@ -63,15 +63,15 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
     edge = after[0] if after else end
     instants = [before[-1], *inside, edge]
     begin, until = max(itertools.pairwise(instants), key=lambda p: p[1] - p[0])
-    asked = [q for q in questions if start <= q.sent <= end]
+    requests = [q for q in questions if start <= q.sent <= end]
     return Outage(
         longest=until - begin,
         begin=begin,
         end=until,
         recovered=bool(after) or until < edge,
-        asked=len(asked),
-        lost=sum(q.received is None for q in asked),
-        blind=max((b.sent - a.sent for a, b in itertools.pairwise(asked)), default=0.0),
+        asked=len(requests),
+        lost=sum(q.received is None for q in requests),
+        blind=max((b.sent - a.sent for a, b in itertools.pairwise(requests)), default=0.0),
     )
 
 
@@ -99,30 +99,30 @@ class Overlap:
 def holds(questions: Iterable[Question]) -> list[Hold]:
     """One machine's holds, from its answered questions (of one kind or of all kinds)."""
     answered = sorted(((q.sent, q.received) for q in questions if q.received is not None), key=lambda p: p[1])
-    found: list[Hold] = []
+    intervals: list[Hold] = []
     last_arrival = 0.0
     for sent, received in answered:
-        if found and received - last_arrival <= CONTINUOUS:
-            found[-1] = Hold(found[-1].start, max(found[-1].end, sent))
+        if intervals and received - last_arrival <= CONTINUOUS:
+            intervals[-1] = Hold(intervals[-1].start, max(intervals[-1].end, sent))
         else:
-            found.append(Hold(received, received))
+            intervals.append(Hold(received, received))
         last_arrival = received
-    return found
+    return intervals
 
 
 def overlaps(questions: Mapping[str, Sequence[Question]]) -> list[Overlap]:
     """Every time two machines held the address at once, by machine name."""
-    return together({name: holds(asked) for name, asked in questions.items()})
+    return together({name: holds(requests) for name, requests in questions.items()})
 
 
 def together(held: Mapping[str, Sequence[Hold]]) -> list[Overlap]:
     """Every time two machines held the same thing at once. Each one's holds are in order and apart."""
-    found = [
+    intervals = [
         Overlap(a, b, max(x.start, y.start), min(x.end, y.end))
         for a, b in itertools.combinations(sorted(held), 2)
         for x, y in _intersecting(held[a], held[b])
     ]
-    return sorted(found, key=lambda o: o.start)
+    return sorted(intervals, key=lambda o: o.start)
 
 
 def _intersecting(left: Sequence[Hold], right: Sequence[Hold]) -> Iterable[tuple[Hold, Hold]]:

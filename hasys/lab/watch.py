@@ -30,9 +30,9 @@ _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
 
 
 class Watcher:
-    """Asks all machines about all addresses; keeps what is still open for ``_MEMORY`` rounds."""
+    """Asks all machines about all addresses; keeps what is still open for ``_PENDING_ROUNDS`` rounds."""
 
-    _MEMORY = 64
+    _PENDING_ROUNDS = 64
 
     def __init__(self, asker: Asker, addresses: list[str], macs: list[bytes], recorder: Recorder) -> None:
         self._asker = asker
@@ -40,27 +40,27 @@ class Watcher:
         self._macs = macs
         self._recorder = recorder
         self._round = 0
-        self._echoes: dict[int, int] = {}
+        self._pending_echoes: dict[int, int] = {}
         """Open echo questions: number -> target."""
-        self._arps: dict[tuple[int, int], int] = {}
+        self._pending_arps: dict[tuple[int, int], int] = {}
         """Open ARP questions: (target, tag) -> number."""
 
     def frames(self) -> list[bytes]:
         """The next round's questions, noted as sent now."""
         self._round += 1
-        out = []
-        for a, address in enumerate(self._addresses):
-            for m, mac in enumerate(self._macs):
-                target = a << 8 | m
+        frames = []
+        for address_index, address in enumerate(self._addresses):
+            for machine_index, mac in enumerate(self._macs):
+                target = address_index << 8 | machine_index
                 number = self._recorder.asked(time.monotonic_ns(), target, ECHO)
-                self._echoes[number] = target
-                out.append(self._asker.echo(mac, address, number))
+                self._pending_echoes[number] = target
+                frames.append(self._asker.echo(mac, address, number))
                 if self._round % 2 and ":" not in address:
                     tag = self._round // 2 % ARP_TAGS
-                    self._arps[target, tag] = self._recorder.asked(time.monotonic_ns(), target, WHO_HAS)
-                    out.append(self._asker.who_has(mac, address, tag))
-        self._forget()
-        return out
+                    self._pending_arps[target, tag] = self._recorder.asked(time.monotonic_ns(), target, WHO_HAS)
+                    frames.append(self._asker.who_has(mac, address, tag))
+        self._drop_old_requests()
+        return frames
 
     def take(self, frame: bytes, received: int) -> None:
         """Note the answer in a frame, if it is one to us."""
@@ -69,26 +69,26 @@ class Watcher:
         machine = self._macs.index(frame[6:12])
         echo = self._asker.echo_answer(frame)
         if echo is not None:
-            self._credit(echo[1], self._target(echo[0], machine), received)
+            self._record_echo_reply(echo[1], self._target_id(echo[0], machine), received)
             return
         arp = self._asker.arp_answer(frame)
         if arp is not None:
-            number = self._arps.pop((self._target(arp[0], machine), arp[1]), None)
+            number = self._pending_arps.pop((self._target_id(arp[0], machine), arp[1]), None)
             if number is not None:
                 self._recorder.answered(number, received)
 
-    def _credit(self, number: int, answering: int, received: int) -> None:
-        if self._echoes.get(number) == answering:
-            del self._echoes[number]
+    def _record_echo_reply(self, number: int, responder: int, received: int) -> None:
+        if self._pending_echoes.get(number) == responder:
+            del self._pending_echoes[number]
             self._recorder.answered(number, received)
 
-    def _target(self, address: str, machine: int) -> int:
+    def _target_id(self, address: str, machine: int) -> int:
         return self._addresses.index(address) << 8 | machine if address in self._addresses else -1
 
-    def _forget(self) -> None:
-        limit = self._MEMORY * len(self._addresses) * len(self._macs)
-        while len(self._echoes) > limit:
-            del self._echoes[next(iter(self._echoes))]
+    def _drop_old_requests(self) -> None:
+        limit = self._PENDING_ROUNDS * len(self._addresses) * len(self._macs)
+        while len(self._pending_echoes) > limit:
+            del self._pending_echoes[next(iter(self._pending_echoes))]
 
 
 def main() -> None:

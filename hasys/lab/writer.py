@@ -21,7 +21,7 @@ PERIOD = 0.005
 """Seconds between two rows, of all connections together."""
 PATIENCE = 0.5
 """Seconds that a connection waits for an answer."""
-_FAILED = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
+_CONNECTION_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
 async def write(address: str, passwords: str, recorder: Recorder) -> None:
@@ -33,7 +33,7 @@ async def write(address: str, passwords: str, recorder: Recorder) -> None:
                 session = await asyncpg.connect(
                     host=address, user="postgres", database="postgres", passfile=passwords, ssl="prefer"
                 )
-        except _FAILED:
+        except _CONNECTION_ERRORS:
             await asyncio.sleep(CONNECTIONS * PERIOD)
             continue
         try:
@@ -43,7 +43,7 @@ async def write(address: str, passwords: str, recorder: Recorder) -> None:
                 recorder.answered(number, time.monotonic_ns())
                 await asyncio.sleep(CONNECTIONS * PERIOD)
                 number = recorder.asked(time.monotonic_ns())
-        except _FAILED:
+        except _CONNECTION_ERRORS:
             await asyncio.sleep(PERIOD)
         finally:
             session.terminate()

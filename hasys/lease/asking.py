@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 
-from hasys.lease.wire import Grant, Hint
+from hasys.lease.wire import Grant, LeaderHint
 
-_MOST_NONCES = 256
-_MOST_AT_ONCE = 4
+_MAX_NONCES = 256
+_MAX_EXPEDITED = 4
 """Keep-alives that may be sent out of turn within one interval."""
 _NEVER = float("inf")
 
 
-class Asking:
+class KeepAliveSchedule:
     """One per keeper. ``nonce`` gives 64 unguessable bits, ``interval`` is in seconds."""
 
     def __init__(self, stores: Sequence[str], interval: float, nonce: Callable[[], int]) -> None:
@@ -21,70 +21,70 @@ class Asking:
         """Who may grant; replaced when the members change. What was granted stays as it is."""
         self.leader = ""
         """The store that granted last; empty before the first grant."""
-        self.everywhere = self.asked_all = True
+        self.broadcast_next = self.was_broadcast = True
         """Whether the next keep-alive goes to every store, and whether the last one did."""
         self.sent: OrderedDict[int, tuple[float, int]] = OrderedDict()
         """Nonce -> (time before sending, sequence number)."""
-        self.next = -_NEVER
-        self.everywhere_at = _NEVER
+        self.next_at = -_NEVER
+        self.broadcast_at = _NEVER
         """The first keep-alive after this time goes to every store."""
         self._interval, self._nonce = interval, nonce
         self._seq = 0
         self._burst = (-_NEVER, 0)
         """Out-of-turn keep-alives: (start of the interval they are counted in, how many)."""
-        self._missing = True
+        self._unanswered = True
         """No answer since the last keep-alive."""
 
-    def due(self, now: float) -> bool:
-        return now >= self.next
+    def is_due(self, now: float) -> bool:
+        return now >= self.next_at
 
-    def ask(self, now: float) -> tuple[int, int, tuple[str, ...]]:
+    def advance(self, now: float) -> tuple[int, int, tuple[str, ...]]:
         """Sequence number, nonce and stores of the next one. To the store that granted last; to all of them while an
         answer is missing. The next is due after half a period; an answer makes that a whole one."""
-        if now >= self.everywhere_at:
-            self.everywhere, self.everywhere_at = True, _NEVER
-        self.asked_all = self._missing or self.everywhere or self.leader not in self.stores
+        if now >= self.broadcast_at:
+            self.broadcast_next, self.broadcast_at = True, _NEVER
+        self.was_broadcast = self._unanswered or self.broadcast_next or self.leader not in self.stores
         self._seq += 1
         nonce = self._nonce()
         self.sent[nonce] = (now, self._seq)
-        while len(self.sent) > _MOST_NONCES:
+        while len(self.sent) > _MAX_NONCES:
             self.sent.popitem(last=False)
-        self._missing, self.everywhere = True, False
-        self.next = now + self._interval / 2
-        return self._seq, nonce, self.stores if self.asked_all else (self.leader,)
+        self._unanswered, self.broadcast_next = True, False
+        self.next_at = now + self._interval / 2
+        return self._seq, nonce, self.stores if self.was_broadcast else (self.leader,)
 
-    def answered(self, grant: Grant, now: float) -> None:
+    def on_grant(self, grant: Grant, now: float) -> None:
         """By a grant that counts. While a group waits the next one stays early: that grant's push may be lost."""
         self.leader = grant.leader
         if grant.keepalive > 0:
             self._interval = grant.keepalive
         if grant.seq == self._seq:
-            self._missing = False
-            if (grant.probe or not grant.withheld) and self.next > now:  # else something is to be told sooner
-                self.next = self.sent[grant.nonce][0] + self._interval
+            self._unanswered = False
+            if (grant.probe or not grant.withheld) and self.next_at > now:  # else something is to be told sooner
+                self.next_at = self.sent[grant.nonce][0] + self._interval
             if grant.probe:
-                self.at_once(now)
+                self.expedite(now)
 
-    def hinted(self, hint: Hint, now: float) -> None:
+    def on_hint(self, hint: LeaderHint, now: float) -> None:
         """A store said that it does not lead: ask everybody, at once."""
-        if self.sent and hint.nonce == next(reversed(self.sent)) and not self.asked_all:
-            self.everywhere = True
-            self.at_once(now)
+        if self.sent and hint.nonce == next(reversed(self.sent)) and not self.was_broadcast:
+            self.broadcast_next = True
+            self.expedite(now)
 
-    def at_once(self, now: float) -> None:
+    def expedite(self, now: float) -> None:
         """Send the next keep-alive now, unless that was asked for too often."""
         start, count = self._burst
         if now - start >= self._interval:
             start, count = now, 0
-        if count < _MOST_AT_ONCE:
+        if count < _MAX_EXPEDITED:
             self._burst = (start, count + 1)
-            self.next = now
+            self.next_at = now
 
-    def tell(self, now: float) -> None:
+    def send_now(self, now: float) -> None:
         """Something was given up: the leader is to hear it now, however much it was told before, for others wait."""
-        self.next = now
+        self.next_at = now
 
-    def tell_all(self, now: float) -> None:
+    def broadcast_now(self, now: float) -> None:
         """The same, to every store."""
-        self.everywhere = True
-        self.tell(now)
+        self.broadcast_next = True
+        self.send_now(now)

@@ -16,10 +16,10 @@ class GroupAssignment(Assignment):
 
     version: int = 0
     """``resources_version``: the last change of the group's or its resources' spec."""
-    outlives: float = 0.0
+    overrun: float = 0.0
     """Seconds from ``t_q`` during which things of this group may outlive a grant on any lost node: the time that a
     guard has for an unmount; 0 when the group holds addresses alone."""
-    lingers: Mapping[str, float] = field(default_factory=dict)
+    node_overruns: Mapping[str, float] = field(default_factory=dict)
     """The same for one node when the group holds more than addresses: its watchdog + 0.5 s, or the wait for a fence."""
     candidates: frozenset[str] = frozenset()
     """Nodes of which an operator's oath for the group is taken over (docs/decisions/0005)."""
@@ -29,9 +29,9 @@ class GroupAssignment(Assignment):
     share: int = 0
     """Of a seat: the buckets that it should serve (:mod:`hasys.model.buckets`)."""
 
-    def outliving(self, node: str) -> float:
+    def overrun_on(self, node: str) -> float:
         """Seconds from ``t_q`` during which something of the group may outlive a grant on this node."""
-        return max(self.outlives, self.lingers.get(node, 0.0))
+        return max(self.overrun, self.node_overruns.get(node, 0.0))
 
 
 @dataclass(frozen=True, slots=True)

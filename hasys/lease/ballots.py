@@ -23,165 +23,176 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from hasys.model.timing import over
+from hasys.model.timing import with_drift
 
-_NEVER = float("-inf")
+_DISTANT_PAST = float("-inf")
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class LockClaim:
     """One group in a block."""
 
     ballot: int
     owned: bool = False
     """Rule 1 was fulfilled once; it stays so while the claim lies on the disk."""
-    alone: bool = False
+    standalone: bool = False
     """Copies of data: the node goes on without the other one's, which lacks what is confirmed from now on."""
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class ClaimBlock:
     """What one node says on the disk."""
 
     node: str
     seq: int
     """Grows with each write."""
-    top: int
+    max_ballot: int
     """The highest ballot that this node used or saw."""
-    life: float
+    lifetime: float
     """Seconds: how long this node acts on what it read."""
-    claims: Mapping[str, Claim] = field(default_factory=dict)
+    claims: Mapping[str, LockClaim] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class DiskRound:
     """One round on the disk: own block written, then both read."""
 
-    written: Block | None
+    written: ClaimBlock | None
     """None: only read."""
-    began: float
+    read_started: float
     """Own clock, after the write had ended and before the reads began."""
-    own: Block | None
-    other: Block | None
+    own: ClaimBlock | None
+    peer: ClaimBlock | None
 
 
-class Ballots:
-    """The claims of one node. ``life`` in seconds of its own clock."""
+class ClaimTable:
+    """The claims of one node. ``lifetime`` in seconds of its own clock."""
 
-    def __init__(self, node: str, life: float) -> None:
-        self.node, self.life = node, life
+    def __init__(self, node: str, lifetime: float) -> None:
+        self.node, self.lifetime = node, lifetime
         self.loaded = False
         """The disk was read: before that nothing is known, not even what this node claimed itself."""
-        self.other: Block | None = None
-        self.changed = _NEVER
+        self.peer: ClaimBlock | None = None
+        self.peer_changed_at = _DISTANT_PAST
         """Own clock: when the other's block was last seen to differ."""
-        self._seq = self._top = 0
-        self._claims: dict[str, Claim] = {}
-        self._alone: set[str] = set()
-        self._said: set[str] = set()
+        self._seq = self._max_ballot = 0
+        self._claims: dict[str, LockClaim] = {}
+        self._standalone: set[str] = set()
+        self._standalone_published: set[str] = set()
         """Of these the disk says that this node goes on alone, and the other one had not claimed them by then."""
-        self._since: dict[str, float] = {}
-        self._waits: dict[str, float | None] = {}
-        self._until: dict[str, float] = {}
+        self._on_disk_since: dict[str, float] = {}
+        self._extra_waits: dict[str, float | None] = {}
+        self._valid_until: dict[str, float] = {}
 
     @property
-    def claims(self) -> Mapping[str, Claim]:
+    def claims(self) -> Mapping[str, LockClaim]:
         """What this node claims now, on the disk or about to be."""
         return self._claims
 
-    def until(self, group: str) -> float:
+    def valid_until(self, group: str) -> float:
         """Own clock: how long this node may act for the group by its lock."""
-        return self._until.get(group, _NEVER)
+        return self._valid_until.get(group, _DISTANT_PAST)
 
-    def owned(self, group: str) -> bool:
+    def is_owned(self, group: str) -> bool:
         """The group was won here, and not lost since."""
         claim = self._claims.get(group)
         return claim is not None and claim.owned
 
-    def claimed_by_other(self, group: str) -> bool:
+    def is_claimed_by_peer(self, group: str) -> bool:
         """The other's block, as last read, names the group."""
-        return self.other is not None and group in self.other.claims
+        return self.peer is not None and group in self.peer.claims
 
-    def alone_with(self, group: str, alone: bool) -> bool:
+    def set_standalone(self, group: str, standalone: bool) -> bool:
         """Say with the next block whether this node goes on without the other one's copy; True: it was said, and the
         other one takes nothing over."""
-        if alone:
-            self._alone.add(group)
+        if standalone:
+            self._standalone.add(group)
         else:
-            self._alone.discard(group)
-            self._said.discard(group)
-        return group in self._said or not alone
+            self._standalone.discard(group)
+            self._standalone_published.discard(group)
+        return group in self._standalone_published or not standalone
 
-    def other_is_alone(self, group: str) -> bool:
+    def is_peer_standalone(self, group: str) -> bool:
         """The other node went on without this one's copy."""
-        return self.claimed_by_other(group) and self.other is not None and self.other.claims[group].alone
+        return self.is_claimed_by_peer(group) and self.peer is not None and self.peer.claims[group].standalone
 
-    def claim(self, group: str, longest: float | None = None) -> None:
-        """Begin to claim, above everything seen. ``longest``: seconds for which something of the other node may go on
+    def claim(self, group: str, extra_wait: float | None = None) -> None:
+        """Begin to claim, above everything seen. ``extra_wait``: seconds for which something of the other node may go on
         after its lock is over, or for which it may act by other rights; None: it has none."""
-        self._top += 1
-        self._claims[group] = Claim(self._top)
-        self._waits[group] = longest
-        self._since.pop(group, None)
+        self._max_ballot += 1
+        self._claims[group] = LockClaim(self._max_ballot)
+        self._extra_waits[group] = extra_wait
+        self._on_disk_since.pop(group, None)
 
     def drop(self, group: str) -> None:
         """This node does not act for the group, and will not before it claimed it anew."""
-        for part in (self._claims, self._since, self._waits, self._until):
-            part.pop(group, None)
-        self._alone.discard(group)
-        self._said.discard(group)
+        for mapping in (self._claims, self._on_disk_since, self._extra_waits, self._valid_until):
+            mapping.pop(group, None)
+        self._standalone.discard(group)
+        self._standalone_published.discard(group)
 
-    def write(self) -> Block | None:
+    def next_block(self) -> ClaimBlock | None:
         """The block for the next round; None before the first one was read."""
         if not self.loaded:
             return None
         self._seq += 1
-        claims = {g: replace(claim, alone=g in self._alone) for g, claim in self._claims.items()}
-        return Block(self.node, self._seq, self._top, self.life, claims)
+        claims = {g: replace(claim, standalone=g in self._standalone) for g, claim in self._claims.items()}
+        return ClaimBlock(self.node, self._seq, self._max_ballot, self.lifetime, claims)
 
-    def looked(self, look: Look, now: float) -> list[str]:
+    def on_round(self, disk_round: DiskRound, now: float) -> list[str]:
         """Take one round; returns the groups that are lost."""
-        if look.other is not None and (self.other is None or look.other.seq != self.other.seq):
-            self.other, self.changed = look.other, now
-        self._top = max(self._top, *(b.top for b in (look.own, look.other) if b is not None), 0)
-        if look.written is None:
-            return self._load(look)
-        if look.own != look.written:  # somebody wiped the disk: what it gave ends in its time, and is claimed anew
-            self.loaded, alone = False, self._alone.copy()
+        if disk_round.peer is not None and (self.peer is None or disk_round.peer.seq != self.peer.seq):
+            self.peer, self.peer_changed_at = disk_round.peer, now
+        self._max_ballot = max(
+            self._max_ballot, *(b.max_ballot for b in (disk_round.own, disk_round.peer) if b is not None), 0
+        )
+        if disk_round.written is None:
+            return self._load(disk_round)
+        if (
+            disk_round.own != disk_round.written
+        ):  # somebody wiped the disk: what it gave ends in its time, and is claimed anew
+            self.loaded, standalone = False, self._standalone.copy()
             for group in list(self._claims):
                 self.drop(group)
-            self._alone = alone
+            self._standalone = standalone
             return []
-        lost = [g for g, claim in look.written.claims.items() if not self._stands(g, claim, look)]
+        lost = [g for g, claim in disk_round.written.claims.items() if not self._evaluate_claim(g, claim, disk_round)]
         for group in lost:
             self.drop(group)
         return lost
 
-    def _load(self, look: Look) -> list[str]:
+    def _load(self, disk_round: DiskRound) -> list[str]:
         """An earlier guard's claims: owned ones are owned still, the others begin anew."""
         self.loaded = True
-        if look.own is not None:
-            self._seq = max(self._seq, look.own.seq)
-            self._claims = {g: claim for g, claim in look.own.claims.items() if claim.owned}
-            self._alone |= {g for g, claim in self._claims.items() if claim.alone}
+        if disk_round.own is not None:
+            self._seq = max(self._seq, disk_round.own.seq)
+            self._claims = {g: claim for g, claim in disk_round.own.claims.items() if claim.owned}
+            self._standalone |= {g for g, claim in self._claims.items() if claim.standalone}
         return []
 
-    def _stands(self, group: str, claim: Claim, look: Look) -> bool:
+    def _evaluate_claim(self, group: str, claim: LockClaim, disk_round: DiskRound) -> bool:
         """Rules 1 to 3 for a claim that was in the block just written. False: it is lost."""
-        mine = self._claims.get(group)
-        if mine is None or mine.ballot != claim.ballot:
+        current = self._claims.get(group)
+        if current is None or current.ballot != claim.ballot:
             return True  # dropped or claimed anew meanwhile: this round says nothing about it
-        rival = look.other.claims.get(group) if look.other is not None else None
-        if rival is not None and look.other and (rival.ballot, look.other.node) > (claim.ballot, self.node):
+        peer_claim = disk_round.peer.claims.get(group) if disk_round.peer is not None else None
+        if (
+            peer_claim is not None
+            and disk_round.peer
+            and (peer_claim.ballot, disk_round.peer.node) > (claim.ballot, self.node)
+        ):
             return False
-        if rival is not None and rival.alone and not claim.owned:
+        if peer_claim is not None and peer_claim.standalone and not claim.owned:
             return False  # it may have confirmed what this node lacks
-        since = self._since.setdefault(group, look.began)
-        life, more = max(self.life, look.other.life if look.other is not None else 0.0), self._waits.get(group)
-        at_once = more is None and rival is None
-        if claim.owned or at_once or look.began >= since + over(life + (more or 0.0)):
-            self._claims[group] = Claim(claim.ballot, owned=True)
-            self._until[group] = look.began + self.life
-            if claim.alone and group in self._alone:
-                self._said.add(group)
+        since = self._on_disk_since.setdefault(group, disk_round.read_started)
+        lifetime, extra_wait = (
+            max(self.lifetime, disk_round.peer.lifetime if disk_round.peer is not None else 0.0),
+            self._extra_waits.get(group),
+        )
+        uncontested = extra_wait is None and peer_claim is None
+        if claim.owned or uncontested or disk_round.read_started >= since + with_drift(lifetime + (extra_wait or 0.0)):
+            self._claims[group] = LockClaim(claim.ballot, owned=True)
+            self._valid_until[group] = disk_round.read_started + self.lifetime
+            if claim.standalone and group in self._standalone:
+                self._standalone_published.add(group)
         return True

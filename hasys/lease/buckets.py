@@ -21,27 +21,27 @@ from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from hasys.model.buckets import ALL, Tally, each
+from hasys.model.buckets import ALL_BUCKETS, BucketCounter, iter_buckets
 
 _NEVER = float("inf")
 
 
 @dataclass(slots=True)
-class _Node:
+class _NodeBuckets:
     """What one node may have open."""
 
     boot: str = ""
     """Of its guard, which closes everything when it starts."""
-    said: int = 0
+    reported: int = 0
     """Open by its newest word in this term."""
-    left: int = 0
+    draining: int = 0
     """Given away by its newest word, while clients may still have connections there."""
-    heard: bool = False
-    granted: deque[tuple[int, int]] = field(default_factory=deque)
+    has_reported: bool = False
+    unconfirmed: deque[tuple[int, int]] = field(default_factory=deque)
     """Number and buckets of each grant that it did not confirm yet."""
-    named: int = -1
+    last_granted: int = -1
     """By the last grant; -1: there was none in this term."""
-    ends: float = -_NEVER
+    expires_at: float = -_NEVER
     """When the last grant is over, on the leader's clock."""
     alive: bool = True
     """Its address may speak: False once that grant was seen to be over."""
@@ -49,25 +49,25 @@ class _Node:
     """What is in the tallies for it: may be open, was given away, and whether nobody knows for it was not heard."""
 
     @property
-    def possible(self) -> int:
-        buckets = self.said
-        for _, named in self.granted:
-            buckets |= named
+    def possibly_open(self) -> int:
+        buckets = self.reported
+        for _, granted in self.unconfirmed:
+            buckets |= granted
         return buckets
 
 
-class Buckets:
+class BucketTracker:
     """Of one farm, as one leader knows them in one term. Sums over all nodes are kept, not made: a hundred nodes that
     speak at once must not cost a hundred times a hundred."""
 
-    def __init__(self, earlier_over: float, *, by_time: bool = True) -> None:
-        """``earlier_over``: when every grant of every earlier leader is over."""
-        self._earlier_over, self.by_time = earlier_over, by_time
-        self._nodes: dict[str, _Node] = {}
-        self._open, self._left = Tally(), Tally()
-        self._unheard = self._unheard_alive = 0
+    def __init__(self, earlier_expiry: float, *, frees_on_expiry: bool = True) -> None:
+        """``earlier_expiry``: when every grant of every earlier leader is over."""
+        self._earlier_expiry, self.frees_on_expiry = earlier_expiry, frees_on_expiry
+        self._nodes: dict[str, _NodeBuckets] = {}
+        self._open, self._draining = BucketCounter(), BucketCounter()
+        self._unreported = self._unreported_alive = 0
         """Nodes that were not heard in this term, and those of them whose address may not be silent yet."""
-        self._until = -_NEVER
+        self._next_expiry = -_NEVER
         """No grant ends before."""
         self._shares: Mapping[str, int] = {}
         self._owners: dict[int, str] = {}
@@ -76,155 +76,155 @@ class Buckets:
         """Nodes that may have open what should be elsewhere."""
 
     @property
-    def earlier_over(self) -> float:
-        return self._earlier_over
+    def earlier_expiry(self) -> float:
+        return self._earlier_expiry
 
-    @earlier_over.setter
-    def earlier_over(self, time: float) -> None:
-        if time != self._earlier_over:
-            self._earlier_over, self._until = time, -_NEVER
+    @earlier_expiry.setter
+    def earlier_expiry(self, time: float) -> None:
+        if time != self._earlier_expiry:
+            self._earlier_expiry, self._next_expiry = time, -_NEVER
 
-    def use(self, shares: Mapping[str, int]) -> None:
+    def set_shares(self, shares: Mapping[str, int]) -> None:
         """Node -> what it should have, from now on."""
         if shares == self._shares:
             return
         self._shares = dict(shares)
-        self._owners = {bucket: node for node, share in shares.items() for bucket in each(share)}
+        self._owners = {bucket: node for node, share in shares.items() for bucket in iter_buckets(share)}
         self.misplaced = {name for name, node in self._nodes.items() if self._is_misplaced(name, node)}
 
     def owners(self, buckets: int) -> set[str]:
         """The nodes that should have one of these."""
-        if buckets == ALL:
+        if buckets == ALL_BUCKETS:
             return set(self._shares)
-        return {self._owners[bucket] for bucket in each(buckets) if bucket in self._owners}
+        return {self._owners[bucket] for bucket in iter_buckets(buckets) if bucket in self._owners}
 
     # ------------------------------------------------------------------ words of guards
-    def expect(self, nodes: Iterable[str]) -> None:
+    def add_nodes(self, nodes: Iterable[str]) -> None:
         """All nodes that an earlier leader may have given buckets."""
         for name in nodes:
             if name not in self._nodes:
-                self._nodes[name] = _Node()
-                self._unheard += 1
-                self._count(name)
-                self._until = -_NEVER
+                self._nodes[name] = _NodeBuckets()
+                self._unreported += 1
+                self._update_totals(name)
+                self._next_expiry = -_NEVER
 
-    def heard(self, node: str, boot: str, confirmed: int, opened: int, left: int = 0) -> int:
+    def on_keepalive(self, node: str, boot: str, confirmed: int, opened: int, draining: int = 0) -> int:
         """A keep-alive that confirms grant number ``confirmed`` of this term; none comes here out of order. Returns the
         buckets that others may get by it."""
-        self.expect([node])
-        known = self._nodes[node]
-        before, first = known.possible, not known.heard
-        if boot != known.boot:
-            known.boot = boot
-            known.granted.clear()
-        while known.granted and known.granted[0][0] <= confirmed:
-            known.granted.popleft()
-        known.said, known.left = opened, left
-        self._know(node, known)
-        return ALL if first and not self._unheard else before & ~known.possible
+        self.add_nodes([node])
+        record = self._nodes[node]
+        before, is_first = record.possibly_open, not record.has_reported
+        if boot != record.boot:
+            record.boot = boot
+            record.unconfirmed.clear()
+        while record.unconfirmed and record.unconfirmed[0][0] <= confirmed:
+            record.unconfirmed.popleft()
+        record.reported, record.draining = opened, draining
+        self._mark_reported(node, record)
+        return ALL_BUCKETS if is_first and not self._unreported else before & ~record.possibly_open
 
-    def off(self, node: str, boots: Collection[str]) -> None:
+    def on_fenced(self, node: str, boots: Collection[str]) -> None:
         """An operator swore that the machine is off on which these boots of the guard ran."""
-        known = self._nodes.get(node)
-        if known is not None and known.boot in ("", *boots):
-            known.said, known.left = 0, 0
-            known.granted.clear()
-            self._know(node, known)
+        record = self._nodes.get(node)
+        if record is not None and record.boot in ("", *boots):
+            record.reported, record.draining = 0, 0
+            record.unconfirmed.clear()
+            self._mark_reported(node, record)
 
-    def _know(self, name: str, node: _Node) -> None:
-        self._unheard -= not node.heard
-        node.heard = True
-        self._count(name)
+    def _mark_reported(self, name: str, node: _NodeBuckets) -> None:
+        self._unreported -= not node.has_reported
+        node.has_reported = True
+        self._update_totals(name)
 
     # ------------------------------------------------------------------ grants
-    def may_open(self, node: str, share: int, now: float) -> int:
+    def grantable(self, node: str, share: int, now: float) -> int:
         """What a grant to this node may name now, of all that it should have."""
-        self._look(now)
-        known = self._nodes.get(node)
-        named = share & ~self._open.others(known.counted[0] if known is not None else 0)
-        unheard = self._unheard > (known is not None and not known.heard)
-        if unheard and not (self.by_time and now >= self.earlier_over):
-            named &= known.said if known is not None else 0
-        return named
+        self._expire(now)
+        record = self._nodes.get(node)
+        buckets = share & ~self._open.in_other_sets(record.counted[0] if record is not None else 0)
+        others_unreported = self._unreported > (record is not None and not record.has_reported)
+        if others_unreported and not (self.frees_on_expiry and now >= self.earlier_expiry):
+            buckets &= record.reported if record is not None else 0
+        return buckets
 
-    def grant(self, node: str, number: int, share: int, now: float, ends: float) -> int:
-        """The buckets to name in a grant that is over at ``ends``, of all that the node should have."""
-        self.expect([node])
-        known = self._nodes[node]
-        known.named = self.may_open(node, share, now)
-        if known.granted and known.granted[-1][1] == known.named:
-            known.granted.pop()
-        known.granted.append((number, known.named))
-        known.ends = max(known.ends, ends)
-        known.alive = not self._over(known, now)
-        self._until = min(self._until, self._end(known))
-        self._count(node)
-        return known.named
+    def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
+        """The buckets to name in a grant that is over at ``expires_at``, of all that the node should have."""
+        self.add_nodes([node])
+        record = self._nodes[node]
+        record.last_granted = self.grantable(node, share, now)
+        if record.unconfirmed and record.unconfirmed[-1][1] == record.last_granted:
+            record.unconfirmed.pop()
+        record.unconfirmed.append((seq, record.last_granted))
+        record.expires_at = max(record.expires_at, expires_at)
+        record.alive = not self._is_expired(record, now)
+        self._next_expiry = min(self._next_expiry, self._expiry(record))
+        self._update_totals(node)
+        return record.last_granted
 
-    def whole(self, node: str, named: int, now: float) -> int:
+    def exclusive(self, node: str, buckets: int, now: float) -> int:
         """Those of them of which no other living node has connections."""
-        self._look(now)
-        _, left, unknown = self._nodes[node].counted if node in self._nodes else (0, 0, False)
-        return 0 if self._unheard_alive > unknown else named & ~self._left.others(left)
+        self._expire(now)
+        _, draining, unknown = self._nodes[node].counted if node in self._nodes else (0, 0, False)
+        return 0 if self._unreported_alive > unknown else buckets & ~self._draining.in_other_sets(draining)
 
-    def is_news(self, node: str, share: int, now: float) -> bool:
+    def has_changed(self, node: str, share: int, now: float) -> bool:
         """Whether a grant would name other buckets than the last one."""
-        known = self._nodes.get(node)
-        return known is None or known.named != self.may_open(node, share, now)
+        record = self._nodes.get(node)
+        return record is None or record.last_granted != self.grantable(node, share, now)
 
-    def frees_at(self, node: str, share: int, now: float) -> float:
+    def next_free_at(self, node: str, share: int, now: float) -> float:
         """Not later than when more of the share can be named without any word of a guard; inf: never, or it is all
         named."""
-        missing = share & ~self.may_open(node, share, now)
-        return self._until if missing and self.by_time else _NEVER
+        missing = share & ~self.grantable(node, share, now)
+        return self._next_expiry if missing and self.frees_on_expiry else _NEVER
 
     # ------------------------------------------------------------------ what others may know
-    def open(self, node: str, now: float) -> int:
+    def open_on(self, node: str, now: float) -> int:
         """What the node may have open, for status and placement: a change is complete when this is its share."""
-        self._look(now)
+        self._expire(now)
         return self._nodes[node].counted[0] if node in self._nodes else 0
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         """Nobody can have anything of it, whatever the time."""
-        return all(known.heard and not known.possible for known in self._nodes.values())
+        return all(record.has_reported and not record.possibly_open for record in self._nodes.values())
 
     # ------------------------------------------------------------------ inside: sums over all nodes
-    def _look(self, now: float) -> None:
+    def _expire(self, now: float) -> None:
         """Take out whose grant is over. Grants are extended all the time, so the first end that was seen comes before
         any that counts, and this is done about once in the time of a lease."""
-        if now < self._until:
+        if now < self._next_expiry:
             return
         for name, node in self._nodes.items():
-            node.alive = not self._over(node, now)
-            self._count(name)
-        self._until = min((self._end(node) for node in self._nodes.values() if node.alive), default=_NEVER)
+            node.alive = not self._is_expired(node, now)
+            self._update_totals(name)
+        self._next_expiry = min((self._expiry(node) for node in self._nodes.values() if node.alive), default=_NEVER)
 
-    def _count(self, name: str) -> None:
+    def _update_totals(self, name: str) -> None:
         node = self._nodes[name]
-        before, unknown = node.counted, node.alive and not node.heard
-        now = (self._may_have(node), node.left if node.alive else 0, unknown)
-        if now == before:
+        before, unknown = node.counted, node.alive and not node.has_reported
+        after = (self._effective_buckets(node), node.draining if node.alive else 0, unknown)
+        if after == before:
             return
-        node.counted = now
-        for tally, old, new in ((self._open, before[0], now[0]), (self._left, before[1], now[1])):
-            tally.remove(old)
-            tally.add(new)
-        self._unheard_alive += now[2] - before[2]
+        node.counted = after
+        for counter, old, new in ((self._open, before[0], after[0]), (self._draining, before[1], after[1])):
+            counter.remove(old)
+            counter.add(new)
+        self._unreported_alive += after[2] - before[2]
         if self._is_misplaced(name, node):
             self.misplaced.add(name)
         else:
             self.misplaced.discard(name)
 
-    def _is_misplaced(self, name: str, node: _Node) -> bool:
+    def _is_misplaced(self, name: str, node: _NodeBuckets) -> bool:
         return bool(node.counted[0] & ~self._shares.get(name, 0))
 
-    def _end(self, node: _Node) -> float:
+    def _expiry(self, node: _NodeBuckets) -> float:
         """When its address is silent, if nothing is granted to it any more."""
-        return max(node.ends, self.earlier_over) if self.by_time else _NEVER
+        return max(node.expires_at, self.earlier_expiry) if self.frees_on_expiry else _NEVER
 
-    def _over(self, node: _Node, now: float) -> bool:
-        return now >= self._end(node)
+    def _is_expired(self, node: _NodeBuckets, now: float) -> bool:
+        return now >= self._expiry(node)
 
-    def _may_have(self, node: _Node) -> int:
-        return node.possible if node.alive else 0
+    def _effective_buckets(self, node: _NodeBuckets) -> int:
+        return node.possibly_open if node.alive else 0

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from hasys.model.errors import Refused
 
 
-class Stale(Refused):
+class StaleEpoch(Refused):
     """The epoch was released, or a newer one is known: this can never be allowed any more."""
 
 
@@ -46,14 +46,14 @@ class LeaseChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class Ignored:
+class GrantIgnored:
     """The grant was not used, and why: ``unknown nonce``, ``older``, ``not mine``. Only to be counted."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class OathTaken:
+class OverrideBounded:
     """A leader's grant arrived: the oath renews itself no longer. Make that durable before the next keep-alive."""
 
     group: str
@@ -61,7 +61,7 @@ class OathTaken:
 
 
 @dataclass(frozen=True, slots=True)
-class TokenTaken:
+class TokenAcquired:
     """This node has the token now: before the effects that follow, make that outlive this guard; soon the power too,
     else a power cut ends in waiting for the peer."""
 
@@ -79,14 +79,16 @@ class TokenDropped:
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class SetBuckets:
     """Of a seat of a farm: open these buckets of its clients, and close all others. It comes before an ``Extend`` with
     what stays open, and after it with what is new."""
 
     group: str
-    mine: int
-    whole: int
+    owned: int
+    exclusive: int
     """No other living node has connections of these."""
 
 
-Effect = Share | Permit | Extend | Revoke | LeaseChanged | Ignored | OathTaken | TokenTaken | TokenDropped
+Effect = (
+    SetBuckets | Permit | Extend | Revoke | LeaseChanged | GrantIgnored | OverrideBounded | TokenAcquired | TokenDropped
+)

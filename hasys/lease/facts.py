@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from hasys.lease.wire import UNKNOWN_HEALTH, Grant, Health, KeepAlive
+from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class LeadershipProof:
     """Evidence that this member may answer keep-alives now (docs/architecture, "Why two nodes never hold a group").
 
     It exists only on a leader that has committed and applied an entry of its own term.
@@ -30,15 +30,15 @@ class Authority:
 class NodeFacts:
     """One node's guard, seen by this leader. Times are seconds of the leader's monotonic clock."""
 
-    silent_for: float
+    since_contact: float
     """Since its last keep-alive; for a node never heard: since the last moment when an earlier leader may have."""
-    last_heard: float | None = None
+    last_seen: float | None = None
     """None: this process never heard it."""
     boot: str = ""
     """Of the guard that this leader hears, or heard last."""
-    said_boot: str = ""
+    last_seen_boot: str = ""
     """Of the guard that this store heard last, whoever led; empty: of none since it was started."""
-    confirmed: float | None = None
+    confirmed_at: float | None = None
     """When it last proved that it hears us: the arrival, as it told, of the newest grant it received."""
     confirming: bool = False
     """It did so within ``leader_fallback``; otherwise it gets probes only."""
@@ -52,50 +52,63 @@ class NodeFacts:
     """Group -> epoch that its last keep-alive said it holds."""
     released: Mapping[str, int] = field(default_factory=dict)
     """Group -> epoch up to which this boot never acts again; a group assigned to it so needs a new epoch."""
-    claims: Mapping[str, int] = field(default_factory=dict)
+    adopted_overrides: Mapping[str, int] = field(default_factory=dict)
     """Group -> epoch of an operator's oath by which it holds the group, kept alive by this leader, or replaced by an
     assignment that the guard has not confirmed yet."""
-    oaths: Mapping[str, int] = field(default_factory=dict)
+    unbounded_overrides: Mapping[str, int] = field(default_factory=dict)
     """Group -> epoch of an operator's oath that it said renews itself, and which no leader limits yet."""
-    still: frozenset[str] = frozenset()
+    lingering: frozenset[str] = frozenset()
     """Groups of which it said last that something runs or is mounted there."""
-    stays_up: bool = False
+    cannot_self_fence: bool = False
     """Nothing ends it when it can neither hear a leader nor let go of a disk."""
     serving: frozenset[str] = frozenset()
     """Seats of farms whose application serves clients there, as its guard said last."""
-    connected: frozenset[str] = frozenset()
+    draining: frozenset[str] = frozenset()
     """Seats of farms of which some clients are connected there though they would go elsewhere now, by its last word."""
-    open: Mapping[str, int] = field(default_factory=dict)
+    open_buckets: Mapping[str, int] = field(default_factory=dict)
     """Seat of a farm -> buckets that may be open there. A change of shares is complete when none is outside of them."""
-    health: Health = UNKNOWN_HEALTH
-    networks_since: float | None = None
+    health: GuardHealth = UNKNOWN_HEALTH
+    networks_changed_at: float | None = None
     """When what it says of its networks last changed; None: it never spoke."""
 
 
-def claims_of(grant: Grant, sworn: Mapping[str, tuple[int, bool]]) -> dict[str, int]:
+def find_adopted_overrides(grant: Grant, overrides: Mapping[str, tuple[int, bool]]) -> dict[str, int]:
     """Oaths that the grant keeps, and those that it replaces by an epoch above them, until the guard names them no
     more: what it says meanwhile was sent before that grant came, and its oath may have to be kept once more."""
-    replaced = {g: sworn[g][0] for g, epoch, _ in grant.groups if g in sworn and sworn[g][0] < epoch}
+    replaced = {g: overrides[g][0] for g, epoch, _ in grant.groups if g in overrides and overrides[g][0] < epoch}
     named = {group for group, *_ in grant.groups}
-    return {**replaced, **{group: epoch for group, epoch in grant.kept if group not in named}}
+    return {**replaced, **{group: epoch for group, epoch in grant.continued if group not in named}}
 
 
-def ready_seats(said: KeepAlive | None) -> frozenset[str]:
+def ready_instances(keepalive: KeepAlive | None) -> frozenset[str]:
     """Seats of farms whose application works."""
-    return frozenset(seat for seat, _, _, ready in said.seats if ready) if said is not None else frozenset()
+    return (
+        frozenset(instance for instance, _, _, ready in keepalive.instances if ready)
+        if keepalive is not None
+        else frozenset()
+    )
 
 
-def connected_seats(said: KeepAlive | None) -> frozenset[str]:
+def draining_instances(keepalive: KeepAlive | None) -> frozenset[str]:
     """Seats of farms that gave buckets away while clients were connected."""
-    return frozenset(seat for seat, _, left, _ in said.seats if left) if said is not None else frozenset()
+    return (
+        frozenset(instance for instance, _, draining, _ in keepalive.instances if draining)
+        if keepalive is not None
+        else frozenset()
+    )
 
 
-def differs(last: KeepAlive | None, now: KeepAlive) -> bool:
+def has_relevant_change(previous: KeepAlive | None, current: KeepAlive) -> bool:
     """Something changed that placement or status would want to know at once."""
-    if last is None or last.boot != now.boot or last.held != now.held or last.released != now.released:
+    if (
+        previous is None
+        or previous.boot != current.boot
+        or previous.held != current.held
+        or previous.released != current.released
+    ):
         return True
-    if last.seats != now.seats and ready_seats(last) != ready_seats(now):
+    if previous.instances != current.instances and ready_instances(previous) != ready_instances(current):
         return True
-    if last.sworn != now.sworn or last.bound != now.bound:
+    if previous.overrides != current.overrides or previous.retained != current.retained:
         return True
-    return replace(last.health, lag=0.0) != replace(now.health, lag=0.0)
+    return replace(previous.health, lag=0.0) != replace(current.health, lag=0.0)

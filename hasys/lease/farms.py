@@ -8,68 +8,72 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.buckets import Buckets
-from hasys.lease.wire import KeepAlive, Share
+from hasys.lease.buckets import BucketTracker
+from hasys.lease.wire import BucketShare, KeepAlive
 from hasys.model.farms import farm_of
 
 _NEVER = float("inf")
 
 
-class Farms:
-    """Of one granter. ``earlier_over`` says when every grant of every earlier leader is over, ``off`` which boots of a
-    node's guard ended with its machine; ``by_time``: whether the end of a grant frees what it named."""
+class FarmGrantor:
+    """Of one granter. ``earlier_expiry`` says when every grant of every earlier leader is over, ``fenced_boots`` which boots of a
+    node's guard ended with its machine; ``frees_on_expiry``: whether the end of a grant frees what it named."""
 
-    make = Buckets
+    tracker_class = BucketTracker
 
     def __init__(
-        self, earlier_over: Callable[[], float], off: Callable[[str], Collection[str]], *, by_time: bool
+        self,
+        earlier_expiry: Callable[[], float],
+        fenced_boots: Callable[[str], Collection[str]],
+        *,
+        frees_on_expiry: bool,
     ) -> None:
-        self._earlier_over, self._off, self._by_time = earlier_over, off, by_time
-        self._seats: Mapping[str, GroupAssignment] = {}
+        self._earlier_expiry, self._fenced_boots, self._frees_on_expiry = earlier_expiry, fenced_boots, frees_on_expiry
+        self._instances: Mapping[str, GroupAssignment] = {}
         self._shares: dict[str, dict[str, int]] = {}
         """Farm -> node -> the buckets that it should have."""
         self._fenced: Collection[str] = ()
-        self._known: dict[str, Buckets] = {}
-        self._number = 0
+        self._trackers: dict[str, BucketTracker] = {}
+        self._share_seq = 0
         self._freed: set[str] = set()
 
     def __bool__(self) -> bool:
         """Whether there is anything to know."""
-        return bool(self._seats or self._known)
+        return bool(self._instances or self._trackers)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """A new term begins."""
-        self._known.clear()
+        self._trackers.clear()
         self._freed.clear()
 
-    def use(self, assignments: Assignments) -> None:
+    def set_assignments(self, assignments: Assignments) -> None:
         """A new version of the assignments."""
-        self._seats = {group: a for group, a in assignments.groups.items() if a.farm}
+        self._instances = {group: assignment for group, assignment in assignments.groups.items() if assignment.farm}
         self._fenced = assignments.fenced.keys()
-        self._shares = {a.farm: {} for a in self._seats.values()}
-        for a in self._seats.values():
-            self._shares[a.farm][a.node] = a.share
-        for farm in [name for name, buckets in self._known.items() if name not in self._shares and buckets.idle]:
-            del self._known[farm]
-        for farm, buckets in self._known.items():
-            buckets.use(self._shares.get(farm, {}))
-        self._count_out()
+        self._shares = {assignment.farm: {} for assignment in self._instances.values()}
+        for assignment in self._instances.values():
+            self._shares[assignment.farm][assignment.node] = assignment.share
+        for farm in [name for name, tracker in self._trackers.items() if name not in self._shares and tracker.is_idle]:
+            del self._trackers[farm]
+        for farm, tracker in self._trackers.items():
+            tracker.set_shares(self._shares.get(farm, {}))
+        self._apply_fences()
 
-    def heard(self, keepalive: KeepAlive, nodes: Iterable[str]) -> bool:
+    def on_keepalive(self, keepalive: KeepAlive, nodes: Iterable[str]) -> bool:
         """A keep-alive that counts in this term; ``nodes``: all that have guards. True when placement may have waited
         for it: a farm's last change is complete, or the node has nothing of it any more."""
-        said = {farm_of(seat): (opened, left) for seat, opened, left, _ in keepalive.seats}
-        for farm in (said.keys() | self._shares.keys()) - self._known.keys():
-            self._known[farm] = buckets = self.make(0.0, by_time=self._by_time)
-            buckets.expect(nodes)
-            buckets.use(self._shares.get(farm, {}))
-            self._count_out()
+        reported = {farm_of(instance): (opened, draining) for instance, opened, draining, _ in keepalive.instances}
+        for farm in (reported.keys() | self._shares.keys()) - self._trackers.keys():
+            self._trackers[farm] = tracker = self.tracker_class(0.0, frees_on_expiry=self._frees_on_expiry)
+            tracker.add_nodes(nodes)
+            tracker.set_shares(self._shares.get(farm, {}))
+            self._apply_fences()
         done = False
-        for farm, buckets in self._known.items():
-            opened, left = said.get(farm, (0, 0))
-            if freed := buckets.heard(keepalive.node, keepalive.boot, keepalive.taken, opened, left):
-                self._freed |= buckets.owners(freed) - {keepalive.node}
-                done = done or not opened or not buckets.misplaced
+        for farm, tracker in self._trackers.items():
+            opened, draining = reported.get(farm, (0, 0))
+            if freed := tracker.on_keepalive(keepalive.node, keepalive.boot, keepalive.share_seq, opened, draining):
+                self._freed |= tracker.owners(freed) - {keepalive.node}
+                done = done or not opened or not tracker.misplaced
         return done
 
     def take_freed(self) -> set[str]:
@@ -77,46 +81,53 @@ class Farms:
         freed, self._freed = self._freed, set()
         return freed
 
-    def grant(self, to: KeepAlive, now: float, ends: float) -> tuple[int, tuple[Share, ...]]:
-        """Number and buckets for a grant that is over at ``ends``."""
-        self._number += 1
+    def grant(self, keepalive: KeepAlive, now: float, expires_at: float) -> tuple[int, tuple[BucketShare, ...]]:
+        """Number and buckets for a grant that is over at ``expires_at``."""
+        self._share_seq += 1
         shares = []
-        for seat, share, buckets in self._of(to):
-            mine = buckets.grant(to.node, self._number, share, now, ends)
-            if mine:
-                shares.append((seat, mine, buckets.whole(to.node, mine, now)))
-        return self._number, tuple(shares)
+        for instance, share, tracker in self._reported_instances(keepalive):
+            owned = tracker.grant(keepalive.node, self._share_seq, share, now, expires_at)
+            if owned:
+                shares.append((instance, owned, tracker.exclusive(keepalive.node, owned, now)))
+        return self._share_seq, tuple(shares)
 
     def is_due(self, last: KeepAlive, now: float) -> bool:
         """Whether a grant to this guard would name other buckets than its last one."""
-        return any(buckets.is_news(last.node, share, now) for _, share, buckets in self._of(last))
+        return any(tracker.has_changed(last.node, share, now) for _, share, tracker in self._reported_instances(last))
 
     def next_due(self, last: KeepAlive, now: float) -> float:
         """When one will, without any news."""
-        return min((buckets.frees_at(last.node, share, now) for _, share, buckets in self._of(last)), default=_NEVER)
+        return min(
+            (tracker.next_free_at(last.node, share, now) for _, share, tracker in self._reported_instances(last)),
+            default=_NEVER,
+        )
 
-    def open(self, now: float) -> dict[str, dict[str, int]]:
+    def open_buckets(self, now: float) -> dict[str, dict[str, int]]:
         """Node -> seat -> buckets that may be open there."""
-        found: dict[str, dict[str, int]] = {}
-        for seat, a in self._seats.items():
-            if (buckets := self._farm(a.farm)) is not None:
-                found.setdefault(a.node, {})[seat] = buckets.open(a.node, now)
-        return found
+        result: dict[str, dict[str, int]] = {}
+        for instance, assignment in self._instances.items():
+            if (tracker := self._tracker(assignment.farm)) is not None:
+                result.setdefault(assignment.node, {})[instance] = tracker.open_on(assignment.node, now)
+        return result
 
-    def _of(self, said: KeepAlive) -> Iterator[tuple[str, int, Buckets]]:
+    def _reported_instances(self, keepalive: KeepAlive) -> Iterator[tuple[str, int, BucketTracker]]:
         """Each seat that a guard spoke of, with what it should have: nothing while its application does not work."""
-        for seat, _, _, ready in said.seats:
-            a, buckets = self._seats.get(seat), self._farm(farm_of(seat))
-            if buckets is not None:
-                yield seat, a.share if a is not None and a.node == said.node and ready else 0, buckets
+        for instance, _, _, ready in keepalive.instances:
+            assignment, tracker = self._instances.get(instance), self._tracker(farm_of(instance))
+            if tracker is not None:
+                yield (
+                    instance,
+                    assignment.share if assignment is not None and assignment.node == keepalive.node and ready else 0,
+                    tracker,
+                )
 
-    def _farm(self, name: str) -> Buckets | None:
-        buckets = self._known.get(name)
-        if buckets is not None:
-            buckets.earlier_over = self._earlier_over()
-        return buckets
+    def _tracker(self, name: str) -> BucketTracker | None:
+        tracker = self._trackers.get(name)
+        if tracker is not None:
+            tracker.earlier_expiry = self._earlier_expiry()
+        return tracker
 
-    def _count_out(self) -> None:
+    def _apply_fences(self) -> None:
         for node in self._fenced:
-            for buckets in self._known.values():
-                buckets.off(node, self._off(node))
+            for tracker in self._trackers.values():
+                tracker.on_fenced(node, self._fenced_boots(node))

@@ -9,100 +9,107 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.lease.ballots import Block, Look
+from hasys.lease.ballots import ClaimBlock, DiskRound
 from hasys.lease.effects import Effect
-from hasys.lease.keeping import Keeper
-from hasys.lease.rights import By, Right
-from hasys.model.farms import farm_of, is_seat, seat
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.rights import ExtendedBy, Right
+from hasys.model.farms import farm_of, instance_name, is_instance
 
-ROUNDS = 8
+ROUNDS_PER_LIFETIME = 8
 """Rounds on the disk per life of a lock."""
-_NEVER = float("-inf")
+_DISTANT_PAST = float("-inf")
 
 
-class Locks:
-    """Of one keeper. ``met``: what an earlier guard of this boot of the machine knew."""
+class ArbiterLocks:
+    """Of one keeper. ``up_to_date``: what an earlier guard of this boot of the machine knew."""
 
-    def __init__(self, keeper: Keeper, *, met: bool = False) -> None:
-        self.keeper, self.ballots = keeper, keeper.ballots
-        self.met = met
+    def __init__(self, holder: LeaseHolder, *, up_to_date: bool = False) -> None:
+        self.holder, self.claim_table = holder, holder.claim_table
+        self.up_to_date = up_to_date
         """This node knew what the other knew, when it heard it last: a leader was heard since the machine started, the
         other's block moved on this very disk, and the other did not go on alone since."""
-        self._lost_at = _NEVER
+        self._lost_at = _DISTANT_PAST
         """When a lock was lost last; what a leader granted before says nothing of what the other did since."""
         self.standbys: Mapping[str, float] = {}
         """Groups that this node would run in the other's place -> seconds that they may go on there after its lock."""
 
-    def round(self, now: float) -> Block | None:
+    def next_block(self, now: float) -> ClaimBlock | None:
         """What to write before the next read; None: only read."""
-        if self.ballots.loaded:
-            self._choose(now)
-        return self.ballots.write()
+        if self.claim_table.loaded:
+            self._update_claims(now)
+        return self.claim_table.next_block()
 
-    def looked(self, look: Look, now: float) -> list[Effect]:
-        effects = self.keeper.expire(now)
-        before, owned = self.ballots.changed, {group for group in self.ballots.claims if self.ballots.owned(group)}
-        lost = self.ballots.looked(look, now)
+    def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
+        effects = self.holder.expire(now)
+        before, owned = (
+            self.claim_table.peer_changed_at,
+            {group for group in self.claim_table.claims if self.claim_table.is_owned(group)},
+        )
+        lost = self.claim_table.on_round(disk_round, now)
         for group in lost:
-            if group in owned and is_seat(group):  # this node's own, or by which it had all clients of the farm
-                group = seat(farm_of(group), self.keeper.node)
-            effects += self.keeper.give_up(group, "the lock on the arbiter's disk was lost")
+            if group in owned and is_instance(group):  # this node's own, or by which it had all clients of the farm
+                group = instance_name(farm_of(group), self.holder.node)
+            effects += self.holder.give_up(group, "the lock on the arbiter's disk was lost")
         if lost:
-            self.met, self._lost_at = False, now  # the other has it
-        elif self.ballots.changed != before != _NEVER:
-            self._saw_the_other(now)
-        longer = {
-            group: self.ballots.until(group)
-            for group, h in self.keeper.holdings().items()
-            if self.keeper.by(h.right, By.LOCK) and self.ballots.until(group) > h.until > now + self.keeper.budget
+            self.up_to_date, self._lost_at = False, now  # the other has it
+        elif self.claim_table.peer_changed_at != before != _DISTANT_PAST:
+            self._on_peer_activity(now)
+        extensions = {
+            group: self.claim_table.valid_until(group)
+            for group, held in self.holder.holdings().items()
+            if self.holder.is_extended_by(held.right, ExtendedBy.LOCK)
+            and self.claim_table.valid_until(group) > held.until > now + self.holder.fence_budget
         }
-        return effects + self.keeper.extend(longer)
+        return effects + self.holder.extend(extensions)
 
-    def _saw_the_other(self, now: float) -> None:
-        if self.keeper.lease(now)[0]:
-            self.met |= self.keeper.answered_at > self._lost_at
-        elif self.keeper.alone(now):
-            self.met = False  # it goes on without this node, which does not know any more what it does
+    def _on_peer_activity(self, now: float) -> None:
+        if self.holder.lease_status(now)[0]:
+            self.up_to_date |= self.holder.answered_at > self._lost_at
+        elif self.holder.is_isolated(now):
+            self.up_to_date = False  # it goes on without this node, which does not know any more what it does
 
-    def _choose(self, now: float) -> None:
+    def _update_claims(self, now: float) -> None:
         """What to claim in the next block, and what no longer."""
-        keeper, ballots = self.keeper, self.ballots
-        takes = {group for group in {*self.standbys, *self._others_seats()} if self._may_take(group, now)}
-        taken = {group for group, h in keeper.holdings().items() if h.right is Right.TAKEOVER}
-        wanted = {*keeper.tokens(), *taken, *takes}
-        for group in [*ballots.claims]:
-            if group not in wanted:
-                ballots.drop(group)
-        for group in sorted(wanted - set(ballots.claims)):
-            if group in takes:
-                ballots.claim(group, max(self.standbys.get(group, 0.0), keeper.ttl))
-            elif group in keeper.named and keeper.lease(now)[0]:
-                ballots.claim(group)  # the leader has the other's word, so only an old lock of its can stand against it
-            elif not ballots.claimed_by_other(group):
-                ballots.claim(group, keeper.ttl)
+        holder, table = self.holder, self.claim_table
+        to_take = {group for group in {*self.standbys, *self._peer_instances()} if self._can_take_over(group, now)}
+        taken_over = {group for group, held in holder.holdings().items() if held.right is Right.TAKEOVER}
+        desired = {*holder.tokens(), *taken_over, *to_take}
+        for group in [*table.claims]:
+            if group not in desired:
+                table.drop(group)
+        for group in sorted(desired - set(table.claims)):
+            if group in to_take:
+                table.claim(group, max(self.standbys.get(group, 0.0), holder.ttl))
+            elif group in holder.granted_groups and holder.lease_status(now)[0]:
+                table.claim(group)  # the leader has the other's word, so only an old lock of its can stand against it
+            elif not table.is_claimed_by_peer(group):
+                table.claim(group, holder.ttl)
 
-    def _may_take(self, group: str, now: float) -> bool:
+    def _can_take_over(self, group: str, now: float) -> bool:
         """Nothing of the other node moves, on the network or on the disk, and this one knows all that it knew."""
-        keeper, ballots = self.keeper, self.ballots
-        if ballots.owned(group) or (group in ballots.claims and group not in keeper.tokens()):
-            return keeper.alone(now)
-        still = now - ballots.changed >= ballots.life
-        knows_all = self.met and not ballots.other_is_alone(group)
-        return knows_all and still and keeper.alone(now) and not keeper.busy(group)
+        holder, table = self.holder, self.claim_table
+        if table.is_owned(group) or (group in table.claims and group not in holder.tokens()):
+            return holder.is_isolated(now)
+        peer_idle = now - table.peer_changed_at >= table.lifetime
+        up_to_date = self.up_to_date and not table.is_peer_standalone(group)
+        return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_busy(group)
 
-    def _others_seats(self) -> set[str]:
+    def _peer_instances(self) -> set[str]:
         """The other node's seats of the farms that this one serves too."""
-        other = self.ballots.other
-        own = filter(is_seat, self.keeper.holdings())
-        return {seat(farm_of(group), other.node) for group in own} if other is not None else set()
+        peer = self.claim_table.peer
+        own = filter(is_instance, self.holder.holdings())
+        return {instance_name(farm_of(group), peer.node) for group in own} if peer is not None else set()
 
-    def has_all(self, farm: str, now: float) -> bool:
+    def owns_whole_farm(self, farm: str, now: float) -> bool:
         """The lock of the other node's seat is here: every client of the farm is this one's."""
-        theirs = next((group for group in self._others_seats() if farm_of(group) == farm), "")
-        return self.keeper.alone(now) and self.ballots.until(theirs) - self.keeper.budget > now
+        peer_instance = next((group for group in self._peer_instances() if farm_of(group) == farm), "")
+        return (
+            self.holder.is_isolated(now)
+            and self.claim_table.valid_until(peer_instance) - self.holder.fence_budget > now
+        )
 
-    def won(self, now: float) -> list[str]:
-        """Groups whose lock is here and which nobody runs: to be sworn with :meth:`Keeper.take`."""
-        keeper = self.keeper
-        locked = [g for g in self.standbys if self.ballots.until(g) - keeper.budget > now]
-        return [group for group in locked if keeper.alone(now) and not keeper.busy(group)]
+    def won_groups(self, now: float) -> list[str]:
+        """Groups whose lock is here and which nobody runs: to be sworn with :meth:`LeaseHolder.take_over`."""
+        holder = self.holder
+        locked = [g for g in self.standbys if self.claim_table.valid_until(g) - holder.fence_budget > now]
+        return [group for group in locked if holder.is_isolated(now) and not holder.is_busy(group)]

@@ -17,16 +17,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hasys.lease.wire import LARGEST, MAC_LENGTH, DatagramRefused, cluster_tag, mac, verified
+from hasys.lease.wire import MAC_LENGTH, MAX_DATAGRAM_BYTES, DatagramRefused, cluster_tag, compute_mac, verify_signed
 
 MAGIC = b"HSP1"
 _HEADER = struct.Struct(">4sBB8sQ")
-_QUESTION, _ECHO = 1, 2
-_MOST = 256
+_REQUEST, _REPLY = 1, 2
+_MAX_LOST_PATHS = 256
 """Unanswered questions that are told."""
 
 
-class Way(NamedTuple):
+class NetworkPath(NamedTuple):
     """To a store of another machine, as one guard goes."""
 
     store: str
@@ -37,58 +37,58 @@ class Way(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class ProbeRequest:
     """Asked on one way; ``lost``: the ways on which the last questions had no answer."""
 
     node: str
     number: int
-    way: Way
-    lost: frozenset[Way] = frozenset()
+    path: NetworkPath
+    lost: frozenset[NetworkPath] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
-class Echo:
+class ProbeReply:
     """The answer to the question with that number."""
 
     node: str
     number: int
-    way: Way
+    path: NetworkPath
 
 
-def encode(message: Question | Echo, cluster: str, key: bytes, length: int = 0) -> bytes:
+def encode(message: ProbeRequest | ProbeReply, cluster: str, key: bytes, length: int = 0) -> bytes:
     """The datagram, at least ``length`` bytes long."""
-    lost = [sorted(message.lost)[:_MOST]] if isinstance(message, Question) else []
-    kind = _QUESTION if lost else _ECHO
+    lost = [sorted(message.lost)[:_MAX_LOST_PATHS]] if isinstance(message, ProbeRequest) else []
+    kind = _REQUEST if lost else _REPLY
     name = message.node.encode()
     signed = _HEADER.pack(MAGIC, kind, len(name), cluster_tag(cluster), message.number) + name
-    signed += json.dumps([message.way, *lost], separators=(",", ":")).encode()
-    signed = signed.ljust(min(length, LARGEST) - MAC_LENGTH)
-    return signed + mac(key, signed)
+    signed += json.dumps([message.path, *lost], separators=(",", ":")).encode()
+    signed = signed.ljust(min(length, MAX_DATAGRAM_BYTES) - MAC_LENGTH)
+    return signed + compute_mac(key, signed)
 
 
-def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> Question | Echo:
+def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> ProbeRequest | ProbeReply:
     """The message, verified. Raises :class:`DatagramRefused` and nothing else, whatever the bytes are."""
-    if len(datagram) > LARGEST or len(datagram) < _HEADER.size + 1 + MAC_LENGTH or datagram[:4] != MAGIC:
+    if len(datagram) > MAX_DATAGRAM_BYTES or len(datagram) < _HEADER.size + 1 + MAC_LENGTH or datagram[:4] != MAGIC:
         raise DatagramRefused("not-ours")
     _, kind, length, tag, number = _HEADER.unpack_from(datagram)
     if tag != cluster_tag(cluster):
         raise DatagramRefused("foreign-cluster")
-    node, body = verified(datagram, _HEADER.size, length, key_of)
+    node, body = verify_signed(datagram, _HEADER.size, length, key_of)
     try:
-        way, *more = body
-        if kind == _ECHO and not more:
-            return Echo(node, number, _way(way))
-        if kind == _QUESTION and len(more) == 1 and len(more[0]) <= _MOST:
-            return Question(node, number, _way(way), frozenset(map(_way, more[0])))
+        path, *rest = body
+        if kind == _REPLY and not rest:
+            return ProbeReply(node, number, _parse_path(path))
+        if kind == _REQUEST and len(rest) == 1 and len(rest[0]) <= _MAX_LOST_PATHS:
+            return ProbeRequest(node, number, _parse_path(path), frozenset(map(_parse_path, rest[0])))
     except (ValueError, TypeError):
         pass
     raise DatagramRefused("malformed", "a probe")
 
 
-def _way(raw: object) -> Way:
+def _parse_path(raw: object) -> NetworkPath:
     """Raises ValueError."""
     if isinstance(raw, list) and [type(part) for part in raw] == [str, int, bool]:
         store, network, large = raw
         if len(store) <= 255 and store.isprintable() and 0 <= network < 256:
-            return Way(store, network, large)
+            return NetworkPath(store, network, large)
     raise ValueError("no way")

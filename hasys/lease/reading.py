@@ -7,13 +7,13 @@ from typing import Any, NoReturn
 
 from hasys.model.buckets import from_hex
 from hasys.model.errors import Refused
-from hasys.model.networks import Fault, Trouble
+from hasys.model.networks import FaultLevel, InterfaceFault
 
-LONGEST_TEXT = 1_000
+MAX_TEXT_CHARS = 1_000
 """Characters."""
-MICRO = 1_000_000
+MICROS_PER_SECOND = 1_000_000
 """Times are told in microseconds."""
-_MOST_GROUPS = 2_000
+_MAX_GROUPS = 2_000
 
 
 class DatagramRefused(Refused):
@@ -24,44 +24,46 @@ class DatagramRefused(Refused):
         self.reason = reason
 
 
-class Reader:
+class JsonDecoder:
     """Each of these returns a value, or raises :class:`DatagramRefused`."""
 
-    def refuse(self, what: str) -> NoReturn:
-        raise DatagramRefused("malformed", what)
+    def refuse(self, detail: str) -> NoReturn:
+        raise DatagramRefused("malformed", detail)
 
-    def items(self, value: object, count: int, *missing: object) -> list[Any]:
-        """So many values; ``missing``: the last ones, where they may be left out."""
-        left = count - len(value) if isinstance(value, list) else -1
-        if not isinstance(value, list) or not 0 <= left <= len(missing):
+    def fixed_list(self, value: object, count: int, *defaults: object) -> list[Any]:
+        """So many values; ``defaults``: the last ones, where they may be left out."""
+        omitted = count - len(value) if isinstance(value, list) else -1
+        if not isinstance(value, list) or not 0 <= omitted <= len(defaults):
             self.refuse(f"expected {count} values")
-        return [*value, *missing[len(missing) - left :]] if left else value
+        return [*value, *defaults[len(defaults) - omitted :]] if omitted else value
 
-    def many(self, value: object) -> list[Any]:
-        if not isinstance(value, list) or len(value) > _MOST_GROUPS:
+    def bounded_list(self, value: object) -> list[Any]:
+        if not isinstance(value, list) or len(value) > _MAX_GROUPS:
             self.refuse("expected a list of groups")
         return value
 
     def rows(self, value: object, *columns: Callable[[object], Any]) -> tuple[Any, ...]:
         """A list of groups, each with its name and these."""
-        found = []
-        for entry in self.many(value):
-            group, *values = self.items(entry, 1 + len(columns))
-            found.append((self.text(group), *(read(one) for read, one in zip(columns, values, strict=True))))
-        return tuple(found)
+        rows = []
+        for entry in self.bounded_list(value):
+            group, *values = self.fixed_list(entry, 1 + len(columns))
+            rows.append((self.text(group), *(decode(cell) for decode, cell in zip(columns, values, strict=True))))
+        return tuple(rows)
 
-    def troubles(self, value: object) -> tuple[Trouble, ...]:
-        found = []
-        for entry in self.many(value):
-            interface, fault, text, unheard, gateway = self.items(entry, 5)
-            if type(fault) is not int or fault not in tuple(Fault):
+    def interface_faults(self, value: object) -> tuple[InterfaceFault, ...]:
+        faults = []
+        for entry in self.bounded_list(value):
+            interface, level, text, unreachable, gateway = self.fixed_list(entry, 5)
+            if type(level) is not int or level not in tuple(FaultLevel):
                 self.refuse("expected a fault")
-            names = tuple(self.text(name) for name in self.many(unheard))
-            found.append(Trouble(self.text(interface), Fault(fault), self.text(text), names, self.flag(gateway)))
-        return tuple(found)
+            names = tuple(self.text(name) for name in self.bounded_list(unreachable))
+            faults.append(
+                InterfaceFault(self.text(interface), FaultLevel(level), self.text(text), names, self.flag(gateway))
+            )
+        return tuple(faults)
 
     def text(self, value: object) -> str:
-        if not isinstance(value, str) or len(value) > LONGEST_TEXT or not value.isprintable():
+        if not isinstance(value, str) or len(value) > MAX_TEXT_CHARS or not value.isprintable():
             self.refuse("expected a short printable text")
         return value
 
@@ -77,7 +79,7 @@ class Reader:
             self.refuse("expected buckets")
 
     def seconds(self, value: object) -> float:
-        return self.number(value) / MICRO
+        return self.number(value) / MICROS_PER_SECOND
 
     def flag(self, value: object) -> bool:
         if not isinstance(value, bool):

@@ -10,24 +10,24 @@ from __future__ import annotations
 
 from hasys.model.timing import Timing
 
-_NEAR = 0.9
+_MIN_HEARTBEAT_RATIO = 0.9
 """Least part of a keep-alive period that the heartbeat period must be: with other timings more would be sent."""
-_LEAST = 0.7
+_MIN_PERIOD_RATIO = 0.7
 """Least part of a period that a guard is told, while it is led to its place."""
-_BEFORE, _APART = 0.003, 0.001
+_LEAD_SECONDS, _SPACING_SECONDS = 0.003, 0.001
 """Seconds before the round for the first guard, and between two of them."""
-_PLACES = 100
+_SLOTS = 100
 """Places; with more guards some share one."""
 
 
-def period(timing: Timing, since_round: float, place: int) -> float:
+def aligned_period(timing: Timing, since_round: float, slot: int) -> float:
     """Seconds until the next keep-alive of a guard that asks ``since_round`` seconds after one of the leader's rounds.
 
-    ``place`` is its number among the guards. At most ``timing.keepalive``.
+    ``slot`` is its number among the guards. At most ``timing.keepalive``.
     """
-    beat = timing.heartbeat
-    if not _NEAR * timing.keepalive <= beat <= timing.keepalive:
+    heartbeat = timing.heartbeat
+    if not _MIN_HEARTBEAT_RATIO * timing.keepalive <= heartbeat <= timing.keepalive:
         return timing.keepalive
-    wanted = -_BEFORE - _APART * (place % _PLACES)
-    late = (since_round - wanted + beat / 2) % beat - beat / 2
-    return min(max(beat - late, _LEAST * timing.keepalive), timing.keepalive)
+    target = -_LEAD_SECONDS - _SPACING_SECONDS * (slot % _SLOTS)
+    late = (since_round - target + heartbeat / 2) % heartbeat - heartbeat / 2
+    return min(max(heartbeat - late, _MIN_PERIOD_RATIO * timing.keepalive), timing.keepalive)

@@ -17,36 +17,36 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from hasys.lease.reading import LONGEST_TEXT, MICRO, Reader
+from hasys.lease.reading import MAX_TEXT_CHARS, MICROS_PER_SECOND, JsonDecoder
 from hasys.lease.reading import DatagramRefused as DatagramRefused
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
-from hasys.model.networks import Trouble
+from hasys.model.networks import InterfaceFault
 
-LARGEST = 60_000
+MAX_DATAGRAM_BYTES = 60_000
 """Bytes; longer datagrams are refused before anything is read."""
 MAC_LENGTH = 16
 _HEADER = struct.Struct(">3sBBB8sQQ")
 _MAGIC, _FORMAT = b"HSL", 2
 _KEEPALIVE, _GRANT, _HINT = 1, 2, 3
-_SMALLEST = _HEADER.size + 1 + MAC_LENGTH
-_MOST_NETWORKS = 32
+_MIN_DATAGRAM_BYTES = _HEADER.size + 1 + MAC_LENGTH
+_MAX_NETWORKS = 32
 _NO_FARMS: list[Any] = [0, []]
 
-Named = tuple[str, int]
+GroupEpoch = tuple[str, int]
 """(group, epoch)"""
-Seat = tuple[str, int, int, bool]
+InstanceReport = tuple[str, int, int, bool]
 """(seat of a farm, its open buckets, those given away while clients had connections, whether its application works)"""
-Share = tuple[str, int, int]
+BucketShare = tuple[str, int, int]
 """(seat of a farm, buckets that it may open, those of them that no other living node has connections of)"""
 
 
-DISK_NOTE = "disk: "
+DISK_FAILURE_PREFIX = "disk: "
 """How the note begins that a store leaves for its guard when it ended because its disk takes no writes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Health:
+class GuardHealth:
     """What a guard says about itself; for display and placement, never for authority."""
 
     armed: bool = True
@@ -54,12 +54,12 @@ class Health:
     watchdog: str = "none"
     lag: float = 0.0
     """Seconds by which the guard woke late, worst of the last minute."""
-    agent: bool = False
+    agent_connected: bool = False
     """The agent is connected."""
     version: str = ""
     message: str = ""
     """Why it is not armed, or why it last fenced."""
-    networks: tuple[Trouble, ...] = ()
+    networks: tuple[InterfaceFault, ...] = ()
     """Interfaces that are not well, as the agent told."""
     disk_failed: bool = False
     """The store ended because its disk takes no writes; ``message`` has its words."""
@@ -74,7 +74,7 @@ class Health:
             return 0.0
 
 
-UNKNOWN_HEALTH = Health(armed=False)
+UNKNOWN_HEALTH = GuardHealth(armed=False)
 """Of a guard that said nothing yet."""
 
 
@@ -94,26 +94,26 @@ class KeepAlive:
     """Newest grant received: (term, sequence number it echoed)."""
     confirmed_age: float | None
     """Seconds, on the guard's clock, since that grant arrived."""
-    held: tuple[Named, ...] = ()
+    held: tuple[GroupEpoch, ...] = ()
     """Named by a grant that had not ended when this was sent."""
-    released: tuple[Named, ...] = ()
+    released: tuple[GroupEpoch, ...] = ()
     """Floors: this guard never acts again for the group at this epoch or a lower one. Durable before it is said."""
-    health: Health = UNKNOWN_HEALTH
-    sworn: tuple[tuple[str, int, bool], ...] = ()
+    health: GuardHealth = UNKNOWN_HEALTH
+    overrides: tuple[tuple[str, int, bool], ...] = ()
     """Held by an operator's oath, not by a grant (docs/decisions/0005): (group, epoch that no leader gave, whether it
     still renews itself because no leader has answered)."""
-    bound: tuple[Named, ...] | None = None
+    retained: tuple[GroupEpoch, ...] | None = None
     """Where tokens decide (``hasys.lease.rights``): every group that this node may still act for, or may start again by
     itself, with its epoch. None: leases decide."""
     policy: str = ""
-    """With ``bound``: the policy of two nodes that this guard follows; empty: safe."""
-    still: tuple[tuple[str, int, bool], ...] = ()
+    """With ``retained``: the policy of two nodes that this guard follows; empty: safe."""
+    lingering: tuple[tuple[str, int, bool], ...] = ()
     """What may still run or be mounted here, granted or not: (group, epoch, whether it is being given up)."""
-    stays_up: bool = False
+    cannot_self_fence: bool = False
     """This machine does not end by itself when it can neither hear a leader nor let go of a disk."""
-    seats: tuple[Seat, ...] = ()
-    taken: int = 0
-    """``Grant.number`` of the newest grant of buckets that was taken in the term of ``confirmed``; 0: none."""
+    instances: tuple[InstanceReport, ...] = ()
+    share_seq: int = 0
+    """``Grant.share_seq`` of the newest grant of buckets that was taken in the term of ``confirmed``; 0: none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ class Grant:
     ttl: float
     groups: tuple[tuple[str, int, int], ...] = ()
     """(group, epoch, version of its resources) that this node may act for."""
-    withheld: tuple[Named, ...] = ()
+    withheld: tuple[GroupEpoch, ...] = ()
     """Belong to this node, but may not be named now: what it holds of them stays until its own end."""
     probe: bool = False
     """Nothing is named because this node confirmed no grant for ``leader_fallback``: confirm this one at once."""
@@ -142,12 +142,12 @@ class Grant:
     """Seconds between keep-alives that the leader's timing asks for; 0: as before."""
     fence_budget: float = 0.0
     """Seconds before the end at which the guard must begin to give up; 0: as before."""
-    kept: tuple[Named, ...] = ()
+    continued: tuple[GroupEpoch, ...] = ()
     """Sworn groups that the leader takes over: from now on they live by its grants alone. And earlier epochs of groups
     that it names: the node never left them, what runs goes on."""
-    number: int = 0
+    share_seq: int = 0
     """Grows with each grant of this term that speaks of buckets; 0: this one does not, what is open stays open."""
-    shares: tuple[Share, ...] = ()
+    shares: tuple[BucketShare, ...] = ()
     """What may be open of farms. Of any other seat nothing may."""
 
     @property
@@ -157,7 +157,7 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True)
-class Hint:
+class LeaderHint:
     """From a store that does not lead: who does, as far as it knows. Only makes the guard ask again sooner."""
 
     cluster: str
@@ -168,7 +168,7 @@ class Hint:
     """Empty: not known."""
 
 
-Message = KeepAlive | Grant | Hint
+LeaseMessage = KeepAlive | Grant | LeaderHint
 
 
 def derive_key(cluster_secret: bytes, node: str) -> bytes:
@@ -193,35 +193,35 @@ def cluster_tag(cluster: str) -> bytes:
     return hashlib.sha256(cluster.encode()).digest()[:8]
 
 
-def encode(message: Message, key: bytes) -> bytes:
-    """The datagram. Raises :class:`DatagramRefused` (``too-long``) when it would exceed :data:`LARGEST`."""
-    kind, body = _body(message)
+def encode(message: LeaseMessage, key: bytes) -> bytes:
+    """The datagram. Raises :class:`DatagramRefused` (``too-long``) when it would exceed :data:`MAX_DATAGRAM_BYTES`."""
+    kind, body = _encode_body(message)
     name = message.node.encode()
     header = _HEADER.pack(_MAGIC, _FORMAT, kind, len(name), cluster_tag(message.cluster), message.seq, message.nonce)
     signed = header + name + json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode()
-    if len(signed) + MAC_LENGTH > LARGEST:
-        raise DatagramRefused("too-long", f"{len(signed) + MAC_LENGTH} bytes to send, at most {LARGEST}")
-    return signed + mac(key, signed)
+    if len(signed) + MAC_LENGTH > MAX_DATAGRAM_BYTES:
+        raise DatagramRefused("too-long", f"{len(signed) + MAC_LENGTH} bytes to send, at most {MAX_DATAGRAM_BYTES}")
+    return signed + compute_mac(key, signed)
 
 
-def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> Message:
+def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> LeaseMessage:
     """The message, verified. ``key_of`` gives a node's key, or None for a node that is no member.
 
     Raises :class:`DatagramRefused` with reason ``too-long``, ``not-ours``, ``foreign-cluster``, ``unknown-node``,
     ``wrong-key`` or ``malformed``; nothing else, whatever the bytes are.
     """
-    if len(datagram) > LARGEST:
-        raise DatagramRefused("too-long", f"{len(datagram)} bytes, at most {LARGEST}")
-    if len(datagram) < _SMALLEST or datagram[:4] != _MAGIC + bytes((_FORMAT,)):
+    if len(datagram) > MAX_DATAGRAM_BYTES:
+        raise DatagramRefused("too-long", f"{len(datagram)} bytes, at most {MAX_DATAGRAM_BYTES}")
+    if len(datagram) < _MIN_DATAGRAM_BYTES or datagram[:4] != _MAGIC + bytes((_FORMAT,)):
         raise DatagramRefused("not-ours")
     _, _, kind, length, tag, seq, nonce = _HEADER.unpack_from(datagram)
     if tag != cluster_tag(cluster):
         raise DatagramRefused("foreign-cluster")
-    node, body = verified(datagram, _HEADER.size, length, key_of)
-    return _Body(cluster, node, seq, nonce, body).message(kind)
+    node, body = verify_signed(datagram, _HEADER.size, length, key_of)
+    return _BodyDecoder(cluster, node, seq, nonce, body).message(kind)
 
 
-def verified(datagram: bytes, start: int, length: int, key_of: Callable[[str], bytes | None]) -> tuple[str, Any]:
+def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[str], bytes | None]) -> tuple[str, Any]:
     """The node that signed a datagram, whose name of that length begins there, and the JSON that follows."""
     end = start + length
     if length == 0 or end + MAC_LENGTH > len(datagram):
@@ -230,7 +230,7 @@ def verified(datagram: bytes, start: int, length: int, key_of: Callable[[str], b
     key = key_of(node)
     if key is None:
         raise DatagramRefused("unknown-node")
-    if not hmac.compare_digest(mac(key, datagram[:-MAC_LENGTH]), datagram[-MAC_LENGTH:]):
+    if not hmac.compare_digest(compute_mac(key, datagram[:-MAC_LENGTH]), datagram[-MAC_LENGTH:]):
         raise DatagramRefused("wrong-key", node)
     try:
         return node, json.loads(datagram[end:-MAC_LENGTH])
@@ -239,105 +239,154 @@ def verified(datagram: bytes, start: int, length: int, key_of: Callable[[str], b
 
 
 @functools.lru_cache(maxsize=256)
-def _prepared(key: bytes) -> hmac.HMAC:
+def _keyed_hmac(key: bytes) -> hmac.HMAC:
     """HMAC-SHA-256 (RFC 2104) that has taken the key in: to look the digest up anew is most of a cold one's cost."""
     return hmac.new(key, digestmod="sha256")
 
 
-def mac(key: bytes, signed: bytes) -> bytes:
+def compute_mac(key: bytes, signed: bytes) -> bytes:
     """The signature at the end of a datagram."""
-    code = _prepared(key).copy()
+    code = _keyed_hmac(key).copy()
     code.update(signed)
     return code.digest()[:MAC_LENGTH]
 
 
-def _body(m: Message) -> tuple[int, list[Any]]:
-    if isinstance(m, KeepAlive):
-        h = m.health
-        confirmed = None if m.confirmed is None else [*m.confirmed, _up(m.confirmed_age or 0.0)]
-        health: list[Any] = [h.armed, _plain(h.watchdog), _up(h.lag), h.agent, _plain(h.version), _plain(h.message)]
+def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
+    if isinstance(message, KeepAlive):
+        h = message.health
+        confirmed = (
+            None if message.confirmed is None else [*message.confirmed, _ceil_micros(message.confirmed_age or 0.0)]
+        )
+        health: list[Any] = [
+            h.armed,
+            _sanitize(h.watchdog),
+            _ceil_micros(h.lag),
+            h.agent_connected,
+            _sanitize(h.version),
+            _sanitize(h.message),
+        ]
         if h.networks or h.disk_failed:  # left out else: stores of a version that does not know it understand the rest
-            health.append([_told(t) for t in h.networks[:_MOST_NETWORKS]])
+            health.append([_encode_fault(fault) for fault in h.networks[:_MAX_NETWORKS]])
         if h.disk_failed:
             health.append(True)
-        bound: list[Any] = [] if m.bound is None else [m.bound, m.policy] if m.policy else [m.bound]
-        if m.still or m.stays_up:
-            bound = [m.bound, m.policy, m.still, m.stays_up]
-        if m.seats or m.taken:
-            seats = [[seat, to_hex(opened), to_hex(left), ready] for seat, opened, left, ready in m.seats]
-            bound = [m.bound, m.policy, m.still, m.stays_up, [m.taken, seats]]
-        return _KEEPALIVE, [m.boot, confirmed, m.held, m.released, health, m.sworn, *bound]
-    if isinstance(m, Grant):
-        times = [_up(m.age), _down(m.ttl), _up(m.keepalive), _up(m.fence_budget)]
-        shares = [[seat, to_hex(mine), to_hex(whole)] for seat, mine, whole in m.shares]
-        farms = [[m.number, shares]] if m.number else []
-        return _GRANT, [m.leader, m.term, m.version, times, m.groups, m.withheld, m.probe, m.kept, *farms]
-    return _HINT, [m.leader]
+        optional: list[Any] = (
+            []
+            if message.retained is None
+            else [message.retained, message.policy]
+            if message.policy
+            else [message.retained]
+        )
+        if message.lingering or message.cannot_self_fence:
+            optional = [message.retained, message.policy, message.lingering, message.cannot_self_fence]
+        if message.instances or message.share_seq:
+            instances = [
+                [instance, to_hex(opened), to_hex(draining), ready]
+                for instance, opened, draining, ready in message.instances
+            ]
+            optional = [
+                message.retained,
+                message.policy,
+                message.lingering,
+                message.cannot_self_fence,
+                [message.share_seq, instances],
+            ]
+        return _KEEPALIVE, [
+            message.boot,
+            confirmed,
+            message.held,
+            message.released,
+            health,
+            message.overrides,
+            *optional,
+        ]
+    if isinstance(message, Grant):
+        times = [
+            _ceil_micros(message.age),
+            _floor_micros(message.ttl),
+            _ceil_micros(message.keepalive),
+            _ceil_micros(message.fence_budget),
+        ]
+        shares = [[instance, to_hex(owned), to_hex(exclusive)] for instance, owned, exclusive in message.shares]
+        farms = [[message.share_seq, shares]] if message.share_seq else []
+        return _GRANT, [
+            message.leader,
+            message.term,
+            message.version,
+            times,
+            message.groups,
+            message.withheld,
+            message.probe,
+            message.continued,
+            *farms,
+        ]
+    return _HINT, [message.leader]
 
 
-def _plain(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Free text as a receiver accepts it: one printable, bounded line."""
-    return "".join(c if c.isprintable() else " " for c in text[:LONGEST_TEXT])
+    return "".join(c if c.isprintable() else " " for c in text[:MAX_TEXT_CHARS])
 
 
-def _told(t: Trouble) -> list[Any]:
-    return [_plain(t.interface), int(t.fault), _plain(t.text), t.unheard, t.gateway]
+def _encode_fault(fault: InterfaceFault) -> list[Any]:
+    return [_sanitize(fault.interface), int(fault.fault), _sanitize(fault.text), fault.unheard, fault.gateway]
 
 
-def _up(seconds: float) -> int:
+def _ceil_micros(seconds: float) -> int:
     """Microseconds, rounded against the guard: an age, a delay."""
-    return math.ceil(seconds * MICRO)
+    return math.ceil(seconds * MICROS_PER_SECOND)
 
 
-def _down(seconds: float) -> int:
+def _floor_micros(seconds: float) -> int:
     """Microseconds, rounded against the guard: a life."""
-    return math.floor(seconds * MICRO)
+    return math.floor(seconds * MICROS_PER_SECOND)
 
 
-class _Body(Reader):
+class _BodyDecoder(JsonDecoder):
     """Makes the message of one JSON body."""
 
     def __init__(self, cluster: str, node: str, seq: int, nonce: int, body: object) -> None:
         self.cluster, self.node, self.seq, self.nonce, self.body = cluster, node, seq, nonce, body
 
-    def message(self, kind: int) -> Message:
+    def message(self, kind: int) -> LeaseMessage:
         if kind == _KEEPALIVE:
             return self.keepalive()
         if kind == _GRANT:
             return self.grant()
         if kind == _HINT:
-            (leader,) = self.items(self.body, 1)
-            return Hint(self.cluster, self.node, self.seq, self.nonce, self.text(leader))
+            (leader,) = self.fixed_list(self.body, 1)
+            return LeaderHint(self.cluster, self.node, self.seq, self.nonce, self.text(leader))
         return self.refuse("kind")
 
     def keepalive(self) -> KeepAlive:
         """What older versions leave out at the end is as it was with them."""
-        boot, confirmed, held, released, health, sworn, bound, policy, still, stays_up, farms = self.items(
-            self.body, 11, None, "", [], False, _NO_FARMS
+        boot, confirmed, held, released, health, overrides, retained, policy, lingering, cannot_self_fence, farms = (
+            self.fixed_list(self.body, 11, None, "", [], False, _NO_FARMS)
         )
-        taken, seats = self.items(farms, 2)
-        armed, watchdog, lag, agent, version, message, networks, disk_failed = self.items(health, 8, [], False)
-        term, seq, micros = (0, 0, 0) if confirmed is None else map(self.number, self.items(confirmed, 3))
+        share_seq, instances = self.fixed_list(farms, 2)
+        armed, watchdog, lag, agent, version, message, networks, disk_failed = self.fixed_list(health, 8, [], False)
+        term, seq, micros = (0, 0, 0) if confirmed is None else map(self.number, self.fixed_list(confirmed, 3))
         return KeepAlive(
             self.cluster, self.node, self.text(boot), self.seq, self.nonce,
-            None if confirmed is None else (term, seq), None if confirmed is None else micros / MICRO,
+            None if confirmed is None else (term, seq), None if confirmed is None else micros / MICROS_PER_SECOND,
             self.rows(held, self.number), self.rows(released, self.number),
-            Health(
+            GuardHealth(
                 self.flag(armed), self.text(watchdog), self.seconds(lag), self.flag(agent), self.text(version),
-                self.text(message), self.troubles(networks), self.flag(disk_failed),
+                self.text(message), self.interface_faults(networks), self.flag(disk_failed),
             ),
-            self.rows(sworn, self.number, self.flag), None if bound is None else self.rows(bound, self.number),
-            self.text(policy), self.rows(still, self.number, self.flag), self.flag(stays_up),
-            self.rows(seats, self.buckets, self.buckets, self.flag), self.number(taken),
+            self.rows(overrides, self.number, self.flag), None if retained is None else self.rows(retained, self.number),
+            self.text(policy), self.rows(lingering, self.number, self.flag), self.flag(cannot_self_fence),
+            self.rows(instances, self.buckets, self.buckets, self.flag), self.number(share_seq),
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        leader, term, version, times, groups, withheld, probe, kept, farms = self.items(self.body, 9, _NO_FARMS)
-        number, shares = self.items(farms, 2)
-        age, ttl, keepalive, fence_budget = (self.seconds(t) for t in self.items(times, 4))
+        leader, term, version, times, groups, withheld, probe, continued, farms = self.fixed_list(
+            self.body, 9, _NO_FARMS
+        )
+        share_seq, shares = self.fixed_list(farms, 2)
+        age, ttl, keepalive, fence_budget = (self.seconds(t) for t in self.fixed_list(times, 4))
         return Grant(
             self.cluster, self.text(leader), self.number(term), self.node, self.seq, self.nonce, self.number(version),
             age, ttl, self.rows(groups, self.number, self.number), self.rows(withheld, self.number), self.flag(probe),
-            keepalive, fence_budget, self.rows(kept, self.number),
-            self.number(number), self.rows(shares, self.buckets, self.buckets),
+            keepalive, fence_budget, self.rows(continued, self.number),
+            self.number(share_seq), self.rows(shares, self.buckets, self.buckets),
         )  # fmt: skip

@@ -14,28 +14,28 @@ from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.attempts import Attempts
+from hasys.manager.attempts import LoginThrottle
 from hasys.manager.database import Database
-from hasys.manager.database.tables import DEEDS, LINKS, PEOPLE
-from hasys.manager.signon.member import Member
+from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
+from hasys.manager.signon.member import ExternalIdentity
 from hasys.model.errors import Conflict, NotFound, Refused
 
-LINK_HOURS = 24.0
-SHORTEST, LONGEST = 8, 1024
+LINK_VALIDITY_HOURS = 24.0
+MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
 """Characters of a password."""
-_NAME = 64
-_WRONG = "the name or the password is wrong"
+_MAX_NAME_LENGTH = 64
+_BAD_CREDENTIALS = "the name or the password is wrong"
 
 
 @dataclass(frozen=True, slots=True)
-class Person:
+class User:
     """An account."""
 
     name: str
     administrator: bool = False
     locked: bool = False
-    invited: bool = False
-    seen: float | None = None
+    passwordless: bool = False
+    last_login: float | None = None
     language: str = ""
     theme: str = ""
     time_zone: str = ""
@@ -43,30 +43,34 @@ class Person:
     """Of the directory that let him in last."""
 
 
-Ask = Callable[[str, str], Awaitable[Member | None]]
+Authenticator = Callable[[str, str], Awaitable[ExternalIdentity | None]]
 
 
-async def _nobody(name: str, password: str) -> Member | None:
+async def _reject_login(name: str, password: str) -> ExternalIdentity | None:
     return None
 
 
-class Accounts:
+class AccountStore:
     """People of this manager. What they may do in a cluster, the cluster says."""
 
     def __init__(
-        self, database: Database, clock: Callable[[], float], monotonic: Callable[[], float], ask: Ask = _nobody
+        self,
+        database: Database,
+        clock: Callable[[], float],
+        monotonic: Callable[[], float],
+        authenticate: Authenticator = _reject_login,
     ) -> None:
-        """``ask``: a directory that knows passwords of people who have none here."""
+        """``authenticate``: a directory that knows passwords of people who have none here."""
         self._database = database
         self._clock = clock
         self._hasher = PasswordHasher()
-        self._one = asyncio.Lock()
+        self._hash_lock = asyncio.Lock()
         """A check of a password takes 64 MiB and a part of a second: one at a time."""
-        self._ask = ask
-        self._asking = asyncio.Lock()
+        self._authenticate = authenticate
+        self._directory_lock = asyncio.Lock()
         """Of its own: when the directory is slow, accounts with a password are not."""
-        self._attempts = Attempts(monotonic)
-        self._nobody = self._hasher.hash(secrets.token_hex())
+        self._throttle = LoginThrottle(monotonic)
+        self._dummy_hash = self._hasher.hash(secrets.token_hex())
         """Compared for names that do not exist, so that the time of an answer does not tell them."""
 
     def now(self) -> float:
@@ -74,233 +78,233 @@ class Accounts:
         return self._clock()
 
     # ------------------------------------------------------------ in by a link
-    async def first_link(self) -> str:
+    async def create_bootstrap_link(self) -> str:
         """A link for the first administrator; empty when there is somebody already."""
-        if await self.people():
+        if await self.list_users():
             return ""
-        return await self._link("")
+        return await self._create_link("")
 
     async def invite(self, name: str) -> str:
         """A link with which this person sets a new password. Raises ``NotFound``."""
         await self.find(name)
-        return await self._link(name)
+        return await self._create_link(name)
 
-    async def _link(self, name: str) -> str:
-        token, ends = secrets.token_urlsafe(24), self._clock() + LINK_HOURS * 3600
+    async def _create_link(self, name: str) -> str:
+        token, expires = secrets.token_urlsafe(24), self._clock() + LINK_VALIDITY_HOURS * 3600
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(LINKS).where((LINKS.c.name == name) | (LINKS.c.ends < self._clock())))
-            connection.execute(sa.insert(LINKS).values(digest=digest(token), name=name, ends=ends))
+            connection.execute(
+                sa.delete(LOGIN_LINKS).where((LOGIN_LINKS.c.name == name) | (LOGIN_LINKS.c.ends < self._clock()))
+            )
+            connection.execute(sa.insert(LOGIN_LINKS).values(digest=hash_token(token), name=name, ends=expires))
 
-        await self._database.do(write)
+        await self._database.transact(write)
         return token
 
-    async def enter(self, token: str, name: str, password: str) -> Person:
+    async def redeem_link(self, token: str, name: str, password: str) -> User:
         """By a link, which opens once: the first administrator chooses a name, others have theirs."""
-        name = spelled(name)
-        link = (LINKS.c.digest == digest(token)) & (LINKS.c.ends >= self._clock())
+        name = normalize_name(name)
+        is_valid_link = (LOGIN_LINKS.c.digest == hash_token(token)) & (LOGIN_LINKS.c.ends >= self._clock())
 
         def read(connection: sa.Connection) -> str | None:
-            return connection.execute(sa.select(LINKS.c.name).where(link)).scalar()
+            return connection.execute(sa.select(LOGIN_LINKS.c.name).where(is_valid_link)).scalar()
 
-        known = await self._database.do(read)
-        if known is None:
+        linked_name = await self._database.transact(read)
+        if linked_name is None:
             raise Denied("this link was used, or is too old: ask for another one")
-        check_name(known or name)
-        check_password(password, known or name)
-        hashed = await self._hash(password)
+        check_name(linked_name or name)
+        check_password(password, linked_name or name)
+        hashed = await self._hash_password(password)
 
         def write(connection: sa.Connection) -> None:
-            if connection.execute(sa.delete(LINKS).where(link)).rowcount != 1:
+            if connection.execute(sa.delete(LOGIN_LINKS).where(is_valid_link)).rowcount != 1:
                 raise Denied("this link was used, or is too old: ask for another one")
-            if known:
-                connection.execute(sa.update(PEOPLE).where(PEOPLE.c.name == known).values(password=hashed, groups=""))
-            elif connection.execute(sa.select(sa.func.count()).select_from(PEOPLE)).scalar():
+            if linked_name:
+                connection.execute(
+                    sa.update(USERS).where(USERS.c.name == linked_name).values(password=hashed, groups="")
+                )
+            elif connection.execute(sa.select(sa.func.count()).select_from(USERS)).scalar():
                 raise Denied("there is an administrator already: ask him for a link")
             else:
-                connection.execute(sa.insert(PEOPLE).values(name=name, password=hashed, administrator=True))
+                connection.execute(sa.insert(USERS).values(name=name, password=hashed, administrator=True))
 
-        await self._database.do(write)
-        return await self.find(known or name)
+        await self._database.transact(write)
+        return await self.find(linked_name or name)
 
     # ------------------------------------------------------------ in by a password
-    async def login(self, name: str, password: str, address: str) -> Person:
+    async def login(self, name: str, password: str, address: str) -> User:
         """Raises ``Denied`` for a wrong password, also when it is too early to try again."""
-        name = spelled(name)
+        name = normalize_name(name)
         keys = (f"name {name}", f"address {address}")
-        async with self._one:
-            self._check_time(keys)
-            stored = await self._database.do(
-                lambda connection: connection.execute(
-                    sa.select(PEOPLE.c.password).where(PEOPLE.c.name == name)
-                ).scalar()
+        async with self._hash_lock:
+            self._check_throttle(keys)
+            stored_hash = await self._database.transact(
+                lambda connection: connection.execute(sa.select(USERS.c.password).where(USERS.c.name == name)).scalar()
             )
-            right = await asyncio.to_thread(self._matches, stored or self._nobody, password)
-            if right and stored:
-                self._attempts.right(keys[0])
-                return _unlocked(await self.find(name))
-        found = None
-        if not stored:
-            async with self._asking:
-                self._check_time(keys)
-                found = await self._ask(name, password)
-        if found is None:
-            self._attempts.wrong(keys)
-            raise Denied(_WRONG)
-        self._attempts.right(keys[0])
-        return await self.admit(found)
+            matches = await asyncio.to_thread(self._verify_password, stored_hash or self._dummy_hash, password)
+            if matches and stored_hash:
+                self._throttle.record_success(keys[0])
+                return _require_unlocked(await self.find(name))
+        identity = None
+        if not stored_hash:
+            async with self._directory_lock:
+                self._check_throttle(keys)
+                identity = await self._authenticate(name, password)
+        if identity is None:
+            self._throttle.record_failure(keys)
+            raise Denied(_BAD_CREDENTIALS)
+        self._throttle.record_success(keys[0])
+        return await self.admit_external(identity)
 
-    def _check_time(self, keys: Iterable[str]) -> None:
-        if (wait := self._attempts.wait(keys)) > 0:
-            raise Denied(f"too many wrong attempts: try again in {wait:.0f} s")
+    def _check_throttle(self, keys: Iterable[str]) -> None:
+        if (delay := self._throttle.remaining_delay(keys)) > 0:
+            raise Denied(f"too many wrong attempts: try again in {delay:.0f} s")
 
-    async def admit(self, member: Member) -> Person:
+    async def admit_external(self, identity: ExternalIdentity) -> User:
         """Somebody for whom a directory vouches: he gets an account when he comes first. Raises ``Denied``."""
-        name = spelled(member.name)
+        name = normalize_name(identity.name)
         check_name(name)
-        groups = "\n".join(member.groups)
+        groups = "\n".join(identity.groups)
 
         def write(connection: sa.Connection) -> None:
-            own = PEOPLE.c.name == name
-            known = connection.execute(sa.select(PEOPLE.c.password).where(own)).scalar()
-            if known:  # nobody but its owner knows whether he is the same person
+            where = USERS.c.name == name
+            stored_hash = connection.execute(sa.select(USERS.c.password).where(where)).scalar()
+            if stored_hash:  # nobody but its owner knows whether he is the same person
                 raise Denied(
                     f"{name} has a password here: log in with it, or ask an administrator to delete the account"
                 )
-            if known is None:
-                connection.execute(sa.insert(PEOPLE).values(name=name))
-            connection.execute(sa.update(PEOPLE).where(own).values(groups=groups))
+            if stored_hash is None:
+                connection.execute(sa.insert(USERS).values(name=name))
+            connection.execute(sa.update(USERS).where(where).values(groups=groups))
 
-        await self._database.do(write)
-        return _unlocked(await self.find(name))
+        await self._database.transact(write)
+        return _require_unlocked(await self.find(name))
 
     async def change_password(self, name: str, old: str, new: str, address: str) -> None:
-        if (await self.find(name)).invited:
+        if (await self.find(name)).passwordless:
             raise Refused("your password is not kept here: change it where your company keeps it")
         await self.login(name, old, address)
         check_password(new, name)
-        hashed = await self._hash(new)
-        await self._database.do(
-            lambda connection: connection.execute(
-                sa.update(PEOPLE).where(PEOPLE.c.name == name).values(password=hashed)
-            )
+        hashed = await self._hash_password(new)
+        await self._database.transact(
+            lambda connection: connection.execute(sa.update(USERS).where(USERS.c.name == name).values(password=hashed))
         )
 
-    def _matches(self, hashed: str, password: str) -> bool:
+    def _verify_password(self, hashed: str, password: str) -> bool:
         try:
-            return self._hasher.verify(hashed, _normal(password)[:LONGEST])
+            return self._hasher.verify(hashed, _normalize_password(password)[:MAX_PASSWORD_LENGTH])
         except (VerificationError, InvalidHashError):
             return False
 
-    async def _hash(self, password: str) -> str:
-        async with self._one:
-            return await asyncio.to_thread(self._hasher.hash, _normal(password))
+    async def _hash_password(self, password: str) -> str:
+        async with self._hash_lock:
+            return await asyncio.to_thread(self._hasher.hash, _normalize_password(password))
 
     # ------------------------------------------------------------ the list
-    async def people(self) -> list[Person]:
-        def read(connection: sa.Connection) -> list[Person]:
-            return [_person(row) for row in connection.execute(sa.select(PEOPLE).order_by(PEOPLE.c.name))]
+    async def list_users(self) -> list[User]:
+        def read(connection: sa.Connection) -> list[User]:
+            return [_user_from_row(row) for row in connection.execute(sa.select(USERS).order_by(USERS.c.name))]
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
-    async def find(self, name: str) -> Person:
+    async def find(self, name: str) -> User:
         """Raises ``NotFound``."""
 
-        def read(connection: sa.Connection) -> Person | None:
-            row = connection.execute(sa.select(PEOPLE).where(PEOPLE.c.name == name)).first()
-            return _person(row) if row is not None else None
+        def read(connection: sa.Connection) -> User | None:
+            row = connection.execute(sa.select(USERS).where(USERS.c.name == name)).first()
+            return _user_from_row(row) if row is not None else None
 
-        found = await self._database.do(read)
-        if found is None:
-            raise NotFound(f"nobody here is called {name[:_NAME]!r}")
-        return found
+        user = await self._database.transact(read)
+        if user is None:
+            raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+        return user
 
-    async def put(self, person: Person) -> None:
+    async def put(self, user: User) -> None:
         """Make an account, or change what it may do. Raises ``Refused`` for the last administrator's."""
-        check_name(person.name)
-        may = {"administrator": person.administrator, "locked": person.locked}
+        check_name(user.name)
+        flags = {"administrator": user.administrator, "locked": user.locked}
 
         def write(connection: sa.Connection) -> None:
-            own = PEOPLE.c.name == person.name
-            if connection.execute(sa.update(PEOPLE).where(own).values(**may)).rowcount == 0:
-                connection.execute(sa.insert(PEOPLE).values(name=person.name, **may))
-            _keep_an_administrator(connection)
+            where = USERS.c.name == user.name
+            if connection.execute(sa.update(USERS).where(where).values(**flags)).rowcount == 0:
+                connection.execute(sa.insert(USERS).values(name=user.name, **flags))
+            _require_administrator(connection)
 
-        await self._database.do(write)
+        await self._database.transact(write)
 
-    async def prefer(self, name: str, language: str, theme: str, time_zone: str) -> None:
-        wishes = {"language": language, "theme": theme, "time_zone": time_zone}
-        await self._database.do(
-            lambda connection: connection.execute(sa.update(PEOPLE).where(PEOPLE.c.name == name).values(**wishes))
+    async def set_preferences(self, name: str, language: str, theme: str, time_zone: str) -> None:
+        preferences = {"language": language, "theme": theme, "time_zone": time_zone}
+        await self._database.transact(
+            lambda connection: connection.execute(sa.update(USERS).where(USERS.c.name == name).values(**preferences))
         )
 
     async def delete(self, name: str) -> None:
         def write(connection: sa.Connection) -> None:
-            if connection.execute(sa.delete(PEOPLE).where(PEOPLE.c.name == name)).rowcount == 0:
-                raise NotFound(f"nobody here is called {name[:_NAME]!r}")
-            connection.execute(sa.delete(LINKS).where(LINKS.c.name == name))
-            _keep_an_administrator(connection)
+            if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
+                raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+            connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
+            _require_administrator(connection)
 
-        await self._database.do(write)
+        await self._database.transact(write)
 
     # ------------------------------------------------------------ the log
-    async def note(self, person: str, what: str, address: str) -> None:
+    async def audit(self, user_name: str, action: str, address: str) -> None:
         """Who changed what here; changes in a cluster stand in its own history."""
-        deed = {"time": self._clock(), "person": person, "what": what, "address": address}
-        await self._database.do(lambda connection: connection.execute(sa.insert(DEEDS).values(**deed)))
+        row = {"time": self._clock(), "person": user_name, "what": action, "address": address}
+        await self._database.transact(lambda connection: connection.execute(sa.insert(AUDIT_LOG).values(**row)))
 
-    async def deeds(self, before: int, limit: int) -> list[sa.Row[tuple[int, float, str, str, str]]]:
+    async def audit_entries(self, before: int, limit: int) -> list[sa.Row[tuple[int, float, str, str, str]]]:
         """The newest first; ``before``: older than the one with this number, 0: from the newest on."""
-        query = sa.select(DEEDS).order_by(DEEDS.c.id.desc()).limit(limit)
+        query = sa.select(AUDIT_LOG).order_by(AUDIT_LOG.c.id.desc()).limit(limit)
         if before:
-            query = query.where(DEEDS.c.id < before)
-        return await self._database.do(lambda connection: list(connection.execute(query)))
+            query = query.where(AUDIT_LOG.c.id < before)
+        return await self._database.transact(lambda connection: list(connection.execute(query)))
 
 
-def _unlocked(person: Person) -> Person:
-    if person.locked:
+def _require_unlocked(user: User) -> User:
+    if user.locked:
         raise Denied("this account is locked: ask an administrator")
-    return person
+    return user
 
 
-def digest(secret: str) -> str:
+def hash_token(secret: str) -> str:
     """What is kept of a secret that is random: who reads the database cannot use it."""
     return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
 
 
-def spelled(name: str) -> str:
+def normalize_name(name: str) -> str:
     """As names are compared: Korean letters come from a Mac in pieces."""
     return unicodedata.normalize("NFC", name.strip())
 
 
-def _normal(password: str) -> str:
+def _normalize_password(password: str) -> str:
     return unicodedata.normalize("NFKC", password)
 
 
 def check_name(name: str) -> None:
     """Raises ``Refused``."""
-    if not name or len(name) > _NAME or not name.isprintable() or spelled(name) != name:
-        raise Refused(f"name: give 1 to {_NAME} characters, without line breaks, or spaces at the ends")
+    if not name or len(name) > _MAX_NAME_LENGTH or not name.isprintable() or normalize_name(name) != name:
+        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters, without line breaks, or spaces at the ends")
 
 
 def check_password(password: str, name: str) -> None:
     """Raises ``Refused``. Length counts; rules about kinds of characters only make people write them down."""
-    if not SHORTEST <= len(_normal(password)) <= LONGEST:
-        raise Refused(f"password: give at least {SHORTEST} characters")
+    if not MIN_PASSWORD_LENGTH <= len(_normalize_password(password)) <= MAX_PASSWORD_LENGTH:
+        raise Refused(f"password: give at least {MIN_PASSWORD_LENGTH} characters")
     if len(set(password.lower())) < 4 or password.lower() in (name.lower() * 2, f"{name}1234".lower(), "password"):
         raise Refused("password: this one is guessed at once: take some words that do not belong together")
 
 
-def _keep_an_administrator(connection: sa.Connection) -> None:
-    able = PEOPLE.c.administrator & ~PEOPLE.c.locked & (PEOPLE.c.password != "")
-    if not connection.execute(sa.select(sa.func.count()).select_from(PEOPLE).where(able)).scalar():
+def _require_administrator(connection: sa.Connection) -> None:
+    is_usable = USERS.c.administrator & ~USERS.c.locked & (USERS.c.password != "")
+    if not connection.execute(sa.select(sa.func.count()).select_from(USERS).where(is_usable)).scalar():
         raise Conflict("that would leave nobody who can administer the manager: make somebody else administrator first")
 
 
-def _person(row: sa.Row[tuple[object, ...]]) -> Person:
-    known = row._mapping
-    return Person(
-        known["name"], known["administrator"], known["locked"], not known["password"], known["seen"],
-        known["language"], known["theme"], known["time_zone"],
-        tuple(known["groups"].split("\n")) if known["groups"] else (),
+def _user_from_row(row: sa.Row[tuple[object, ...]]) -> User:
+    columns = row._mapping
+    return User(
+        columns["name"], columns["administrator"], columns["locked"], not columns["password"], columns["seen"],
+        columns["language"], columns["theme"], columns["time_zone"],
+        tuple(columns["groups"].split("\n")) if columns["groups"] else (),
     )  # fmt: skip

@@ -12,112 +12,125 @@ from contextlib import suppress
 
 import sqlalchemy as sa
 
-from hasys.manager.clusters import Clusters
+from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
-from hasys.manager.database.tables import ACKNOWLEDGED, EVENTS, STANDING
-from hasys.manager.picture import Standing
-from hasys.manager.services.door import at
+from hasys.manager.database.tables import EVENT_ACKNOWLEDGEMENTS, EVENTS, GROUP_ACKNOWLEDGEMENTS
+from hasys.manager.picture import GroupAcknowledgement
+from hasys.manager.services.door import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 
-LOOK = 1.0
+SYNC_INTERVAL_SECONDS = 1.0
 """Seconds between two looks at what is over."""
 
 
-class Acknowledgements:
+class AcknowledgementStore:
     """In memory, and in the database."""
 
-    def __init__(self, database: Database, clusters: Clusters, clock: Callable[[], float]) -> None:
+    def __init__(self, database: Database, clusters: ClusterRegistry, clock: Callable[[], float]) -> None:
         self._database = database
         self._clusters = clusters
         self._clock = clock
-        self._events: dict[int, pb.Acknowledgement] = {}
-        self._stored: dict[str, dict[str, Standing]] = {}
+        self._by_event: dict[int, pb.Acknowledgement] = {}
+        self._stored: dict[str, dict[str, GroupAcknowledgement]] = {}
         """By cluster and group, as the database has them."""
-        self._given: set[str] = set()
+        self._restored: set[str] = set()
         """Clusters whose picture knows them."""
 
-    def of(self, event: int) -> pb.Acknowledgement | None:
+    def get(self, event_id: int) -> pb.Acknowledgement | None:
         """Of an event, by its number here."""
-        return self._events.get(event)
+        return self._by_event.get(event_id)
 
     async def load(self) -> None:
         """What was there when the manager ended. Events that are forgotten need nobody."""
 
         def read(connection: sa.Connection) -> tuple[list[sa.Row[tuple[object, ...]]], ...]:
-            connection.execute(sa.delete(ACKNOWLEDGED).where(ACKNOWLEDGED.c.event.not_in(sa.select(EVENTS.c.id))))
-            connection.execute(sa.delete(STANDING).where(STANDING.c.event.not_in(sa.select(ACKNOWLEDGED.c.event))))
-            return tuple([*connection.execute(sa.select(table))] for table in (ACKNOWLEDGED, STANDING))
-
-        events, standing = await self._database.do(read)
-        for row in events:
-            self._events[row.event] = pb.Acknowledgement(
-                person=row.person, time=at(row.time), word=row.word, event=row.name
+            connection.execute(
+                sa.delete(EVENT_ACKNOWLEDGEMENTS).where(EVENT_ACKNOWLEDGEMENTS.c.event.not_in(sa.select(EVENTS.c.id)))
             )
-        for row in standing:
-            self._stored.setdefault(row.cluster, {})[row.group] = Standing(
-                row.event, row.level, self._events[row.event]
+            connection.execute(
+                sa.delete(GROUP_ACKNOWLEDGEMENTS).where(
+                    GROUP_ACKNOWLEDGEMENTS.c.event.not_in(sa.select(EVENT_ACKNOWLEDGEMENTS.c.event))
+                )
+            )
+            return tuple(
+                [*connection.execute(sa.select(table))] for table in (EVENT_ACKNOWLEDGEMENTS, GROUP_ACKNOWLEDGEMENTS)
+            )
+
+        events, groups = await self._database.transact(read)
+        for row in events:
+            self._by_event[row.event] = pb.Acknowledgement(
+                person=row.person, time=timestamp_from_seconds(row.time), word=row.word, event=row.name
+            )
+        for row in groups:
+            self._stored.setdefault(row.cluster, {})[row.group] = GroupAcknowledgement(
+                row.event, row.level, self._by_event[row.event]
             )
 
     async def put(
-        self, event: int, name: str, person: str, word: str, cluster: str, groups: Iterable[str]
+        self, event_id: int, event_name: str, user_name: str, comment: str, cluster: str, groups: Iterable[str]
     ) -> pb.Acknowledgement:
         """``groups``: those whose trouble it covers, as far as they have any."""
         now = self._clock()
-        made = pb.Acknowledgement(person=person, time=at(now), word=word, event=name)
-        row = {"event": event, "person": person, "time": now, "word": word, "name": name}
+        acknowledgement = pb.Acknowledgement(
+            person=user_name, time=timestamp_from_seconds(now), word=comment, event=event_name
+        )
+        row = {"event": event_id, "person": user_name, "time": now, "word": comment, "name": event_name}
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(ACKNOWLEDGED).where(ACKNOWLEDGED.c.event == event))
-            connection.execute(sa.insert(ACKNOWLEDGED).values(row))
+            connection.execute(sa.delete(EVENT_ACKNOWLEDGEMENTS).where(EVENT_ACKNOWLEDGEMENTS.c.event == event_id))
+            connection.execute(sa.insert(EVENT_ACKNOWLEDGEMENTS).values(row))
 
-        await self._database.do(write)
-        self._events[event] = made
-        picture = self._clusters.find(cluster).picture
+        await self._database.transact(write)
+        self._by_event[event_id] = acknowledgement
+        state = self._clusters.find(cluster).state
         for group in groups:
-            picture.acknowledge(group, event, made)
-        await self._keep()
-        self._clusters.changed()
-        return made
+            state.acknowledge(group, event_id, acknowledgement)
+        await self._sync()
+        self._clusters.notify_change()
+        return acknowledgement
 
-    async def delete(self, event: int, cluster: str) -> None:
+    async def delete(self, event_id: int, cluster: str) -> None:
         """It calls for people again."""
-        if event not in self._events:
+        if event_id not in self._by_event:
             return
-        picture = self._clusters.find(cluster).picture
-        for group, standing in list(picture.standing.items()):
-            if standing.event == event:
-                picture.acknowledge(group, 0, None)
-        await self._keep()
-        gone = sa.delete(ACKNOWLEDGED).where(ACKNOWLEDGED.c.event == event)
-        await self._database.do(lambda connection: connection.execute(gone))
-        del self._events[event]
-        self._clusters.changed()
+        state = self._clusters.find(cluster).state
+        for group, acknowledgement in list(state.acknowledgements.items()):
+            if acknowledgement.event_id == event_id:
+                state.acknowledge(group, 0, None)
+        await self._sync()
+        statement = sa.delete(EVENT_ACKNOWLEDGEMENTS).where(EVENT_ACKNOWLEDGEMENTS.c.event == event_id)
+        await self._database.transact(lambda connection: connection.execute(statement))
+        del self._by_event[event_id]
+        self._clusters.notify_change()
 
     async def run(self) -> None:
         """Note what is over, until cancelled: after a start nobody could tell."""
         while True:
             with suppress(Unavailable):  # the recorder says that the database takes nothing
-                await self._keep()
-            await asyncio.sleep(LOOK)
+                await self._sync()
+            await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    async def _keep(self) -> None:
+    async def _sync(self) -> None:
         for cluster in self._clusters:
             stored = self._stored.get(cluster.id, {})
-            if cluster.id not in self._given:
-                self._given.add(cluster.id)
-                cluster.picture.stand(stored)
-            now = dict(cluster.picture.standing)
-            if now == stored:
+            if cluster.id not in self._restored:
+                self._restored.add(cluster.id)
+                cluster.state.restore_acknowledgements(stored)
+            current = dict(cluster.state.acknowledgements)
+            if current == stored:
                 continue
-            await self._database.do(lambda connection, of=cluster.id, now=now: _write(connection, of, now))  # type: ignore[misc]
-            self._stored[cluster.id] = now
+            await self._database.transact(
+                lambda connection, key=cluster.id, current=current: _replace_rows(connection, key, current)
+            )  # type: ignore[misc]
+            self._stored[cluster.id] = current
 
 
-def _write(connection: sa.Connection, cluster: str, standing: dict[str, Standing]) -> None:
-    connection.execute(sa.delete(STANDING).where(STANDING.c.cluster == cluster))
+def _replace_rows(connection: sa.Connection, cluster: str, by_group: dict[str, GroupAcknowledgement]) -> None:
+    connection.execute(sa.delete(GROUP_ACKNOWLEDGEMENTS).where(GROUP_ACKNOWLEDGEMENTS.c.cluster == cluster))
     rows = [
-        {"cluster": cluster, "group": group, "event": one.event, "level": one.level} for group, one in standing.items()
+        {"cluster": cluster, "group": group, "event": entry.event_id, "level": entry.level}
+        for group, entry in by_group.items()
     ]
     if rows:
-        connection.execute(sa.insert(STANDING), rows)
+        connection.execute(sa.insert(GROUP_ACKNOWLEDGEMENTS), rows)

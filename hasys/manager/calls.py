@@ -12,71 +12,71 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Person
-from hasys.manager.sessions import LoggedOut, Session
+from hasys.manager.accounts import User
+from hasys.manager.sessions import NotAuthenticated, Session
 from hasys.manager.v1 import manager_pb2
 
 
-class Needs(Enum):
+class AccessLevel(Enum):
     """Who may use a service."""
 
-    NOBODY = "anybody"
-    PERSON = "whoever has logged in"
+    ANONYMOUS = "anybody"
+    USER = "whoever has logged in"
     ADMINISTRATOR = "administrators of the manager"
 
 
 @dataclass(slots=True)
-class Asker:
+class Requester:
     """Whose browser, or program, this is."""
 
     address: str
-    browser: str = ""
-    person: Person | None = None
+    user_agent: str = ""
+    user: User | None = None
     session: Session | None = None
-    secret: str | None = None
+    cookie_secret: str | None = None
     """For the browser to keep from now on; empty: it forgets the one that it has."""
 
     @property
     def name(self) -> str:
-        """Raises :class:`LoggedOut`."""
-        return self.known.name
+        """Raises :class:`NotAuthenticated`."""
+        return self.current_user.name
 
     @property
-    def known(self) -> Person:
-        """Raises :class:`LoggedOut`."""
-        if self.person is None:
-            raise LoggedOut("log in first")
-        return self.person
+    def current_user(self) -> User:
+        """Raises :class:`NotAuthenticated`."""
+        if self.user is None:
+            raise NotAuthenticated("log in first")
+        return self.user
 
-    def check(self, needs: Needs) -> None:
+    def authorize(self, level: AccessLevel) -> None:
         """Raises ``Denied``."""
-        if needs is not Needs.NOBODY and self.known.locked:
-            raise LoggedOut("this account is locked: ask an administrator")
-        if needs is Needs.ADMINISTRATOR and not self.known.administrator:
+        if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
+            raise NotAuthenticated("this account is locked: ask an administrator")
+        if level is AccessLevel.ADMINISTRATOR and not self.current_user.administrator:
             raise Denied("that is for administrators of the manager")
 
 
 @dataclass(frozen=True, slots=True)
-class Method:
+class RpcMethod:
     """One call: its messages, who may use it, and the function that answers."""
 
-    request: type[Message]
-    needs: Needs
-    serve: Callable[[Any, Asker], Awaitable[Message]]
+    request_type: type[Message]
+    access: AccessLevel
+    handler: Callable[[Any, Requester], Awaitable[Message]]
 
 
-def methods(service: object, needs: Needs, **others: Needs) -> Iterator[tuple[str, Method]]:
-    """The calls of the service of the schema that is named like the class. ``others``: calls with other needs."""
-    described = manager_pb2.DESCRIPTOR.services_by_name[type(service).__name__]
-    for rpc in described.methods:
+def service_methods(service: object, access: AccessLevel, **overrides: AccessLevel) -> Iterator[tuple[str, RpcMethod]]:
+    """The calls of the service of the schema that is named like the class. ``overrides``: calls with other needs."""
+    descriptor = manager_pb2.DESCRIPTOR.services_by_name[type(service).__name__]
+    for rpc in descriptor.methods:
         name = re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower()
-        serve = getattr(service, name)
+        handler = getattr(service, name)
         yield (
-            f"{described.full_name}/{rpc.name}",
-            Method(GetMessageClass(rpc.input_type), others.get(name, needs), serve),
+            f"{descriptor.full_name}/{rpc.name}",
+            RpcMethod(GetMessageClass(rpc.input_type), overrides.get(name, access), handler),
         )
 
 
-def table(*services: Iterable[tuple[str, Method]]) -> dict[str, Method]:
+def build_method_table(*services: Iterable[tuple[str, RpcMethod]]) -> dict[str, RpcMethod]:
     """By the path that the page uses."""
     return {path: method for service in services for path, method in service}

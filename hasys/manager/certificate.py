@@ -17,103 +17,106 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from hasys.files import replace_together
+from hasys.files import replace_files
 from hasys.model.errors import ConfigRefused
-from hasys.netlink import Route
-from hasys.validity import SOON, validity
+from hasys.netlink import RouteNetlink
+from hasys.validity import EXPIRY_WARNING_SECONDS, read_validity
 
 log = logging.getLogger("hasys.manager")
 
 LIFETIME = datetime.timedelta(days=820)
 """macOS and iOS open no page whose certificate is valid for more than 825 days, whatever the user says."""
-LOOK = 3600.0
+RELOAD_INTERVAL_SECONDS = 3600.0
 """Seconds between two looks whether it is another one by now."""
 
 
-class Served:
+class CertificateReloader:
     """What browsers are shown from now on, without a restart."""
 
-    def __init__(self, context: ssl.SSLContext, files: tuple[Path, Path], *, own: bool) -> None:
-        """``files``: certificate and key; ``own``: they are the manager's, and made anew in time."""
+    def __init__(self, context: ssl.SSLContext, files: tuple[Path, Path], *, self_signed: bool) -> None:
+        """``files``: certificate and key; ``self_signed``: they are the manager's, and made anew in time."""
         self._context = context
         self._files = files
-        self._own = own
-        self._read = self._changed()
+        self._self_signed = self_signed
+        self._loaded_mtimes = self._mtimes()
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Until cancelled."""
         while True:
-            await asyncio.sleep(LOOK)
-            await asyncio.to_thread(self.look)
+            await asyncio.sleep(RELOAD_INTERVAL_SECONDS)
+            await asyncio.to_thread(self.reload)
 
-    def look(self) -> None:
+    def reload(self) -> None:
         """A new one that is wrong is said, and the old one served on."""
         try:
-            if self._own:
-                make(self._files[0].parent)
-            if (changed := self._changed()) != self._read:
-                self._read = changed
+            if self._self_signed:
+                ensure_certificate(self._files[0].parent)
+            if (mtimes := self._mtimes()) != self._loaded_mtimes:
+                self._loaded_mtimes = mtimes
                 self._context.load_cert_chain(*self._files)
                 log.info("browsers are shown the new certificate in %s", self._files[0])
         except (OSError, ConfigRefused) as error:  # ssl.SSLError is one
             log.error("%s: the page keeps its earlier certificate: %s", self._files[0], error)
 
-    def _changed(self) -> list[int]:
+    def _mtimes(self) -> list[int]:
         return [file.stat().st_mtime_ns for file in self._files]
 
 
-def make(folder: Path) -> tuple[Path, Path]:
+def ensure_certificate(directory: Path) -> tuple[Path, Path]:
     """Certificate and key in this folder, signed by itself: made where there is none that lasts."""
-    certificate, key = folder / "page.crt", folder / "page.key"
-    if not (key.exists() and _lasts(certificate)):
-        made, private = _self_signed()
-        replace_together({certificate: (made, 0o644), key: (private, 0o600)})
+    certificate, key = directory / "page.crt", directory / "page.key"
+    if not (key.exists() and _is_usable(certificate)):
+        certificate_pem, key_pem = _create_self_signed()
+        replace_files({certificate: (certificate_pem, 0o644), key: (key_pem, 0o600)})
     return certificate, key
 
 
-def _lasts(certificate: Path) -> bool:
+def _is_usable(certificate: Path) -> bool:
     """Also one of an earlier version, valid for longer than some browsers take it, is made anew."""
     try:
-        known = validity(certificate)
+        period = read_validity(certificate)
     except ConfigRefused:
         return False
     now = datetime.datetime.now(datetime.UTC).timestamp()
-    return known.ends - now > SOON and known.ends - known.begins <= LIFETIME.total_seconds()
+    return (
+        period.not_after - now > EXPIRY_WARNING_SECONDS
+        and period.not_after - period.not_before <= LIFETIME.total_seconds()
+    )
 
 
-def _self_signed() -> tuple[bytes, bytes]:
+def _create_self_signed() -> tuple[bytes, bytes]:
     key = ec.generate_private_key(ec.SECP256R1())
     host = socket.gethostname()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host[:64])])
-    begins = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=1)
-    names: list[x509.GeneralName] = [x509.DNSName(one) for one in dict.fromkeys((_ascii(host), "localhost"))]
-    names += [x509.IPAddress(ipaddress.ip_address(one)) for one in _addresses()]
-    made = (
+    not_before = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=1)
+    names: list[x509.GeneralName] = [x509.DNSName(value) for value in dict.fromkeys((_to_idna(host), "localhost"))]
+    names += [x509.IPAddress(ipaddress.ip_address(value)) for value in _local_addresses()]
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begins)
-        .not_valid_after(begins + LIFETIME)
+        .not_valid_before(not_before)
+        .not_valid_after(not_before + LIFETIME)
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .sign(key, hashes.SHA256())
     )
-    private = key.private_bytes(
+    key_pem = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    return made.public_bytes(serialization.Encoding.PEM), private
+    return certificate.public_bytes(serialization.Encoding.PEM), key_pem
 
 
-def _addresses() -> Iterable[str]:
+def _local_addresses() -> Iterable[str]:
     """By which people may call this machine: whoever trusts the certificate wants no warning there."""
-    found: list[str] = []
-    with suppress(OSError), closing(Route()) as kernel:  # a sandbox may forbid to ask
-        found = [one.address for one in kernel.addresses() if not one.link_local]
-    return dict.fromkeys(("127.0.0.1", "::1", *found))
+    addresses: list[str] = []
+    with suppress(OSError), closing(RouteNetlink()) as netlink:  # a sandbox may forbid to ask
+        addresses = [entry.address for entry in netlink.addresses() if not entry.link_local]
+    return dict.fromkeys(("127.0.0.1", "::1", *addresses))
 
 
-def _ascii(host: str) -> str:
+def _to_idna(host: str) -> str:
     return host.encode("idna").decode("ascii") if not host.isascii() else host

@@ -12,21 +12,21 @@ import socket
 from collections.abc import Callable
 
 from hasys.api.schema.convert import duration
-from hasys.manager.accounts import Accounts
-from hasys.manager.calls import Asker
+from hasys.manager.accounts import AccountStore
+from hasys.manager.calls import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
-GUEST = "demo"
+GUEST_USER = "demo"
 """The account of whoever opens the printed link."""
 
 
 class Demo:
     """Serves the calls about it."""
 
-    def __init__(self, descriptor: int, changed: Callable[[], None]) -> None:
-        """``changed``: the page should show it anew."""
-        self._changed = changed
+    def __init__(self, descriptor: int, on_change: Callable[[], None]) -> None:
+        """``on_change``: the page should show it anew."""
+        self._on_change = on_change
         self._socket = socket.socket(fileno=descriptor)
         self._writer: asyncio.StreamWriter | None = None
         self.stage = pb.Stage()
@@ -35,16 +35,16 @@ class Demo:
         """Until the lab ends."""
         reader, self._writer = await asyncio.open_connection(sock=self._socket)
         while line := await reader.readline():
-            told = json.loads(line)
-            stage = pb.Stage(machines=told["machines"], service=told["service"])
+            report = json.loads(line)
+            stage = pb.Stage(machines=report["machines"], service=report["service"])
             for name in ("silent", "outage"):
-                if told[name] is not None:
-                    getattr(stage, name).CopyFrom(duration(told[name]))
+                if report[name] is not None:
+                    getattr(stage, name).CopyFrom(duration(report[name]))
             if stage != self.stage:
                 self.stage = stage
-                self._changed()
+                self._on_change()
 
-    async def power(self, request: pb.PowerRequest, asker: Asker) -> pb.Stage:
+    async def power(self, request: pb.PowerRequest, requester: Requester) -> pb.Stage:
         """Pull a plug, or put it in again. What follows is told live."""
         if request.machine not in self.stage.machines or self._writer is None:
             raise Refused(f"the demo has no machine {request.machine[:40]!r}")
@@ -53,7 +53,7 @@ class Demo:
         return self.stage
 
 
-async def admit_guest(accounts: Accounts) -> None:
+async def create_guest_user(accounts: AccountStore) -> None:
     """Whoever has the printed link looks around at once, as an administrator without a password."""
-    if link := await accounts.first_link():
-        await accounts.enter(link, GUEST, secrets.token_urlsafe())
+    if token := await accounts.create_bootstrap_link():
+        await accounts.redeem_link(token, GUEST_USER, secrets.token_urlsafe())

@@ -7,80 +7,83 @@ from collections.abc import AsyncGenerator, Callable
 from functools import partial
 
 from hasys.api.schema.access import Role
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Cluster, Clusters
-from hasys.manager.picture import Told
-from hasys.manager.services.door import at
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.picture import SentState
+from hasys.manager.services.door import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 
-BEAT = 1.0
+HEARTBEAT_SECONDS = 1.0
 """Seconds after which a message comes though nothing changed: a page that hears none says so."""
-GATHER = 0.05
+COALESCE_SECONDS = 0.05
 """Seconds in which further changes join the first one."""
-SILENT = 3.0
+STALE_SECONDS = 3.0
 """Seconds without an answer of a cluster after which what was told of it may be wrong by now."""
 
-Sees = Callable[[Cluster, pb.GroupNews], bool]
+GroupFilter = Callable[[WatchedCluster, pb.GroupNews], bool]
 
 
-def sees(asker: Asker) -> Sees:
+def group_filter(requester: Requester) -> GroupFilter:
     """Which groups this person sees, by the rights that each cluster has for him."""
-    person = asker.known
-    return lambda cluster, group: cluster.rights(person).sees(group.view.name)
+    user = requester.current_user
+    return lambda cluster, group: cluster.rights(user).can_view(group.view.name)
 
 
-async def news(
-    clusters: Clusters, asker: Asker, clock: Callable[[], float], more: Callable[[pb.Live], None] = lambda _: None
+async def stream_updates(
+    clusters: ClusterRegistry,
+    requester: Requester,
+    clock: Callable[[], float],
+    annotate: Callable[[pb.Live], None] = lambda _: None,
 ) -> AsyncGenerator[pb.Live, None]:
-    """Without an end. ``more`` adds what each message has besides."""
+    """Without an end. ``annotate`` adds what each message has besides."""
     changed = asyncio.Event()
     changed.set()
-    stop = clusters.listen(changed)
-    told: dict[str, Told] = {}
+    unsubscribe = clusters.subscribe(changed)
+    sent: dict[str, SentState] = {}
     try:
         while True:
             changed.clear()
-            message = _live(clusters, asker, told, clock())
-            more(message)
+            message = _build_update(clusters, requester, sent, clock())
+            annotate(message)
             yield message
             try:
-                async with asyncio.timeout(BEAT):
+                async with asyncio.timeout(HEARTBEAT_SECONDS):
                     await changed.wait()
             except TimeoutError:
                 continue
-            await asyncio.sleep(GATHER)
+            await asyncio.sleep(COALESCE_SECONDS)
     finally:
-        stop()
+        unsubscribe()
 
 
-def _live(clusters: Clusters, asker: Asker, told: dict[str, Told], now: float) -> pb.Live:
+def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[str, SentState], now: float) -> pb.Live:
     """Clusters of which nothing is new are not in it."""
-    made, seen = pb.Live(time=at(now)), sees(asker)
-    known = set()
+    message, can_see = pb.Live(time=timestamp_from_seconds(now)), group_filter(requester)
+    cluster_ids = set()
     for cluster in clusters:
-        known.add(cluster.id)
-        line = _line(cluster, asker, now)
-        before = told.get(cluster.id)
-        if before is None or (before.line.role and not line.role):
-            before = told[cluster.id] = Told()
-        one = cluster.picture.news(before, partial(seen, cluster)) if line.role else None
-        if one is not None or line != before.line:
-            before.line = line
-            one = one or pb.ClusterNews()
-            one.MergeFrom(line)
-            made.clusters.append(one)
-    for gone in told.keys() - known:
-        del told[gone]
-        made.gone.append(gone)
-    return made
+        cluster_ids.add(cluster.id)
+        summary = _cluster_summary(cluster, requester, now)
+        previous = sent.get(cluster.id)
+        if previous is None or (previous.summary.role and not summary.role):
+            previous = sent[cluster.id] = SentState()
+        update = cluster.state.changes_since(previous, partial(can_see, cluster)) if summary.role else None
+        if update is not None or summary != previous.summary:
+            previous.summary = summary
+            update = update or pb.ClusterNews()
+            update.MergeFrom(summary)
+            message.clusters.append(update)
+    for removed in sent.keys() - cluster_ids:
+        del sent[removed]
+        message.gone.append(removed)
+    return message
 
 
-def _line(cluster: Cluster, asker: Asker, now: float) -> pb.ClusterNews:
+def _cluster_summary(cluster: WatchedCluster, requester: Requester, now: float) -> pb.ClusterNews:
     """What is told of each cluster, whoever asks."""
-    made = pb.ClusterNews(id=cluster.id, name=cluster.name, trouble=cluster.trouble, older=cluster.picture.older)
-    role = cluster.rights(asker.known).anywhere
+    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, trouble=cluster.error, older=cluster.state.is_legacy)
+    role = cluster.rights(requester.current_user).highest_role
     if role >= Role.VIEWER:
-        made.role = str(role)
-    if (age := cluster.age) is None or age > SILENT:
-        made.heard.CopyFrom(at(0 if age is None else round(now - age)))
-    return made
+        summary.role = str(role)
+    if (age := cluster.contact_age) is None or age > STALE_SECONDS:
+        summary.heard.CopyFrom(timestamp_from_seconds(0 if age is None else round(now - age)))
+    return summary

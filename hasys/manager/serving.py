@@ -17,23 +17,23 @@ from pathlib import Path
 import uvicorn
 
 from hasys.files import replace_file
-from hasys.manager.accounts import Accounts
-from hasys.manager.acknowledging import Acknowledgements as Acknowledged
-from hasys.manager.calls import Asker, Needs, methods, table
-from hasys.manager.certificate import Served
-from hasys.manager.clusters import Clusters
+from hasys.manager.accounts import AccountStore
+from hasys.manager.acknowledging import AcknowledgementStore
+from hasys.manager.calls import AccessLevel, Requester, build_method_table, service_methods
+from hasys.manager.certificate import CertificateReloader
+from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
-from hasys.manager.demo import GUEST, Demo, admit_guest
-from hasys.manager.home import Home
-from hasys.manager.live import sees
-from hasys.manager.notifier.coordinator import MANAGER, Coordinator
-from hasys.manager.notifier.registry import Registry
+from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
+from hasys.manager.home import DataDirectory
+from hasys.manager.live import group_filter
+from hasys.manager.notifier.coordinator import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.registry import NotifierRegistry
 from hasys.manager.notifier.service import Notifiers
 from hasys.manager.outages.log import OutageLog
-from hasys.manager.past.events import Events
-from hasys.manager.past.figures import Figures as KeptFigures
-from hasys.manager.past.keeping import Keeping
-from hasys.manager.past.recorder import Recorder
+from hasys.manager.past.events import EventStore
+from hasys.manager.past.figures import NodeMetricsStore
+from hasys.manager.past.keeping import RetentionPolicy
+from hasys.manager.past.recorder import EventRecorder
 from hasys.manager.routes import Routes
 from hasys.manager.services import clusters as services
 from hasys.manager.services.acknowledgements import Acknowledgements
@@ -44,27 +44,27 @@ from hasys.manager.services.modules import Modules
 from hasys.manager.services.notifications import Notifications
 from hasys.manager.services.past import Past
 from hasys.manager.services.people import People
-from hasys.manager.sessions import Sessions
-from hasys.manager.signon import SignOn
-from hasys.manager.telling.book import Book
+from hasys.manager.sessions import SessionStore
+from hasys.manager.signon import SingleSignOn
+from hasys.manager.telling.book import NotificationState
 from hasys.manager.telling.contacts import Vault
-from hasys.manager.telling.teller import Teller
+from hasys.manager.telling.teller import Dispatcher
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
-from hasys.notify import READY, Notifier, left_open
+from hasys.notify import READY, Notifier, inherited_fds
 
-PORT = 7443
-OPERATORS = ("Operator", "Editor", "Administrator")
+DEFAULT_PORT = 7443
+OPERATOR_ROLES = ("Operator", "Editor", "Administrator")
 """Roles of those who may move a group."""
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ManagerSettings:
     """What ``hasys manager run`` was given."""
 
-    home: Home
+    data_dir: DataDirectory
     address: str = "0.0.0.0"  # noqa: S104  (a page for a network)
-    port: int = PORT
+    port: int = DEFAULT_PORT
     database: str = ""
     """URL; empty: a file in the home."""
     certificate: tuple[Path, Path] | None = None
@@ -75,145 +75,153 @@ class Settings:
     @property
     def url(self) -> str:
         """What people type."""
-        everywhere = self.address in ("0.0.0.0", "::")  # noqa: S104
-        host = socket.gethostname() if everywhere else f"[{self.address}]" if ":" in self.address else self.address
+        is_wildcard = self.address in ("0.0.0.0", "::")  # noqa: S104
+        host = socket.gethostname() if is_wildcard else f"[{self.address}]" if ":" in self.address else self.address
         return f"https://{host}:{self.port}"
 
 
 class Manager:
     """The parts of the process and how they know of each other."""
 
-    def __init__(self, settings: Settings, database: Database, vault: Vault, given: Mapping[str, int]) -> None:
-        sign_on = SignOn(settings.home.sign_on)
-        self.accounts = Accounts(database, time.time, time.monotonic, sign_on.ask)
-        self.sessions = Sessions(database, time.time, time.monotonic)
-        self.clusters = Clusters(settings.home.clusters, time.time)
-        events, keeping = Events(database), Keeping(database)
+    def __init__(
+        self, settings: ManagerSettings, database: Database, vault: Vault, descriptors: Mapping[str, int]
+    ) -> None:
+        sign_on = SingleSignOn(settings.data_dir.sign_on_file)
+        self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
+        self.sessions = SessionStore(database, time.time, time.monotonic)
+        self.clusters = ClusterRegistry(settings.data_dir.clusters, time.time)
+        events, retention = EventStore(database), RetentionPolicy(database)
         self._outages = OutageLog(database, self.clusters)
         self.clusters.on_follow = self._outages.restore
-        self._recorder = Recorder(events, keeping, self.clusters, time.time, self._outages)
-        self._figures = KeptFigures(database, self.clusters, time.time)
-        self._book = Book(database, vault)
-        self._teller = Teller(self._book, self.clusters)
-        self.clusters.on_events += [self._recorder.told, self._teller.told]
-        coordinator = Coordinator(MANAGER, self._teller, self.clusters, time.monotonic)
-        self._acknowledged = Acknowledged(database, self.clusters, time.time)
-        self._demo = Demo(given["demo"], self.clusters.changed) if "demo" in given else None
-        guest = (GUEST, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
+        self._recorder = EventRecorder(events, retention, self.clusters, time.time, self._outages)
+        self._metrics = NodeMetricsStore(database, self.clusters, time.time)
+        self._notifications = NotificationState(database, vault)
+        self._dispatcher = Dispatcher(self._notifications, self.clusters)
+        self.clusters.on_events += [self._recorder.on_events, self._dispatcher.on_events]
+        coordinator = Coordinator(MANAGER_SENDER, self._dispatcher, self.clusters, time.monotonic)
+        self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
+        self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None
+        guest = (GUEST_USER, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
         accounts, sessions, clusters = self.accounts, self.sessions, self.clusters
-        operates = partial(_operates, clusters)
-        self.methods = table(
-            methods(Door(accounts, sessions, sign_on, guest), Needs.NOBODY),
-            methods(Notifiers(Registry(settings.home), coordinator, self._book, clusters), Needs.NOBODY),
-            methods(Own(accounts, sessions), Needs.PERSON),
-            methods(People(accounts, sessions, clusters, sign_on), Needs.ADMINISTRATOR),
-            methods(services.Clusters(clusters, accounts), Needs.ADMINISTRATOR, list=Needs.PERSON),
-            methods(Manifests(), Needs.PERSON),
-            methods(Modules(), Needs.PERSON),
-            methods(
+        can_operate = partial(_can_operate, clusters)
+        self.methods = build_method_table(
+            service_methods(Door(accounts, sessions, sign_on, guest), AccessLevel.ANONYMOUS),
+            service_methods(Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters), AccessLevel.ANONYMOUS),
+            service_methods(Own(accounts, sessions), AccessLevel.USER),
+            service_methods(People(accounts, sessions, clusters, sign_on), AccessLevel.ADMINISTRATOR),
+            service_methods(services.Clusters(clusters, accounts), AccessLevel.ADMINISTRATOR, list=AccessLevel.USER),
+            service_methods(Manifests(), AccessLevel.USER),
+            service_methods(Modules(), AccessLevel.USER),
+            service_methods(
                 Past(
-                    events, keeping, clusters, accounts, sees, self._acknowledged.of, self._outages,
+                    events, retention, clusters, accounts, group_filter, self._acknowledgements.get, self._outages,
                     self._recorder.is_behind,
                 ),
-                Needs.PERSON, keep=Needs.ADMINISTRATOR,
+                AccessLevel.USER, keep=AccessLevel.ADMINISTRATOR,
             ),
-            methods(Acknowledgements(self._acknowledged, events, clusters, accounts), Needs.PERSON),
-            methods(Figures(self._figures, events, clusters, time.time, sees, self._outages), Needs.PERSON),
-            methods(
-                Notifications(self._teller, clusters, accounts, sees, operates), Needs.ADMINISTRATOR,
-                silences=Needs.PERSON, silence=Needs.PERSON, end_silence=Needs.PERSON,
+            service_methods(Acknowledgements(self._acknowledgements, events, clusters, accounts), AccessLevel.USER),
+            service_methods(Figures(self._metrics, events, clusters, time.time, group_filter, self._outages), AccessLevel.USER),
+            service_methods(
+                Notifications(self._dispatcher, clusters, accounts, group_filter, can_operate), AccessLevel.ADMINISTRATOR,
+                silences=AccessLevel.USER, silence=AccessLevel.USER, end_silence=AccessLevel.USER,
             ),
-            methods(self._demo, Needs.PERSON) if self._demo is not None else (),
+            service_methods(self._demo, AccessLevel.USER) if self._demo is not None else (),
         )  # fmt: skip
 
-    def more(self, message: pb.Live) -> None:
+    def annotate_live(self, message: pb.Live) -> None:
         """What browsers are told besides the clusters."""
-        message.trouble = self._recorder.trouble
+        message.trouble = self._recorder.error
         if self._demo is not None:
             message.stage.CopyFrom(self._demo.stage)
 
     @asynccontextmanager
-    async def running(self, *others: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
-        """Clusters are followed, events written and told; ``others`` run beside that."""
+    async def running(self, *extra_tasks: Callable[[], Coroutine[None, None, None]]) -> AsyncIterator[None]:
+        """Clusters are followed, events written and told; ``extra_tasks`` run beside that."""
         await self.sessions.load()
-        await self._book.load()
+        await self._notifications.load()
         await self._outages.load()
-        await self._acknowledged.load()
+        await self._acknowledgements.load()
         await self.clusters.load()  # before the teller, which forgets the alerts of every cluster that it does not find
-        parts = {
-            "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._teller.run,
-            "acknowledgements": self._acknowledged.run, "figures": self._figures.run, "outages": self._outages.run,
+        loops = {
+            "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._dispatcher.run,
+            "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
         }  # fmt: skip
         if self._demo is not None:
-            await admit_guest(self.accounts)
-            parts["demo"] = self._demo.follow
-        tasks = [asyncio.create_task(run(), name=name) for name, run in parts.items()]
-        tasks += [asyncio.create_task(run()) for run in others]
+            await create_guest_user(self.accounts)
+            loops["demo"] = self._demo.follow
+        tasks = [asyncio.create_task(run(), name=name) for name, run in loops.items()]
+        tasks += [asyncio.create_task(run()) for run in extra_tasks]
         try:
             yield
         finally:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            await self._teller.close()
+            await self._dispatcher.close()
             with suppress(Unavailable):
                 await self._outages.save()
-                await self._figures.save()
+                await self._metrics.save()
             await self.clusters.close()
 
 
-async def serve(settings: Settings, say: Callable[[str], None]) -> None:
-    """Until a signal ends it. ``say`` tells people where the page is. Raises ``Refused``."""
-    settings.home.make()
-    pair = settings.certificate or settings.home.certificate()
-    given = left_open()
-    listening = socket.socket(fileno=given["page"]) if "page" in given else _listen(settings)
-    database = await asyncio.to_thread(Database, settings.database or settings.home.database)
-    vault = await asyncio.to_thread(Vault, settings.home.folder / "notifications.key")
-    manager = Manager(settings, database, vault, given)
-    page = Path(str(files("hasys.manager") / "page"))
+async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> None:
+    """Until a signal ends it. ``announce`` tells people where the page is. Raises ``Refused``."""
+    settings.data_dir.create()
+    tls_files = settings.certificate or settings.data_dir.default_certificate()
+    descriptors = inherited_fds()
+    listener = socket.socket(fileno=descriptors["page"]) if "page" in descriptors else _listen(settings)
+    database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)
+    vault = await asyncio.to_thread(Vault, settings.data_dir.path / "notifications.key")
+    manager = Manager(settings, database, vault, descriptors)
+    static_dir = Path(str(files("hasys.manager") / "page"))
     routes = Routes(
-        manager.accounts, manager.sessions, manager.clusters, manager.methods, time.time, page, manager.more
+        manager.accounts,
+        manager.sessions,
+        manager.clusters,
+        manager.methods,
+        time.time,
+        static_dir,
+        manager.annotate_live,
     )
     config = uvicorn.Config(
-        routes.app(), log_config=None, access_log=False, server_header=False, lifespan="off",
-        ssl_certfile=str(pair[0]), ssl_keyfile=str(pair[1]), timeout_graceful_shutdown=1,
+        routes.create_app(), log_config=None, access_log=False, server_header=False, lifespan="off",
+        ssl_certfile=str(tls_files[0]), ssl_keyfile=str(tls_files[1]), timeout_graceful_shutdown=1,
         forwarded_allow_ips=["127.0.0.1", "::1", *filter(None, (settings.proxy,))],
     )  # fmt: skip
     logging.getLogger("uvicorn.error").setLevel(logging.WARNING)  # each browser that opens the page is no news
     logging.getLogger("uvicorn.error").addFilter(lambda record: not record.getMessage().startswith("Cancel "))
     config.load()
     assert config.ssl is not None
-    certificate = Served(config.ssl, pair, own=settings.certificate is None)
+    reloader = CertificateReloader(config.ssl, tls_files, self_signed=settings.certificate is None)
     try:
-        async with manager.running(certificate.keep):
-            replace_file(settings.home.page_address, f"{settings.url}\n".encode())
-            say(f"hasys manager: {settings.url}")
-            if link := await manager.accounts.first_link():
-                say(f"The first administrator enters here, once: {settings.url}/enter#{link}")
-            Notifier.from_environment().say(READY)
-            await uvicorn.Server(config).serve(sockets=[listening])
+        async with manager.running(reloader.run):
+            replace_file(settings.data_dir.url_file, f"{settings.url}\n".encode())
+            announce(f"hasys manager: {settings.url}")
+            if token := await manager.accounts.create_bootstrap_link():
+                announce(f"The first administrator enters here, once: {settings.url}/enter#{token}")
+            Notifier.from_environment().send(READY)
+            await uvicorn.Server(config).serve(sockets=[listener])
     finally:
         database.close()
 
 
-async def _operates(clusters: Clusters, asker: Asker, cluster: str, group: str) -> bool:
+async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster: str, group: str) -> bool:
     """The cluster says what somebody is in a group; one that does not know persons lets all do what the manager may."""
-    status = await clusters.find(cluster).client_for(asker.known).status(group)
-    return any(view.name == group and view.role in ("", *OPERATORS) for view in status.groups)
+    status = await clusters.find(cluster).client_for(requester.current_user).status(group)
+    return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)
 
 
-def _listen(settings: Settings) -> socket.socket:
+def _listen(settings: ManagerSettings) -> socket.socket:
     """Taken before anything else is done. Raises ``Refused``."""
     family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
-    made = socket.socket(family, socket.SOCK_STREAM)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    listener = socket.socket(family, socket.SOCK_STREAM)
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
-        made.bind((settings.address, settings.port))
-        made.listen()  # so that whoever is quick waits instead of being refused
+        listener.bind((settings.address, settings.port))
+        listener.listen()  # so that whoever is quick waits instead of being refused
     except OSError as error:
-        made.close()
+        listener.close()
         raise Refused(
             f"cannot listen on {settings.address} port {settings.port}: {error.strerror}: see --listen"
         ) from None
-    return made
+    return listener

@@ -10,19 +10,19 @@ from dataclasses import dataclass, replace
 import sqlalchemy as sa
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import digest
+from hasys.manager.accounts import hash_token
 from hasys.manager.database import Database
-from hasys.manager.database.tables import PEOPLE, SESSIONS
+from hasys.manager.database.tables import SESSIONS, USERS
 from hasys.model.errors import Unavailable
 
-IDLE, OLDEST, ASKED = 12 * 3600.0, 30 * 86400.0, 12 * 3600.0
+IDLE_SECONDS, MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS = 12 * 3600.0, 30 * 86400.0, 12 * 3600.0
 """Seconds: a wall display that shows the page uses its session all the time. Who came by a directory
 is asked for there again after the last of them: he may have left its groups, or the company."""
-_NOTED = 60.0
+_TOUCH_INTERVAL_SECONDS = 60.0
 """Seconds between two notes in the database that a session was used."""
 
 
-class LoggedOut(Denied):
+class NotAuthenticated(Denied):
     """No session, or one that has ended: log in."""
 
 
@@ -31,12 +31,12 @@ class Session:
     """One browser of one person."""
 
     digest: str
-    name: str
+    user_name: str
     created: float
-    seen: float
+    last_used: float
     address: str
-    browser: str
-    ends: float
+    user_agent: str
+    expires: float
     """At the latest."""
 
     @property
@@ -46,88 +46,100 @@ class Session:
 
 
 @dataclass(slots=True)
-class _Open:
+class _ActiveSession:
     """Times are those of the steady clock: nobody is logged out because the other one is set."""
 
     session: Session
-    used: float
-    ends: float
+    last_used: float
+    expires: float
 
 
-class Sessions:
+class SessionStore:
     """All that are open. They are few, so that memory has them all; the database has them for the next start."""
 
-    def __init__(self, database: Database, clock: Callable[[], float], steady: Callable[[], float]) -> None:
+    def __init__(self, database: Database, clock: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._database = database
         self._clock = clock
-        self._steady = steady
-        self._open: dict[str, _Open] = {}
+        self._monotonic = monotonic
+        self._active: dict[str, _ActiveSession] = {}
 
     async def load(self) -> None:
         """Those that a restart did not end."""
-        rows = await self._database.do(lambda connection: list(connection.execute(sa.select(SESSIONS))))
-        now, steady = self._clock(), self._steady()
-        for known in (Session(*row) for row in rows):
-            left, unused = min(known.ends - now, OLDEST), max(0.0, now - known.seen)
-            self._open[known.digest] = _Open(known, steady - unused, steady + left)
+        rows = await self._database.transact(lambda connection: list(connection.execute(sa.select(SESSIONS))))
+        now, monotonic = self._clock(), self._monotonic()
+        for session in (Session(*row) for row in rows):
+            remaining, idle = min(session.expires - now, MAX_AGE_SECONDS), max(0.0, now - session.last_used)
+            self._active[session.digest] = _ActiveSession(session, monotonic - idle, monotonic + remaining)
 
-    async def begin(self, name: str, address: str, browser: str, longest: float = OLDEST) -> str:
+    async def create(self, user_name: str, address: str, user_agent: str, max_age: float = MAX_AGE_SECONDS) -> str:
         """Returns the secret that the browser keeps."""
         secret, now = secrets.token_urlsafe(32), self._clock()
-        made = Session(digest(secret), name, now, now, address, browser[:200], now + longest)
-        late = [key for key, one in self._open.items() if not self._lasts(one)]
+        session = Session(hash_token(secret), user_name, now, now, address, user_agent[:200], now + max_age)
+        expired = [key for key, entry in self._active.items() if not self._is_valid(entry)]
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(SESSIONS).where(SESSIONS.c.digest.in_(late)))
+            connection.execute(sa.delete(SESSIONS).where(SESSIONS.c.digest.in_(expired)))
             connection.execute(
                 sa.insert(SESSIONS).values(
-                    digest=made.digest,
-                    name=name,
+                    digest=session.digest,
+                    name=user_name,
                     created=now,
                     seen=now,
                     address=address,
-                    browser=made.browser,
-                    ends=made.ends,
+                    browser=session.user_agent,
+                    ends=session.expires,
                 )
             )
-            connection.execute(sa.update(PEOPLE).where(PEOPLE.c.name == name).values(seen=now))
+            connection.execute(sa.update(USERS).where(USERS.c.name == user_name).values(seen=now))
 
-        await self._database.do(write)
-        for old in late:
-            self._open.pop(old, None)
-        self._open[made.digest] = _Open(made, self._steady(), self._steady() + longest)
+        await self._database.transact(write)
+        for key in expired:
+            self._active.pop(key, None)
+        self._active[session.digest] = _ActiveSession(session, self._monotonic(), self._monotonic() + max_age)
         return secret
 
-    async def use(self, secret: str) -> Session:
-        """The session of this secret, which lasts longer by it. Raises :class:`LoggedOut`."""
-        found = self.look(digest(secret))
-        known, now = self._open[found.digest], self._clock()
-        if self._steady() - known.used >= _NOTED:
-            known.used, known.session = self._steady(), replace(found, seen=now)
-            found, own = known.session, SESSIONS.c.digest == found.digest
+    async def authenticate(self, secret: str) -> Session:
+        """The session of this secret, which lasts longer by it. Raises :class:`NotAuthenticated`."""
+        session = self.get(hash_token(secret))
+        entry, now = self._active[session.digest], self._clock()
+        if self._monotonic() - entry.last_used >= _TOUCH_INTERVAL_SECONDS:
+            entry.last_used, entry.session = self._monotonic(), replace(session, last_used=now)
+            session, where = entry.session, SESSIONS.c.digest == session.digest
             with suppress(Unavailable):  # a full disk is no reason to let nobody look
-                await self._database.do(lambda c: c.execute(sa.update(SESSIONS).where(own).values(seen=now)))
-        return found
+                await self._database.transact(
+                    lambda connection: connection.execute(sa.update(SESSIONS).where(where).values(seen=now))
+                )
+        return session
 
-    def look(self, key: str) -> Session:
-        """The open session with this digest. Raises :class:`LoggedOut`."""
-        found = self._open.get(key)
-        if found is None or not self._lasts(found):
-            raise LoggedOut("log in first")
-        return found.session
+    def get(self, digest: str) -> Session:
+        """The open session with this digest. Raises :class:`NotAuthenticated`."""
+        entry = self._active.get(digest)
+        if entry is None or not self._is_valid(entry):
+            raise NotAuthenticated("log in first")
+        return entry.session
 
-    def of(self, name: str) -> list[Session]:
+    def list_for_user(self, user_name: str) -> list[Session]:
         """The latest first."""
-        own = [one.session for one in self._open.values() if one.session.name == name and self._lasts(one)]
-        return sorted(own, key=lambda one: one.seen, reverse=True)
+        sessions = [
+            entry.session
+            for entry in self._active.values()
+            if entry.session.user_name == user_name and self._is_valid(entry)
+        ]
+        return sorted(sessions, key=lambda entry: entry.last_used, reverse=True)
 
-    async def end(self, name: str, which: Callable[[Session], bool] = lambda _: True) -> None:
+    async def revoke(self, user_name: str, predicate: Callable[[Session], bool] = lambda _: True) -> None:
         """End these sessions of a person, at once: also what is being shown to them."""
-        ended = [key for key, one in self._open.items() if one.session.name == name and which(one.session)]
+        ended = [
+            key
+            for key, entry in self._active.items()
+            if entry.session.user_name == user_name and predicate(entry.session)
+        ]
         for key in ended:
-            del self._open[key]
-        await self._database.do(lambda c: c.execute(sa.delete(SESSIONS).where(SESSIONS.c.digest.in_(ended))))
+            del self._active[key]
+        await self._database.transact(
+            lambda connection: connection.execute(sa.delete(SESSIONS).where(SESSIONS.c.digest.in_(ended)))
+        )
 
-    def _lasts(self, one: _Open) -> bool:
-        now = self._steady()
-        return now - one.used < IDLE and now < one.ends
+    def _is_valid(self, entry: _ActiveSession) -> bool:
+        now = self._monotonic()
+        return now - entry.last_used < IDLE_SECONDS and now < entry.expires

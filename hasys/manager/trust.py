@@ -6,7 +6,7 @@ import os
 import ssl
 
 
-def system_authorities() -> str | bool:
+def system_ca_bundle() -> str | bool:
     """Return the ``verify`` argument with which ``requests`` trusts the CAs of this machine.
 
     By default it trusts only its bundled list, which lacks a company's own CA. True selects that default, for a machine

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-BUCKETS = 256
-ALL = (1 << BUCKETS) - 1
+BUCKET_COUNT = 256
+ALL_BUCKETS = (1 << BUCKET_COUNT) - 1
 
 
 def to_hex(buckets: int) -> str:
@@ -15,12 +15,12 @@ def to_hex(buckets: int) -> str:
 
 def from_hex(text: str) -> int:
     """Raises ``ValueError``."""
-    if len(text) != BUCKETS // 4 or not all(sign in "0123456789abcdef" for sign in text):
+    if len(text) != BUCKET_COUNT // 4 or not all(char in "0123456789abcdef" for char in text):
         raise ValueError(f"{text[:80]!r} is no set of buckets")
     return int(text, 16)
 
 
-def each(buckets: int) -> Iterator[int]:
+def iter_buckets(buckets: int) -> Iterator[int]:
     """Each of them as a set of its own, the lowest first."""
     while buckets:
         bucket = buckets & -buckets
@@ -28,7 +28,7 @@ def each(buckets: int) -> Iterator[int]:
         buckets &= ~bucket
 
 
-class Tally:
+class BucketCounter:
     """In how many sets each bucket is. Adding a set takes as long for two nodes as for a hundred: all 256 counts are
     kept digit by digit in base 2, and a digit of all of them is one number."""
 
@@ -36,20 +36,20 @@ class Tally:
         self._digits: list[int] = []
 
     def add(self, buckets: int) -> None:
-        for place, digit in enumerate(self._digits):
-            self._digits[place], buckets = digit ^ buckets, digit & buckets
+        for position, digit in enumerate(self._digits):
+            self._digits[position], buckets = digit ^ buckets, digit & buckets
         if buckets:
             self._digits.append(buckets)
 
     def remove(self, buckets: int) -> None:
         """A set that was added."""
-        for place, digit in enumerate(self._digits):
-            self._digits[place], buckets = digit ^ buckets, ~digit & buckets
+        for position, digit in enumerate(self._digits):
+            self._digits[position], buckets = digit ^ buckets, ~digit & buckets
 
-    def others(self, own: int) -> int:
+    def in_other_sets(self, own: int) -> int:
         """The buckets that are in another set than this one, which was added."""
-        some = several = 0
-        for place, digit in enumerate(self._digits):
-            some |= digit
-            several |= digit if place else 0
-        return several | (some & ~own)
+        at_least_once = more_than_once = 0
+        for position, digit in enumerate(self._digits):
+            at_least_once |= digit
+            more_than_once |= digit if position else 0
+        return more_than_once | (at_least_once & ~own)

@@ -13,7 +13,7 @@ from hasys.model.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class Copies:
+class ReplicaRecord:
     """What is recorded of one database."""
 
     system: str = ""
@@ -35,16 +35,16 @@ class Copies:
     given_up: int = 0
     """A line whose end an operator gave up: who has that keeps its data until somebody moves them away."""
 
-    def giving_up(self, node: str) -> Copies:
+    def force_primary(self, node: str) -> ReplicaRecord:
         """From now on the copy on ``node`` counts, whatever it lacks."""
-        if self.may_serve(node):
+        if self.can_serve(node):
             return self
         given_up = self.line or self.given_up  # 0: the copy that was chosen before this one did not lead
         return replace(
             self, primary=node, partner="", line=0, floor=0, generation=self.generation + 1, given_up=given_up
         )
 
-    def may_serve(self, node: str) -> bool:
+    def can_serve(self, node: str) -> bool:
         """May the group run there? A first start decides whose data count."""
         return not self.system or node in (self.primary, self.partner)
 
@@ -77,25 +77,25 @@ class Pair:
 Change = Begin | Lead | Pair
 
 
-def changed(record: Copies, change: Change, node: str, epoch: int, generation: int) -> Copies:
+def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
     """The record after a change that ``node``, which runs the group at ``epoch``, asks for. Raises ``Refused``."""
     if generation != record.generation:
         raise Refused(f"the record of the copies has changed: generation {record.generation}, not {generation}")
-    if not record.may_serve(node):
+    if not record.can_serve(node):
         raise Refused(f"the copy on {node} may be older than that on {record.primary}")
     match change:
         case Begin(known):
-            after = replace(record, number=max(record.number, known) + 1)
+            updated = replace(record, number=max(record.number, known) + 1)
         case Lead(number, system, floor):
             if number != record.number:
                 raise Refused(f"line {number} was not the last to begin: {record.number} was")
             if record.system not in ("", system) and node != record.primary:
                 raise Refused(f"{node} has another database cluster ({system}) than {record.primary} ({record.system})")
-            after = replace(record, system=system, primary=node, epoch=epoch, partner="", line=number, floor=floor)
+            updated = replace(record, system=system, primary=node, epoch=epoch, partner="", line=number, floor=floor)
         case Pair(partner, floor):
             if (record.primary, record.epoch) != (node, epoch):
                 raise Refused(f"{node} does not lead line {record.line}: {record.primary} does")
             if partner == node:
                 raise Refused(f"{node} cannot be its own partner")
-            after = replace(record, partner=partner, floor=floor)
-    return replace(after, floor=max(record.floor, after.floor), generation=record.generation + 1)
+            updated = replace(record, partner=partner, floor=floor)
+    return replace(updated, floor=max(record.floor, updated.floor), generation=record.generation + 1)

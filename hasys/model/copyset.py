@@ -14,11 +14,11 @@ from typing import TypeAlias
 
 from hasys.model.errors import Refused
 
-AHEAD = 64
+OFFLINE_GENERATION_STEP = 64
 """By this much a decision without the store outruns what the store may still carry out from before."""
-SITE = 1 << 20
+SITE_GENERATION_STEP = 1 << 20
 """The same when another site takes over: the first one may have gone on for days."""
-LEFT_BEHIND = 16
+SUPERSEDE_GENERATION_STEP = 16
 """By this much the generation grows when one of two copies was left behind: what that one decided alone is over."""
 
 
@@ -45,35 +45,37 @@ class CopySet:
     """Two nodes without a witness: the writer may change the set in its own notes alone, also when the store cannot be
     reached. So nobody else begins before it gave the set back."""
 
-    def whole(self, lives: Mapping[str, str]) -> frozenset[str]:
+    def in_sync_nodes(self, incarnations: Mapping[str, str]) -> frozenset[str]:
         """Of the nodes that are heard, with the lives of their copies: who has everything. The group starts there."""
-        return frozenset(node for node, life in self.members.items() if life and lives.get(node) == life)
+        return frozenset(
+            node for node, incarnation in self.members.items() if incarnation and incarnations.get(node) == incarnation
+        )
 
-    def may_serve(self, node: str, life: str) -> bool:
+    def can_serve(self, node: str, incarnation: str) -> bool:
         """May the group start there?"""
-        return node in self.members and node in (*self.whole({node: life}), self.permitted)
+        return node in self.members and node in (*self.in_sync_nodes({node: incarnation}), self.permitted)
 
     def is_chosen(self, node: str) -> bool:
         """Return whether a user has declared that the replica on this node counts, whatever its state."""
         return self.permitted == node and self.members == {node: ""}
 
-    def permitting(self, node: str, lives: Mapping[str, str]) -> CopySet:
+    def permit_primary(self, node: str, incarnations: Mapping[str, str]) -> CopySet:
         """Let a member begin that is not whole. Only when no whole copy was heard for one failover bound."""
         if node not in self.members:
-            raise Refused(f"the copy on {node} lacks confirmed changes: {_names(self.members)} have them")
-        silent = any(other not in lives for other in self.members if other != node)
-        return replace(self, permitted=node, lossy=silent, generation=self.generation + 1)
+            raise Refused(f"the copy on {node} lacks confirmed changes: {_join_names(self.members)} have them")
+        any_unreachable = any(other not in incarnations for other in self.members if other != node)
+        return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
-    def returned(self, notes: Notes | None) -> GiveBack:
-        """What its writer says when it writes no more. ``notes``: of its copy; older ones say that it never confirmed
+    def give_back(self, metadata: Notes | None) -> GiveBack:
+        """What its writer says when it writes no more. ``metadata``: of its copy; older ones say that it never confirmed
         anything since it began."""
-        noted = notes.copies if notes is not None else self
-        return GiveBack(noted if noted.writer == self.writer and noted.begun >= self.begun else self)
+        stored = metadata.copies if metadata is not None else self
+        return GiveBack(stored if stored.writer == self.writer and stored.begun >= self.begun else self)
 
-    def forcing(self, node: str, ahead: int = 1) -> CopySet:
-        """An operator's word: the copy on ``node`` counts from now on, whatever it lacks. ``ahead``: others may have
+    def force_primary(self, node: str, generation_step: int = 1) -> CopySet:
+        """An operator's word: the copy on ``node`` counts from now on, whatever it lacks. ``generation_step``: others may have
         gone on, of which nobody here has heard."""
-        generation = self.generation + ahead
+        generation = self.generation + generation_step
         return replace(self, members={node: ""}, permitted=node, lossy=True, kept=False, generation=generation)
 
 
@@ -102,15 +104,15 @@ class Notes:
     released: bool = False
     """The group was deleted or the node left it, so the directories have been ordinary ones since."""
 
-    def newest(self, record: CopySet) -> CopySet:
+    def newest_set(self, record: CopySet) -> CopySet:
         """The set as this copy or the store knows it. What was decided without the store is over once that went on: of
         two nodes that went on apart from each other, the one whose report came first counts."""
-        over = self.since and record.generation >= self.since + LEFT_BEHIND
-        return self.copies if self.copies.generation > record.generation and not over else record
+        superseded = self.since and record.generation >= self.since + SUPERSEDE_GENERATION_STEP
+        return self.copies if self.copies.generation > record.generation and not superseded else record
 
-    def is_fit(self, node: str, life: str, record: CopySet) -> bool:
+    def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
         """May the group start from this copy without asking anybody?"""
-        return node in self.newest(record).whole({node: life}) and not self.joining
+        return node in self.newest_set(record).in_sync_nodes({node: incarnation}) and not self.joining
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +177,7 @@ class GiveBack:
 Change: TypeAlias = Begin | Add | Drop | Settle | Report | GiveBack
 
 
-def changed(
+def apply_change(
     record: CopySet, change: Change, node: str, epoch: int, generation: int, assigned: str | None = None
 ) -> CopySet:
     """The record after a change that ``node``, with the group since ``epoch``, asks for. Raises ``Refused``.
@@ -183,22 +185,22 @@ def changed(
     ``assigned``: where the group is, if each of two nodes may have gone on without the other: that one's word counts.
     """
     if isinstance(change, Report):
-        return _reported(record, change, node, assigned)
+        return _apply_report(record, change, node, assigned)
     if isinstance(change, GiveBack):
-        return _given_back(record, change, node)
+        return _apply_give_back(record, change, node)
     if generation != record.generation:
         raise Refused(f"the set of copies has changed: generation {record.generation}, not {generation}")
     if isinstance(change, Begin):
-        after = _begun(record, change, node, epoch)
+        updated = _apply_begin(record, change, node, epoch)
     elif (record.writer, record.epoch) != (node, epoch):
         raise Refused(f"{node} does not write since epoch {epoch}: {record.writer or 'nobody'} does")
     else:
-        after = replace(record, members=_members(record, change, node))
+        updated = replace(record, members=_members_after(record, change, node))
     above = change.above if isinstance(change, Settle) else 0
-    return replace(after, generation=max(record.generation, above) + 1)
+    return replace(updated, generation=max(record.generation, above) + 1)
 
 
-def alone(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
+def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
     """The same, decided by ``node`` itself, which has the right to go on without the store. Raises ``Refused``.
 
     It stands in the node's own notes before anything is confirmed under it, and is reported once the store is back.
@@ -208,140 +210,144 @@ def alone(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
     if isinstance(change, Begin):
         if not (change.on_oath or change.won) and not (record.kept and record.writer == node):
             raise Refused(f"{node} did not write last: it may begin when both nodes see each other")
-        if node in record.members and not record.whole({node: change.life}):  # it was rebooted: no other copy is heard
+        if node in record.members and not record.in_sync_nodes(
+            {node: change.life}
+        ):  # it was rebooted: no other copy is heard
             record = replace(record, permitted=node, lossy=len(record.members) > 1)
-    after = changed(record, change, node, epoch, record.generation)
-    generation = record.generation + AHEAD
-    return replace(after, generation=generation, begun=generation if isinstance(change, Begin) else after.begun)
+    updated = apply_change(record, change, node, epoch, record.generation)
+    generation = record.generation + OFFLINE_GENERATION_STEP
+    return replace(updated, generation=generation, begun=generation if isinstance(change, Begin) else updated.begun)
 
 
-def formed(notes: Mapping[str, Notes | None], first: str = "") -> CopySet:
+def initial_set(metadata: Mapping[str, Notes | None], first: str = "") -> CopySet:
     """The set of a group whose store knows none, from the notes of *all* its nodes; None: there is no copy yet.
 
     ``first`` names the replica to begin with (spec.firstCopy). It counts where no replica has notes, and where the
     notes are those of a group that was deleted.
     """
-    known = {node: n for node, n in notes.items() if n is not None and n.copies.generation}
-    if not known:
-        if first not in notes:
+    recorded = {node: meta for node, meta in metadata.items() if meta is not None and meta.copies.generation}
+    if not recorded:
+        if first not in metadata:
             raise Refused("nobody said which copy is the first: name it (spec.firstCopy)")
         return CopySet({first: ""}, generation=1, permitted=first)
-    newest = max(n.copies.generation for n in known.values())
-    last = [n.copies for n in known.values() if n.copies.generation == newest]
-    above = max(newest, *(n.floor for n in known.values()))
-    deleted = any(n.released and node in last[0].members for node, n in known.items())
-    if deleted and (chosen := _first_after_deletion(notes, last[0], first)):
-        return CopySet({chosen: ""}, generation=above + 1, permitted=chosen)
-    alone = max(n.since for n in known.values() if n.copies.generation == newest)
-    others = [n.copies for n in known.values() if n.copies.begun != last[0].begun]
-    apart = alone and any(copies.generation >= alone + LEFT_BEHIND for copies in others)
-    if apart or len({(c.line, c.begun) for c in last}) > 1:
-        raise Refused(f"{_names(known)} went on apart from each other: say whose copy counts")
-    return replace(last[0], generation=above + 1, permitted="", lossy=False, kept=False)
+    newest_generation = max(meta.copies.generation for meta in recorded.values())
+    newest_sets = [meta.copies for meta in recorded.values() if meta.copies.generation == newest_generation]
+    highest_generation = max(newest_generation, *(meta.floor for meta in recorded.values()))
+    deleted = any(meta.released and node in newest_sets[0].members for node, meta in recorded.items())
+    if deleted and (chosen := _first_after_deletion(metadata, newest_sets[0], first)):
+        return CopySet({chosen: ""}, generation=highest_generation + 1, permitted=chosen)
+    offline_since = max(meta.since for meta in recorded.values() if meta.copies.generation == newest_generation)
+    other_sets = [meta.copies for meta in recorded.values() if meta.copies.begun != newest_sets[0].begun]
+    diverged = offline_since and any(
+        copies.generation >= offline_since + SUPERSEDE_GENERATION_STEP for copies in other_sets
+    )
+    if diverged or len({(copies.line, copies.begun) for copies in newest_sets}) > 1:
+        raise Refused(f"{_join_names(recorded)} went on apart from each other: say whose copy counts")
+    return replace(newest_sets[0], generation=highest_generation + 1, permitted="", lossy=False, kept=False)
 
 
-def _first_after_deletion(notes: Mapping[str, Notes | None], last: CopySet, first: str) -> str:
+def _first_after_deletion(metadata: Mapping[str, Notes | None], last: CopySet, first: str) -> str:
     """Choose the replica for a group that is created again, or return "" if its last set is still valid."""
-    modified = {node: n for node, n in notes.items() if n is not None and n.modified}
+    modified = {node: meta for node, meta in metadata.items() if meta is not None and meta.modified}
     if not first:
         if modified.keys() - {last.writer}:
             raise Refused(
-                f"the files on {_names(modified)} changed after the group was deleted: "
+                f"the files on {_join_names(modified)} changed after the group was deleted: "
                 f"say whose count, as in spec.firstCopy: {min(modified)}"
             )
         return last.writer if modified else ""
-    if first not in notes:
+    if first not in metadata:
         raise Refused(f"spec.firstCopy names {first}, which has not reported a replica")
-    if notes[first] is not None and first not in last.members and first not in modified:
+    if metadata[first] is not None and first not in last.members and first not in modified:
         # The field is probably left over from the day when the group was first created.
         raise Refused(
-            f"spec.firstCopy names {first}, but only {_names(last.members)} had all changes when the group was "
+            f"spec.firstCopy names {first}, but only {_join_names(last.members)} had all changes when the group was "
             "deleted: change or remove that field"
         )
     if modified and first not in modified:
         raise Refused(
-            f"spec.firstCopy names {first}, but only the files on {_names(modified)} changed after the group was "
+            f"spec.firstCopy names {first}, but only the files on {_join_names(modified)} changed after the group was "
             f"deleted: change that field, or use the older files with 'hasys failover --force --accept-loss'"
         )
     return first
 
 
-def told_apart(record: CopySet, notes: Iterable[Notes]) -> CopySet:
+def resolve_divergence(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
     """The same for two nodes of which each may go on without the other. To be asked while nobody writes, and only when
     all notes were heard: if both went on, that of the last writer counts, and the other one's files are set aside."""
-    newer = [n.copies for n in notes if n.since and n.newest(record) is n.copies]
+    newer = [meta.copies for meta in metadata if meta.since and meta.newest_set(record) is meta.copies]
     if not newer or not record.members or record.permitted:
         return record
-    chosen = max(newer, key=lambda copies: (_goes_on(record, copies), copies.generation))
-    return replace(chosen, generation=max(copies.generation for copies in newer) + 1 + AHEAD)
+    chosen = max(newer, key=lambda copies: (_is_same_primary(record, copies), copies.generation))
+    return replace(chosen, generation=max(copies.generation for copies in newer) + 1 + OFFLINE_GENERATION_STEP)
 
 
-def told(record: CopySet, notes: Iterable[Notes]) -> CopySet:
+def merge_offline_changes(record: CopySet, metadata: Iterable[Notes]) -> CopySet:
     """The record, or a newer one from the notes of a copy: its writer went on alone, and died before it could report.
 
     To be asked before a group starts anywhere. While the right to go on alone may still be with a node, nobody else
     starts before that node's notes were heard. Raises ``Refused`` when two histories met.
     """
-    newest = max((n.copies for n in notes), key=lambda copies: copies.generation, default=record)
+    newest = max((meta.copies for meta in metadata), key=lambda copies: copies.generation, default=record)
     if newest.generation <= record.generation or not record.members or record.permitted:
         return record  # permitted: somebody has decided already without those notes
-    if not _goes_on(record, newest) and record.begun > newest.begun - AHEAD:
+    if not _is_same_primary(record, newest) and record.begun > newest.begun - OFFLINE_GENERATION_STEP:
         raise Refused(f"{record.writer} began to write while {newest.writer} went on alone: say whose copy counts")
     return replace(newest, generation=newest.generation + 1)
 
 
-def _goes_on(record: CopySet, decided: CopySet) -> bool:
+def _is_same_primary(record: CopySet, decided: CopySet) -> bool:
     """Is it the same writer? Then the store at most carried out late what that asked for before it was alone."""
     return (record.writer, record.epoch) == (decided.writer, decided.epoch)
 
 
-def _begun(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySet:
+def _apply_begin(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySet:
     if not record.members:
         raise Refused("it is not known yet which copies have everything")
     if record.kept and record.writer != node and not (begin.on_oath or begin.won):
         raise Refused(f"{record.writer} may have gone on alone: nobody else writes before it is heard")
-    if not record.may_serve(node, begin.life):
-        raise Refused(f"the copy on {node} may lack confirmed changes: {_names(record.members)} had all of them")
-    lacks = begin.on_oath or (record.lossy and not record.whole({node: begin.life}))
+    if not record.can_serve(node, begin.life):
+        raise Refused(f"the copy on {node} may lack confirmed changes: {_join_names(record.members)} had all of them")
+    may_lack_changes = begin.on_oath or (record.lossy and not record.in_sync_nodes({node: begin.life}))
     return replace(
         record,
         members={**record.members, node: begin.life},
         writer=node,
         epoch=epoch,
         begun=record.generation + 1,
-        line=begin.line if lacks or not record.line else record.line,
+        line=begin.line if may_lack_changes or not record.line else record.line,
         permitted="",
         lossy=False,
         kept=begin.keeps,
     )
 
 
-def _members(record: CopySet, change: Add | Drop | Settle, node: str) -> Mapping[str, str]:
+def _members_after(record: CopySet, change: Add | Drop | Settle, node: str) -> Mapping[str, str]:
     match change:
-        case Add(other, life):
-            return {**record.members, other: life}
+        case Add(other, incarnation):
+            return {**record.members, other: incarnation}
         case Drop(nodes):
             if node in nodes:
                 raise Refused(f"{node} writes: it cannot leave the set")
-            return {name: life for name, life in record.members.items() if name not in nodes}
+            return {name: incarnation for name, incarnation in record.members.items() if name not in nodes}
         case Settle():
             return record.members
 
 
-def _reported(record: CopySet, report: Report, node: str, assigned: str | None) -> CopySet:
+def _apply_report(record: CopySet, report: Report, node: str, assigned: str | None) -> CopySet:
     decided = report.copies
     if decided.writer != node:
         raise Refused(f"{decided.writer} decided this, not {node}")
     if assigned not in (None, node):
         raise Refused(f"{assigned or 'nobody'} has the group now: what {node} wrote alone is set aside")
-    if not _goes_on(record, decided) and record.begun != report.since:
+    if not _is_same_primary(record, decided) and record.begun != report.since:
         raise Refused(f"{record.writer} began to write while {node} went on alone: say whose copy counts")
-    if _goes_on(record, decided) and decided.generation <= record.generation:
+    if _is_same_primary(record, decided) and decided.generation <= record.generation:
         raise Refused(f"the set of copies is newer: generation {record.generation}, not {decided.generation}")
     return replace(decided, generation=max(decided.generation, record.generation) + 1)
 
 
-def _given_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
+def _apply_give_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
     last = change.copies
     if not record.kept or {record.writer, last.writer} != {node} or last.begun < record.begun:
         raise Refused(f"{node} has nothing to give back")  # or it has begun again since it asked
@@ -349,5 +355,5 @@ def _given_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
     return replace(newest, generation=newest.generation + 1, kept=False)
 
 
-def _names(nodes: Mapping[str, object]) -> str:
+def _join_names(nodes: Mapping[str, object]) -> str:
     return ", ".join(sorted(nodes)) or "nobody"

@@ -11,37 +11,37 @@ from collections.abc import Callable
 
 from hasys.model.errors import Refused
 
-_MARK = "\ufeff"
+_BOM = "\ufeff"
 """A byte order mark that was decoded: at the start, and wherever files were joined."""
 
 
-def decode(name: str, data: bytes, told: Callable[[str], object] | None = None) -> str:
-    """The text, its lines ending in "\\n". ``told`` is given one line when the code page is not marked in the file.
+def decode(name: str, data: bytes, on_inferred: Callable[[str], object] | None = None) -> str:
+    """The text, its lines ending in "\\n". ``on_inferred`` is given one line when the code page is not marked in the file.
     Raises :class:`Refused` with file, line, cause and way out."""
-    text, inferred = _read(name, data)
-    if inferred and told is not None:
-        told(f"{name}: read as Korean text ({inferred})")
-    text = text.removeprefix(_MARK).replace("\r\n", "\n").replace("\r", "\n")
-    return text.replace(f"\n{_MARK}", "\n")
+    text, inferred = _detect_and_decode(name, data)
+    if inferred and on_inferred is not None:
+        on_inferred(f"{name}: read as Korean text ({inferred})")
+    text = text.removeprefix(_BOM).replace("\r\n", "\n").replace("\r", "\n")
+    return text.replace(f"\n{_BOM}", "\n")
 
 
-def _read(name: str, data: bytes) -> tuple[str, str]:
+def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
     """The text, and the code page if it had to be inferred."""
-    wide = _wide(data)
-    if wide:
+    codec = _detect_wide_codec(data)
+    if codec:
         try:
-            return data.decode(wide), ""
+            return data.decode(codec), ""
         except UnicodeDecodeError:
-            raise Refused(f"{name}: {wide[:6].upper()} text that is cut or damaged: save it again, as UTF-8") from None
+            raise Refused(f"{name}: {codec[:6].upper()} text that is cut or damaged: save it again, as UTF-8") from None
     try:
         return data.decode("utf-8"), ""
     except UnicodeDecodeError as error:
-        wrong = error.start
+        bad_offset = error.start
     if b"\0" in data:
         raise Refused(f"{name}: not a text file")
-    korean = _korean(data)
+    korean = _decode_korean(data)
     if korean is None:
-        line = data.count(b"\n", 0, wrong) + 1
+        line = data.count(b"\n", 0, bad_offset) + 1
         raise Refused(
             f"{name}:{line}: not UTF-8, nor certainly Korean (CP949): save it as UTF-8, or, if Korean Windows"
             f" wrote it: iconv -f CP949 -t UTF-8 {name}"
@@ -49,7 +49,7 @@ def _read(name: str, data: bytes) -> tuple[str, str]:
     return korean, "CP949"
 
 
-def _wide(data: bytes) -> str:
+def _detect_wide_codec(data: bytes) -> str:
     """The codec of text in units of two bytes (or four), "" for other. Without a mark, ASCII characters tell: each has
     a zero byte, always on the same side."""
     if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):  # begins like UTF-16: asked first
@@ -64,7 +64,7 @@ def _wide(data: bytes) -> str:
     return "utf-16-be" if high else "utf-16-le"
 
 
-def _korean(data: bytes) -> str | None:
+def _decode_korean(data: bytes) -> str | None:
     """The text, if it can hardly be anything but Korean. Read as CP949, Chinese has Chinese characters in it, and
     Japanese and Western text syllables beyond the 2,350 of EUC-KR, which Korean almost never needs."""
     try:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 
-class Grade(StrEnum):
+class Severity(StrEnum):
     """How loudly an event asks for attention."""
 
     NORMAL = "Normal"
@@ -23,151 +23,153 @@ class Grade(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Reason:
+class EventReason:
     """One row of the catalogue."""
 
     name: str
-    grade: Grade
+    severity: Severity
     template: str
-    """Text with ``{named}`` parts, filled by :func:`text`."""
+    """Text with ``{named}`` parts, filled by :func:`format_message`."""
     timed: bool = False
     """It has a duration; the page says what that measures."""
 
 
-N, W, C = Grade.NORMAL, Grade.WARNING, Grade.CRITICAL
+N, W, C = Severity.NORMAL, Severity.WARNING, Severity.CRITICAL
 
-_ROWS = (
+_REASONS = (
     # groups: recorded by the controllers
-    Reason("GroupAssigned", N, "{group} goes to {node}: {cause}", timed=True),
-    Reason("FailoverStarted", W, "{group} fails over from {previous} to {node}: {cause}", timed=True),
-    Reason("MoveStarted", N, "{group} moves from {previous} to {node}: {cause}", timed=True),
-    Reason("RestartOnNode", W, "{group} starts again on {node}: {cause}", timed=True),
-    Reason("GroupUnassigned", N, "{group} leaves {node}: {cause}", timed=True),
-    Reason("StopOverdue", W, "{group} did not stop on {node}: {cause}", timed=True),
-    Reason("GroupGranted", N, "{node} may run {group}: {cause}"),
-    Reason("GroupPermitted", N, "the guard of {node} lets {group} act", timed=True),
-    Reason("FirstAnswer", N, "monitor {resource} got the first answer on {node}", timed=True),
-    Reason("GroupRunning", N, "{group} runs on {node}", timed=True),
-    Reason("GroupDegraded", W, "{group} is degraded on {node}: {cause}", timed=True),
-    Reason("GroupInterrupted", N, "{group} is interrupted on {node}: {cause}"),
-    Reason("GroupRestored", N, "{group} is no longer interrupted on {node}"),
-    Reason("RedundancyLost", W, "{group} runs on {node} alone: {cause}", timed=True),
-    Reason("RedundancyBack", N, "{group} on {node} is redundant again", timed=True),
-    Reason("GroupFailed", C, "{group} failed: {cause}", timed=True),
-    Reason("GroupBlocked", C, "{group} is blocked: {cause}", timed=True),
-    Reason("GroupStopped", N, "{group} is stopped: {cause}", timed=True),
-    Reason("StartFailed", W, "{group} gives up on {node}: {cause}", timed=True),
-    Reason("Retrying", N, "{group} is tried again on {node}: {cause}", timed=True),
-    Reason("GroupPaused", N, "{group}: automatic failover is off"),
-    Reason("GroupResumed", N, "{group}: automatic failover is on"),
-    Reason("MoveTurnedBack", W, "{group} stays on {node}: {cause}"),
-    Reason("ClientsShared", N, "{group} shares its clients anew: {cause}"),
-    Reason("GroupDeleted", N, "{group} is deleted"),
+    EventReason("GroupAssigned", N, "{group} goes to {node}: {cause}", timed=True),
+    EventReason("FailoverStarted", W, "{group} fails over from {previous} to {node}: {cause}", timed=True),
+    EventReason("MoveStarted", N, "{group} moves from {previous} to {node}: {cause}", timed=True),
+    EventReason("RestartOnNode", W, "{group} starts again on {node}: {cause}", timed=True),
+    EventReason("GroupUnassigned", N, "{group} leaves {node}: {cause}", timed=True),
+    EventReason("StopOverdue", W, "{group} did not stop on {node}: {cause}", timed=True),
+    EventReason("GroupGranted", N, "{node} may run {group}: {cause}"),
+    EventReason("GroupPermitted", N, "the guard of {node} lets {group} act", timed=True),
+    EventReason("FirstAnswer", N, "monitor {resource} got the first answer on {node}", timed=True),
+    EventReason("GroupRunning", N, "{group} runs on {node}", timed=True),
+    EventReason("GroupDegraded", W, "{group} is degraded on {node}: {cause}", timed=True),
+    EventReason("GroupInterrupted", N, "{group} is interrupted on {node}: {cause}"),
+    EventReason("GroupRestored", N, "{group} is no longer interrupted on {node}"),
+    EventReason("RedundancyLost", W, "{group} runs on {node} alone: {cause}", timed=True),
+    EventReason("RedundancyBack", N, "{group} on {node} is redundant again", timed=True),
+    EventReason("GroupFailed", C, "{group} failed: {cause}", timed=True),
+    EventReason("GroupBlocked", C, "{group} is blocked: {cause}", timed=True),
+    EventReason("GroupStopped", N, "{group} is stopped: {cause}", timed=True),
+    EventReason("StartFailed", W, "{group} gives up on {node}: {cause}", timed=True),
+    EventReason("Retrying", N, "{group} is tried again on {node}: {cause}", timed=True),
+    EventReason("GroupPaused", N, "{group}: automatic failover is off"),
+    EventReason("GroupResumed", N, "{group}: automatic failover is on"),
+    EventReason("MoveTurnedBack", W, "{group} stays on {node}: {cause}"),
+    EventReason("ClientsShared", N, "{group} shares its clients anew: {cause}"),
+    EventReason("GroupDeleted", N, "{group} is deleted"),
     # nodes: recorded by the controllers
-    Reason("NodeReady", N, "{node} is ready", timed=True),
-    Reason("NodeNotReady", W, "{node} is not ready: {cause}", timed=True),
-    Reason("NodeLost", W, "{node} is lost: {cause}", timed=True),
-    Reason("InterfaceLost", W, "{node}: {cause}"),
-    Reason("InterfaceBack", N, "{node}: {interface} works again"),
-    Reason("NodeStopped", N, "{node} is off: it was shut down in order"),
-    Reason(
+    EventReason("NodeReady", N, "{node} is ready", timed=True),
+    EventReason("NodeNotReady", W, "{node} is not ready: {cause}", timed=True),
+    EventReason("NodeLost", W, "{node} is lost: {cause}", timed=True),
+    EventReason("InterfaceLost", W, "{node}: {cause}"),
+    EventReason("InterfaceBack", N, "{node}: {interface} works again"),
+    EventReason("NodeStopped", N, "{node} is off: it was shut down in order"),
+    EventReason(
         "NetworkLost", W, "{node} is not reached at {address} any more: what it has to say goes over its other network"
     ),
-    Reason("NetworkBack", N, "{node} is reached at {address} again"),
-    Reason("PacketsLost", W, "{node} is not reached at {address}"),
-    Reason("PacketsPass", N, "{node} is reached at {address} again"),
-    Reason("NodeDrained", N, "{node} takes no groups: {cause}"),
-    Reason("NodeUndrained", N, "{node} may take groups again: {cause}"),
-    Reason("NodeRebooting", W, "{node} is asked to reboot: {cause}"),
-    Reason("NodeNotRebooted", W, "{node} is not rebooted after a failover: {cause}"),
-    Reason("FenceConfirmed", W, "{node} counts as off: {cause}"),
-    Reason("FenceStarted", W, "{node} is being fenced by {cause}"),
-    Reason("NodeFenced", W, "{node} was switched off: {cause}"),
-    Reason("FenceFailed", C, "{node} could not be fenced: {cause}"),
-    Reason("OathSworn", C, "{group} is held by {node} without a majority: {cause}"),
-    Reason("OathEnded", W, "{group} is no longer held by {node} without a majority: {cause}"),
-    Reason("OathAdopted", W, "{group} stays on {node}, which held it without a majority: {cause}", timed=True),
-    Reason("FenceCleared", N, "{node} is back with another boot"),
+    EventReason("NetworkBack", N, "{node} is reached at {address} again"),
+    EventReason("PacketsLost", W, "{node} is not reached at {address}"),
+    EventReason("PacketsPass", N, "{node} is reached at {address} again"),
+    EventReason("NodeDrained", N, "{node} takes no groups: {cause}"),
+    EventReason("NodeUndrained", N, "{node} may take groups again: {cause}"),
+    EventReason("NodeRebooting", W, "{node} is asked to reboot: {cause}"),
+    EventReason("NodeNotRebooted", W, "{node} is not rebooted after a failover: {cause}"),
+    EventReason("FenceConfirmed", W, "{node} counts as off: {cause}"),
+    EventReason("FenceStarted", W, "{node} is being fenced by {cause}"),
+    EventReason("NodeFenced", W, "{node} was switched off: {cause}"),
+    EventReason("FenceFailed", C, "{node} could not be fenced: {cause}"),
+    EventReason("OathSworn", C, "{group} is held by {node} without a majority: {cause}"),
+    EventReason("OathEnded", W, "{group} is no longer held by {node} without a majority: {cause}"),
+    EventReason("OathAdopted", W, "{group} stays on {node}, which held it without a majority: {cause}", timed=True),
+    EventReason("FenceCleared", N, "{node} is back with another boot"),
     # operations, cluster
-    Reason("OperationSucceeded", N, "{operation}: {cause}", timed=True),
-    Reason("OperationFailed", W, "{operation}: {cause}", timed=True),
-    Reason("ClusterCreated", N, "cluster {name} begins with profile {profile}"),
-    Reason("SiteMoved", N, "all goes on at another site, where {node} leads: {cause}"),
-    Reason("LevelRaised", N, "cluster {name}: every member understands level {level}; what is new in it can be used"),
-    Reason("MembersChanged", N, "{node}: addresses or role changed"),
+    EventReason("OperationSucceeded", N, "{operation}: {cause}", timed=True),
+    EventReason("OperationFailed", W, "{operation}: {cause}", timed=True),
+    EventReason("ClusterCreated", N, "cluster {name} begins with profile {profile}"),
+    EventReason("SiteMoved", N, "all goes on at another site, where {node} leads: {cause}"),
+    EventReason(
+        "LevelRaised", N, "cluster {name}: every member understands level {level}; what is new in it can be used"
+    ),
+    EventReason("MembersChanged", N, "{node}: addresses or role changed"),
     # settings: recorded with each apply and delete
-    Reason("ObjectCreated", N, "{actor} created {object}"),
-    Reason("ObjectChanged", N, "{actor} changed {object}: {cause}"),
-    Reason("ObjectDeleted", N, "{actor} deleted {object}"),
-    Reason("MoreChanged", N, "{actor} created, changed or deleted {count} more objects"),
+    EventReason("ObjectCreated", N, "{actor} created {object}"),
+    EventReason("ObjectChanged", N, "{actor} changed {object}: {cause}"),
+    EventReason("ObjectDeleted", N, "{actor} deleted {object}"),
+    EventReason("MoreChanged", N, "{actor} created, changed or deleted {count} more objects"),
     # resources: reported by agents
-    Reason("ResourceStarted", N, "{resource} runs on {node}", timed=True),
-    Reason("ResourceStopped", N, "{resource} stopped on {node}", timed=True),
-    Reason("StopFailed", W, "{resource} did not stop by itself on {node}: {cause}"),
-    Reason("ResourceFailed", W, "{resource} failed on {node}: {cause}", timed=True),
-    Reason("ResourceRestarted", W, "{resource} was restarted on {node}: {cause}"),
-    Reason("ResourceAdopted", N, "{resource} was found running on {node}"),
-    Reason("RiskFound", W, "{resource} runs on {node}, but {cause}"),
-    Reason("DriftRepaired", W, "{resource} was repaired on {node}: {cause}"),
-    Reason("ForeignAddressRemoved", W, "{resource} was removed from {node}: {cause}"),
-    Reason("ForeignMount", C, "{resource} must not be mounted on {node}: {cause}"),
-    Reason("ForeignPrimary", W, "{resource} must not be Primary on {node}: {cause}"),
-    Reason("PartnerJoined", N, "{resource} on {node}: {cause}"),
-    Reason("PartnerDropped", W, "{resource} on {node}: {cause}"),
-    Reason("CopyOutdated", W, "{resource}: {cause}"),
-    Reason("FilesSetAside", W, "{resource}: {node} had files of its own, and keeps them in {cause}"),
-    Reason("ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}"),
-    Reason("DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}"),
-    Reason("CommitUnconfirmed", W, "{resource} on {node} shows commits that only it has: {cause}"),
-    Reason("CommitsGivenUp", C, "{group} goes on with the copy on {node}: {cause}"),
-    Reason("CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}"),
-    Reason("SlotsLost", W, "{resource} on {node} lost replication slots: {cause}"),
-    Reason("SlotsRecreated", W, "{resource} on {node} recreated physical replication slots: {cause}"),
-    Reason("ForeignStart", W, "{resource} ran on {node} without its group: {cause}"),
-    Reason("MountUsersKilled", W, "{resource} was unmounted by force on {node}: {cause}"),
-    Reason("CannotLetGo", W, "{resource} could not leave {node}: {cause}"),
-    Reason("NotFenceable", W, "{resource} runs where a fence on {node} does not reach: {cause}"),
-    Reason("OthersMayMount", W, "{resource} may be mounted on {node} behind hasys: {cause}"),
-    Reason("CommonStartFailed", C, "common start failed on {node}: {cause}"),
-    Reason("ConfigFileReplaced", W, "{resource}: {cause}"),
-    Reason("ConfigFileRefused", W, "{resource}: a new text is not used: {cause}"),
-    Reason("ServerLeftOut", W, "{resource} on {node} sends no new clients to a server: {cause}"),
-    Reason("ServerTakenIn", N, "{resource} on {node} sends clients to {cause} again"),
-    Reason("NameWritten", N, "{resource} on {node} leads clients there: {cause}"),
-    Reason("NameNotWritten", W, "{resource} on {node} does not lead clients there: {cause}"),
-    Reason("UndoFailed", W, "{resource}: its undo failed on {node}: {cause}"),
+    EventReason("ResourceStarted", N, "{resource} runs on {node}", timed=True),
+    EventReason("ResourceStopped", N, "{resource} stopped on {node}", timed=True),
+    EventReason("StopFailed", W, "{resource} did not stop by itself on {node}: {cause}"),
+    EventReason("ResourceFailed", W, "{resource} failed on {node}: {cause}", timed=True),
+    EventReason("ResourceRestarted", W, "{resource} was restarted on {node}: {cause}"),
+    EventReason("ResourceAdopted", N, "{resource} was found running on {node}"),
+    EventReason("RiskFound", W, "{resource} runs on {node}, but {cause}"),
+    EventReason("DriftRepaired", W, "{resource} was repaired on {node}: {cause}"),
+    EventReason("ForeignAddressRemoved", W, "{resource} was removed from {node}: {cause}"),
+    EventReason("ForeignMount", C, "{resource} must not be mounted on {node}: {cause}"),
+    EventReason("ForeignPrimary", W, "{resource} must not be Primary on {node}: {cause}"),
+    EventReason("PartnerJoined", N, "{resource} on {node}: {cause}"),
+    EventReason("PartnerDropped", W, "{resource} on {node}: {cause}"),
+    EventReason("CopyOutdated", W, "{resource}: {cause}"),
+    EventReason("FilesSetAside", W, "{resource}: {node} had files of its own, and keeps them in {cause}"),
+    EventReason("ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}"),
+    EventReason("DataQuarantined", W, "{resource} on {node} has quarantine entry {entry} in {path}: {cause}"),
+    EventReason("CommitUnconfirmed", W, "{resource} on {node} shows commits that only it has: {cause}"),
+    EventReason("CommitsGivenUp", C, "{group} goes on with the copy on {node}: {cause}"),
+    EventReason("CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}"),
+    EventReason("SlotsLost", W, "{resource} on {node} lost replication slots: {cause}"),
+    EventReason("SlotsRecreated", W, "{resource} on {node} recreated physical replication slots: {cause}"),
+    EventReason("ForeignStart", W, "{resource} ran on {node} without its group: {cause}"),
+    EventReason("MountUsersKilled", W, "{resource} was unmounted by force on {node}: {cause}"),
+    EventReason("CannotLetGo", W, "{resource} could not leave {node}: {cause}"),
+    EventReason("NotFenceable", W, "{resource} runs where a fence on {node} does not reach: {cause}"),
+    EventReason("OthersMayMount", W, "{resource} may be mounted on {node} behind hasys: {cause}"),
+    EventReason("CommonStartFailed", C, "common start failed on {node}: {cause}"),
+    EventReason("ConfigFileReplaced", W, "{resource}: {cause}"),
+    EventReason("ConfigFileRefused", W, "{resource}: a new text is not used: {cause}"),
+    EventReason("ServerLeftOut", W, "{resource} on {node} sends no new clients to a server: {cause}"),
+    EventReason("ServerTakenIn", N, "{resource} on {node} sends clients to {cause} again"),
+    EventReason("NameWritten", N, "{resource} on {node} leads clients there: {cause}"),
+    EventReason("NameNotWritten", W, "{resource} on {node} does not lead clients there: {cause}"),
+    EventReason("UndoFailed", W, "{resource}: its undo failed on {node}: {cause}"),
     # certificates: reported by each member of itself
-    Reason("CertificateEnds", W, "the certificate of {node} ends {cause}"),
-    Reason("CertificateRenewed", N, "the certificate of {node} was renewed, until {cause}"),
+    EventReason("CertificateEnds", W, "the certificate of {node} ends {cause}"),
+    EventReason("CertificateRenewed", N, "the certificate of {node} was renewed, until {cause}"),
     # monitors: reported by agents
-    Reason("DrillPassed", N, "{group} came up on {node} in a drill", timed=True),
-    Reason("DrillFailed", W, "{group} would not come up on {node}: {cause}"),
-    Reason("MonitorFailed", W, "monitor {resource} failed on {node}: {cause}"),
-    Reason("MonitorRecovered", N, "monitor {resource} is well again on {node}"),
-    Reason("MonitorRestart", W, "monitor {resource} restarts on {node}: {cause}"),
-    Reason("AddressTaken", C, "another machine answers for {resource} of {node}: {cause}"),
-    Reason("Fenced", W, "{group} was fenced on {node}: {cause}"),
+    EventReason("DrillPassed", N, "{group} came up on {node} in a drill", timed=True),
+    EventReason("DrillFailed", W, "{group} would not come up on {node}: {cause}"),
+    EventReason("MonitorFailed", W, "monitor {resource} failed on {node}: {cause}"),
+    EventReason("MonitorRecovered", N, "monitor {resource} is well again on {node}"),
+    EventReason("MonitorRestart", W, "monitor {resource} restarts on {node}: {cause}"),
+    EventReason("AddressTaken", C, "another machine answers for {resource} of {node}: {cause}"),
+    EventReason("Fenced", W, "{group} was fenced on {node}: {cause}"),
     # guards: told by the agent when it can
-    Reason("GuardFenced", W, "the guard of {node} took down {group}: {cause}"),
-    Reason("FileSystemStopped", W, "a disk of {group} stays mounted on {node}: {cause}"),
-    Reason("NodeFencedItself", W, "{node} fenced itself: {cause}"),
-    Reason("NodeWentDown", W, "{node} is back: {cause}"),
+    EventReason("GuardFenced", W, "the guard of {node} took down {group}: {cause}"),
+    EventReason("FileSystemStopped", W, "a disk of {group} stays mounted on {node}: {cause}"),
+    EventReason("NodeFencedItself", W, "{node} fenced itself: {cause}"),
+    EventReason("NodeWentDown", W, "{node} is back: {cause}"),
 )
-CATALOGUE: dict[str, Reason] = {row.name: row for row in _ROWS}
+CATALOG: dict[str, EventReason] = {row.name: row for row in _REASONS}
 """Reasons by name."""
 
-MAX_MESSAGE = 1024
+MAX_MESSAGE_CHARS = 1024
 """Longest event text, in characters: events are replicated."""
 
 
-def reason(name: str) -> Reason:
+def get_reason(name: str) -> EventReason:
     """The row of that name; KeyError names the catalogue."""
     try:
-        return CATALOGUE[name]
+        return CATALOG[name]
     except KeyError:
         raise KeyError(f"event reason {name!r} is not in hasys/model/events.py") from None
 
 
-def text(name: str, /, **parts: object) -> str:
+def format_message(name: str, /, **values: object) -> str:
     """The message of an event; missing parts raise KeyError, so a template and its use cannot drift apart."""
-    return reason(name).template.format(**parts)[:MAX_MESSAGE]
+    return get_reason(name).template.format(**values)[:MAX_MESSAGE_CHARS]

@@ -5,27 +5,27 @@ from __future__ import annotations
 import ipaddress
 import zlib
 
-MOST_SEATS = 50
+MAX_INSTANCES_PER_NODE = 50
 """Of one node: each takes up to 600 bytes of a keep-alive."""
-GREETING_PROTOCOL = 253
+MULTICAST_PROBE_PROTOCOL = 253
 """IP protocol of the packets by which the nodes of a farm test their multicast address (experimental, RFC 3692)."""
-_AT = "@"
+_SEPARATOR = "@"
 """No group that somebody names has it."""
 
 
-def seat(farm: str, node: str) -> str:
+def instance_name(farm: str, node: str) -> str:
     """The group that is this farm's part on the node."""
-    return f"{farm}{_AT}{node}"
+    return f"{farm}{_SEPARATOR}{node}"
 
 
-def is_seat(group: str) -> bool:
+def is_instance(group: str) -> bool:
     """Whether the leader made it for a farm."""
-    return _AT in group
+    return _SEPARATOR in group
 
 
 def farm_of(group: str) -> str:
     """The farm of a seat; any other group is its own."""
-    return group.partition(_AT)[0]
+    return group.partition(_SEPARATOR)[0]
 
 
 def multicast_mac(address: str) -> bytes:
@@ -39,4 +39,4 @@ def multicast_mac(address: str) -> bytes:
 
 def node_of(group: str) -> str:
     """The node of a seat; empty for any other group."""
-    return group.partition(_AT)[2]
+    return group.partition(_SEPARATOR)[2]

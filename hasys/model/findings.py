@@ -28,5 +28,5 @@ class Finding:
     """Of the group when it looks on the Active only; 0: it looks on every node, whoever is Active."""
     since: float | None = None
     """When this leader first saw it."""
-    patience: float = 0.0
+    grace_period: float = 0.0
     """Seconds that other nodes may take to find the same: what all have lost is nobody's fault."""

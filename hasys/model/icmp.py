@@ -16,11 +16,13 @@ def checksum(data: bytes) -> int:
     return ~total & 0xFFFF
 
 
-def echo_request(kind: int, ident: int, number: int, beside: int = 0) -> bytes:
-    """An echo request whose payload is the question's number. ``beside``: the sum of the words of a pseudo header, that
+def build_echo_request(icmp_type: int, identifier: int, sequence: int, pseudo_header_sum: int = 0) -> bytes:
+    """An echo request whose payload is the question's number. ``pseudo_header_sum``: the sum of the words of a pseudo header, that
     an ICMPv6 checksum covers too; through a socket for ICMPv6 that is the kernel's work."""
-    total = (kind << 8) + ident + 2 * (number & 0xFFFF) + (number >> 16 & 0xFFFF) + (number >> 32 & 0xFFFF)
-    total += (number >> 48) + beside
+    total = (
+        (icmp_type << 8) + identifier + 2 * (sequence & 0xFFFF) + (sequence >> 16 & 0xFFFF) + (sequence >> 32 & 0xFFFF)
+    )
+    total += (sequence >> 48) + pseudo_header_sum
     while total >> 16:
         total = (total & 0xFFFF) + (total >> 16)
-    return _ECHO.pack(kind, 0, ~total & 0xFFFF, ident, number & 0xFFFF, number)
+    return _ECHO.pack(icmp_type, 0, ~total & 0xFFFF, identifier, sequence & 0xFFFF, sequence)

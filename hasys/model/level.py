@@ -18,65 +18,65 @@ from hasys.model.errors import Refused
 
 LEVEL = 19
 """Of this code."""
-FIRST = 1
+BASE_LEVEL = 1
 """Of code that says none."""
 
-_KINDS = {
+_KIND_LEVELS = {
     "Fencing": 2, "ReplicatedVolume": 2, "PostgreSQL": 4, "Access": 7, "Manager": 7, "ReplicatedDirectory": 9,
     "ConfigFile": 9, "Share": 9, "LoadBalancer": 10, "DnsName": 15,
 }  # fmt: skip
-_OPERATIONS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
+_OPERATION_LEVELS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
 
 DEGRADED_RESOURCES = 19
 """A running resource can report that it is degraded."""
 DESTINATIONS = 18
 """A planned move records its destination in the group, and the replicas there are brought in sync before the stop."""
-CHECKED = 17
+CONFIG_FILE_CHECKS = 17
 """A text of settings may have a check."""
 DRILLS = 16
 """A group remembers how it was drilled last."""
-MOVES = 15
+SITE_SWITCHOVER = 15
 """Everything may go on at another site, and a group be stopped for a time."""
-ROUNDS = 14
+ASYNC_REPLICATION = 14
 """Copies of replicated directories at another site get everything in rounds."""
-HISTORIES = 13
+SITE_TAKEOVER = 13
 """A site may take over, and the log of another one end."""
-STICKY = 12
+FARM_STICKY_CHANGES = 12
 """A farm that is stopped may share its clients in another way."""
 SITES = 11
 """Members may stand at another site, and groups may come to a node by an operator's word alone."""
 FARMS = 10
 """Groups may be of mode Farm, and need others; grants and keep-alives name buckets."""
-PLANNED = 8
+SCHEDULED_OPERATIONS = 8
 """Operations may have a time: when they begin, or end."""
 PREFERENCES = 5
 """Monitors may watch a copy of a database, and prefer a node."""
-GROUP_MEMBERS = 2
+GROUP_SIZE_LIMIT = 2
 """The state machine bounds how many members a group has."""
 DISK_FAILED = 2
 """Keep-alives may say that the store of their node ended because of its disk."""
-STILL_HERE = 3
+GROUPS_IN_USE = 3
 """Keep-alives may say which groups still run or are mounted on their node."""
 PROBES = 3
 """Guards ask stores whether they hear them (:mod:`hasys.lease.probing`)."""
 
 
-def of_kind(kind: str) -> int:
+def kind_level(kind: str) -> int:
     """From which level on objects of this kind may be stored."""
-    return _KINDS.get(kind, FIRST)
+    return _KIND_LEVELS.get(kind, BASE_LEVEL)
 
 
-def of_operation(kind: str) -> int:
+def operation_level(operation_type: str) -> int:
     """From which level on operations of this type may be asked for."""
-    return _OPERATIONS.get(kind, FIRST)
+    return _OPERATION_LEVELS.get(operation_type, BASE_LEVEL)
 
 
-def common(levels: Iterable[int]) -> int:
+def common_level(levels: Iterable[int]) -> int:
     """The level of members that have these, 0 being what an older one says; of nobody: that of this code."""
-    return min((level or FIRST for level in levels), default=LEVEL)
+    return min((level or BASE_LEVEL for level in levels), default=LEVEL)
 
 
-def check(required: int) -> None:
+def check_supported(required: int) -> None:
     """Raises ``Refused`` where members understand more than this code: what it does not know comes after that in the
     log, so it may go no further."""
     if required > LEVEL:
@@ -86,9 +86,9 @@ def check(required: int) -> None:
         )
 
 
-def refusal(what: str, level: int) -> str:
+def unsupported_message(feature: str, level: int) -> str:
     """For people: why something is not accepted yet."""
     return (
-        f"{what} needs every member to run a version that knows it (level {level}): "
+        f"{feature} needs every member to run a version that knows it (level {level}): "
         "finish the upgrade first, see 'hasys docs upgrade'"
     )

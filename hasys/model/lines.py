@@ -18,7 +18,7 @@ def one_line(text: str) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
 
 
-class OneLine(logging.Formatter):
+class OneLineFormatter(logging.Formatter):
     """One line per record, whatever tracebacks and foreign texts contain."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -32,16 +32,16 @@ class OneLine(logging.Formatter):
         return " | ".join(one_line(part) for part in parts)
 
 
-_ABOUT: ContextVar[tuple[str, int]] = ContextVar("_ABOUT", default=("", 0))
+_LOG_CONTEXT: ContextVar[tuple[str, int]] = ContextVar("_ABOUT", default=("", 0))
 
 
-def about(group: str, epoch: int = 0) -> None:
+def set_log_context(group: str, epoch: int = 0) -> None:
     """What the records of this task, and of those that it starts from now on, are about; 0: no epoch is known."""
-    _ABOUT.set((group, epoch))
+    _LOG_CONTEXT.set((group, epoch))
 
 
 @dataclass(frozen=True, slots=True)
-class Speaker:
+class LogSource:
     """Whose log it is. Empty: not said."""
 
     role: str = ""
@@ -49,33 +49,35 @@ class Speaker:
     node: str = ""
 
 
-class JsonLine(logging.Formatter):
-    """One JSON object per record: see :func:`json_line`."""
+class JsonFormatter(logging.Formatter):
+    """One JSON object per record: see :func:`format_json_line`."""
 
-    def __init__(self, speaker: Speaker = Speaker()) -> None:
+    def __init__(self, source: LogSource = LogSource()) -> None:
         super().__init__()
-        self._speaker = speaker
+        self._source = source
 
     def format(self, record: logging.LogRecord) -> str:
         trace = self.formatException(record.exc_info) if record.exc_info else ""
-        return json_line(record.created, record.levelname, record.name, record.getMessage(), trace, self._speaker)
+        return format_json_line(record.created, record.levelname, record.name, record.getMessage(), trace, self._source)
 
 
-def json_line(at: float, level: str, part: str, message: str, trace: str = "", speaker: Speaker = Speaker()) -> str:
-    """``time`` (RFC 3339 UTC), ``level``, ``role``, ``node``, ``group``, ``epoch`` as far as they are known, ``part``,
-    ``message``, a fault's ``trace``. ``at``: seconds of the wall clock. ASCII: no text of others moves a cursor."""
-    time = datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    group, epoch = _ABOUT.get()
-    known = {"role": speaker.role, "node": speaker.node, "group": group, "epoch": epoch}
-    told = {name: value for name, value in known.items() if value}
-    shown = {"time": time, "level": level, **told, "part": part, "message": message}
-    return json.dumps({**shown, "trace": trace} if trace else shown)
+def format_json_line(
+    timestamp: float, level: str, component: str, message: str, trace: str = "", source: LogSource = LogSource()
+) -> str:
+    """``time`` (RFC 3339 UTC), ``level``, ``role``, ``node``, ``group``, ``epoch`` as far as they are known, ``component``,
+    ``message``, a fault's ``trace``. ``timestamp``: seconds of the wall clock. ASCII: no text of others moves a cursor."""
+    time = datetime.fromtimestamp(timestamp, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    group, epoch = _LOG_CONTEXT.get()
+    context = {"role": source.role, "node": source.node, "group": group, "epoch": epoch}
+    present = {name: value for name, value in context.items() if value}
+    entry = {"time": time, "level": level, **present, "part": component, "message": message}
+    return json.dumps({**entry, "trace": trace} if trace else entry)
 
 
-def log_to_stderr(form: str = "text", role: str = "", node: str = "") -> None:
+def log_to_stderr(log_format: str = "text", role: str = "", node: str = "") -> None:
     """Send this process's log to standard error: time, level, part, text; as ``json`` one object per line.
     ``HASYS_LOG`` names the least level."""
     handler = logging.StreamHandler(sys.stderr)
-    text = OneLine("%(asctime)s %(levelname)s %(name)s: %(message)s")
-    handler.setFormatter(JsonLine(Speaker(role, node)) if form == "json" else text)
+    text_formatter = OneLineFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s")
+    handler.setFormatter(JsonFormatter(LogSource(role, node)) if log_format == "json" else text_formatter)
     logging.basicConfig(level=os.environ.get("HASYS_LOG", "INFO"), handlers=[handler])

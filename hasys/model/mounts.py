@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-TABLE = "/proc/self/mountinfo"
+MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The table of the mount namespace that a process lives in."""
-STOPPED = frozenset({"emergency_ro", "shutdown"})
+SHUTDOWN_OPTIONS = frozenset({"emergency_ro", "shutdown"})
 """Words of a file system that the kernel stopped after an error, or that was shut down: it still says ``rw``."""
 
 
@@ -31,44 +31,50 @@ class Mount:
     """The folder of the file system that is seen at ``point``."""
     options: tuple[str, ...] = field(default=(), compare=False)
     """Of the file system: the same for each of its mounts."""
-    groups: frozenset[str] = field(default=frozenset(), compare=False)
+    peer_groups: frozenset[str] = field(default=frozenset(), compare=False)
     """What is mounted on others of these peer groups is seen here, too."""
 
 
-def parse(text: str) -> tuple[Mount, ...]:
+def parse_mountinfo(text: str) -> tuple[Mount, ...]:
     """The mounts in the order in which they were made; lines of another form are left out."""
-    found = []
+    mounts = []
     for line in text.splitlines():
-        own, dash, super_block = line.partition(" - ")
-        fields, below = own.split(" "), super_block.split(" ")
-        if dash and len(fields) >= 6 and len(below) >= 3 and fields[0].isdecimal() and fields[1].isdecimal():
-            options = tuple(below[2].split(","))
-            writable = "ro" not in fields[5].split(",") and "ro" not in options and not STOPPED & set(options)
-            found.append(
+        mount_part, separator, super_block = line.partition(" - ")
+        fields, super_fields = mount_part.split(" "), super_block.split(" ")
+        if (
+            separator
+            and len(fields) >= 6
+            and len(super_fields) >= 3
+            and fields[0].isdecimal()
+            and fields[1].isdecimal()
+        ):
+            options = tuple(super_fields[2].split(","))
+            writable = "ro" not in fields[5].split(",") and "ro" not in options and not SHUTDOWN_OPTIONS & set(options)
+            mounts.append(
                 Mount(
-                    fields[2], _plain(fields[4]), _plain(below[1]), writable,
-                    int(fields[0]), int(fields[1]), below[0], _plain(fields[3]), options,
+                    fields[2], _unescape(fields[4]), _unescape(super_fields[1]), writable,
+                    int(fields[0]), int(fields[1]), super_fields[0], _unescape(fields[3]), options,
                     frozenset(f.partition(":")[2] for f in fields[6:] if f.startswith(("shared:", "master:"))),
                 )
             )  # fmt: skip
-    return tuple(found)
+    return tuple(mounts)
 
 
-def at(mounts: Iterable[Mount], point: str) -> Mount | None:
+def mount_at(mounts: Iterable[Mount], point: str) -> Mount | None:
     """What is seen at a mount point: the last one mounted there."""
     return next((m for m in reversed(tuple(mounts)) if m.point == point), None)
 
 
-def below(mounts: Iterable[Mount], point: str) -> tuple[Mount, ...]:
+def mounts_under(mounts: Iterable[Mount], point: str) -> tuple[Mount, ...]:
     """The mounts at and below a point, in the order in which they can be unmounted."""
     return tuple(m for m in reversed(tuple(mounts)) if f"{m.point}/".startswith(f"{point}/"))
 
 
-def is_of(mount: Mount, device: str, number: str) -> bool:
-    """Does the mount show the file system of this device? ``number``: its ``major:minor``, empty when it is gone."""
-    return mount.device == number if number else mount.source == device
+def is_mount_of(mount: Mount, device: str, device_number: str) -> bool:
+    """Does the mount show the file system of this device? ``device_number``: its ``major:minor``, empty when it is gone."""
+    return mount.device == device_number if device_number else mount.source == device
 
 
-def _plain(text: str) -> str:
+def _unescape(text: str) -> str:
     """Spaces and the like are written in octal."""
-    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), text)
+    return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), text)

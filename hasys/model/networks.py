@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
 
-class Fault(IntEnum):
+class FaultLevel(IntEnum):
     """How bad it is: a node with a smaller fault serves better."""
 
     UNSTEADY = 1
@@ -19,12 +19,12 @@ class Fault(IntEnum):
     """No interface, set down, or no carrier."""
 
 
-SEVERE = Fault.SILENT
+SEVERE_LEVEL = FaultLevel.SILENT
 """From here on nobody is served."""
 
 
-def is_of_link(interface: str, text: str) -> bool:
-    """Does the stored text of a trouble tell of :attr:`Fault.LINK`?"""
+def is_link_fault(interface: str, text: str) -> bool:
+    """Does the stored text of a trouble tell of :attr:`FaultLevel.LINK`?"""
     return text.startswith(f"interface {interface} ")
 
 
@@ -38,19 +38,19 @@ class LostNetworks(StrEnum):
     NEVER = "Never"
 
 
-BY_UDP = "UDP port {port}"
-LARGE = "with large packets"
+UDP_PORT_SUFFIX = "UDP port {port}"
+LARGE_PACKETS_SUFFIX = "with large packets"
 """What does not arrive at an address that is reached otherwise; written behind it."""
-ONLY_SMALL = f"any address {LARGE}"
+LARGE_PACKETS_LOST = f"any address {LARGE_PACKETS_SUFFIX}"
 """In the place of an address: what the leader has to say is often large."""
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class InterfaceFault:
     """One interface that is not as it should be, as its node sees it."""
 
     interface: str
-    fault: Fault
+    fault: FaultLevel
     text: str
     """For people, with the interface's name and without running figures: it is stored."""
     unheard: tuple[str, ...] = ()

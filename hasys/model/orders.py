@@ -43,7 +43,7 @@ class Operation:
     role: str = ""
     accept_loss: bool = False
     """FAILOVER: also to a copy of a database that may lack confirmed commits."""
-    accept_mixture: bool = False
+    accept_inconsistent: bool = False
     """FAILOVER: also to a copy of directories whose files are old and new ones mixed."""
     actor: str = "admin"
     record: OperationRecord = field(default_factory=OperationRecord)
@@ -53,7 +53,7 @@ class Operation:
     """RUN, RESTART_PROCESS: what is done, in one line."""
     timeout: float = 0.0
     """RUN, FENCE: seconds that it may take."""
-    by: str = ""
+    executor: str = ""
     """FENCE: the node whose agent does it."""
     outcome: str = ""
     """RUN, RESTART_PROCESS, FENCE: how it ended, as its node reported; empty until then."""
@@ -70,5 +70,5 @@ class Operation:
     @property
     def cause(self) -> str:
         """For history: who asked for what, and why."""
-        said = f": {self.reason}" if self.reason else ""
-        return f"{self.type.value.lower()} by {self.actor}{said}"
+        suffix = f": {self.reason}" if self.reason else ""
+        return f"{self.type.value.lower()} by {self.actor}{suffix}"

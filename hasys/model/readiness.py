@@ -10,13 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-NOT_YET = 75
+NOT_READY_STATUS = 75
 """The exit status by which any command can say it: EX_TEMPFAIL of sysexits.h, "try again later"."""
-_REJECTING = 1
+_PG_REJECTING_STATUS = 1
 """The exit status of pg_isready for a server that answers and takes no connections yet."""
-_LAST_COMMAND = re.compile(r"&&|\|\||[;|\n]")
+_COMMAND_SEPARATOR = re.compile(r"&&|\|\||[;|\n]")
 _PG_ISREADY = re.compile(r"(^|[\s/])pg_isready(\s|$)")
-_WORDS = re.compile(
+_NOT_READY_OUTPUT = re.compile(
     r"\b(starting( up)?|recovering|activating)\W*$"  # supervisorctl, systemctl is-active, docker, and many a script
     r"|the database system is (in recovery mode|shutting down|not (yet )?accepting connections)|rejecting connections"
     r"|LOADING Redis|ORA-01033"
@@ -29,11 +29,13 @@ _WORDS = re.compile(
 libvirt, Docker or systemd, while that is started anew, knows nothing of what runs."""
 
 
-def not_yet(command: Sequence[str], code: int | None, said: str) -> bool:
-    """Will the service serve again by itself? ``code``: exit status; None: the command did not end in time."""
-    if not code or code < 0:
+def is_not_ready(command: Sequence[str], exit_status: int | None, output: str) -> bool:
+    """Will the service serve again by itself? ``exit_status``: exit status; None: the command did not end in time."""
+    if not exit_status or exit_status < 0:
         return False
-    if code == NOT_YET or _WORDS.search(said):
+    if exit_status == NOT_READY_STATUS or _NOT_READY_OUTPUT.search(output):
         return True
-    last = _LAST_COMMAND.split(" ".join(command).strip())[-1]  # of a shell's line: the one whose status it returns
-    return code == _REJECTING and _PG_ISREADY.search(last) is not None
+    last_command = _COMMAND_SEPARATOR.split(" ".join(command).strip())[
+        -1
+    ]  # of a shell's line: the one whose status it returns
+    return exit_status == _PG_REJECTING_STATUS and _PG_ISREADY.search(last_command) is not None

@@ -10,17 +10,17 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from zlib import crc32
 
-from hasys.model.copies import Copies
+from hasys.model.copies import ReplicaRecord
 from hasys.model.copyset import CopySet
 
-JUMP = 1_000_000_000
+RECOVERY_JUMP = 1_000_000_000
 """A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""
 
 
-def boot_mark(boot: str) -> int:
+def boot_hash(boot_id: str) -> int:
     """A short number for the start of the machine, from the boot id of its guard: the same when only the guard was
     started anew, and all goes on. 0: none is known."""
-    return crc32(boot.partition(".")[0].encode()) or 1 if boot else 0
+    return crc32(boot_id.partition(".")[0].encode()) or 1 if boot_id else 0
 
 
 class NodeState(StrEnum):
@@ -61,7 +61,7 @@ class Reboot:
 
 Holder = tuple[str, int]
 """A node and the epoch at which it had a group."""
-NOBODY: Holder = ("", 0)
+NO_HOLDER: Holder = ("", 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,21 +88,21 @@ class Assignment:
     """An operator stopped it, as ``cause`` says: nobody has it until somebody starts it."""
 
     @property
-    def before(self) -> tuple[Holder, ...]:
+    def previous_holders(self) -> tuple[Holder, ...]:
         """All who had it before, newest first, and are not proven to be out."""
         return ((self.previous_node, self.previous_epoch), *self.earlier) if self.previous_node else ()
 
-    def moved(self, node: str, cause: str, *, operation: str = "", revoke: bool) -> Assignment:
+    def move_to(self, node: str, cause: str, *, operation: str = "", revoke: bool) -> Assignment:
         """The next epoch, on ``node`` (empty: nobody); the present holder becomes the previous one.
 
         With ``revoke`` the previous holder gets no more grants for it; without, it may stop in order first. Who had it
         earlier and is not proven to be out stays recorded, as long as it is another node.
         """
         assert node != self.node or revoke, "a move to the same node has nobody to wait for"
-        before = [(n, epoch) for n, epoch in self.before if n not in (node, self.node)]
+        holders = [(n, epoch) for n, epoch in self.previous_holders if n not in (node, self.node)]
         if self.node:
-            before.insert(0, (self.node, self.epoch))
-        previous, *earlier = before or [NOBODY]
+            holders.insert(0, (self.node, self.epoch))
+        previous, *earlier = holders or [NO_HOLDER]
         return Assignment(
             node=node,
             epoch=self.epoch + 1,
@@ -111,35 +111,37 @@ class Assignment:
             revoked=revoke or not self.node,
             cause=cause,
             operation=operation,
-            last_node="" if node else self.last,
+            last_node="" if node else self.latest_node,
             earlier=tuple(earlier),
         )
 
     @property
-    def last(self) -> str:
+    def latest_node(self) -> str:
         """The node that has the group, or had it last; empty: it never ran."""
         return self.node or self.last_node
 
-    def adopted(self, node: str, oath: int, cause: str) -> Assignment:
+    def adopt_override(self, node: str, override_epoch: int, cause: str) -> Assignment:
         """The node that holds the group by an operator's oath keeps it, at an epoch above the oath's."""
-        moved = self.moved(node, cause, revoke=True)
-        return replace(moved, epoch=max(moved.epoch, oath + 1))
+        moved = self.move_to(node, cause, revoke=True)
+        return replace(moved, epoch=max(moved.epoch, override_epoch + 1))
 
-    def turned_back(self, cause: str) -> Assignment:
+    def turn_back(self, cause: str) -> Assignment:
         """The previous holder, which could not let go, goes on: nobody else had it since."""
-        moved = self.moved(self.previous_node, cause, revoke=True)
+        moved = self.move_to(self.previous_node, cause, revoke=True)
         return replace(moved, carried=self.previous_epoch)
 
-    def let_go(self, may_hold: Set[str]) -> Assignment:
+    def drop_released(self, may_hold: Set[str]) -> Assignment:
         """Without those who had it before and are proven to be out: all but ``may_hold``. When the previous holder
         goes, the newest that is left takes its place, and has nothing to stop in order any more."""
-        previous, *earlier = [(n, e) for n, e in self.before if n != self.node and n in may_hold] or [NOBODY]
-        stays = previous in (NOBODY, (self.previous_node, self.previous_epoch))
+        previous, *earlier = [(n, e) for n, e in self.previous_holders if n != self.node and n in may_hold] or [
+            NO_HOLDER
+        ]
+        unchanged = previous in (NO_HOLDER, (self.previous_node, self.previous_epoch))
         return replace(
             self,
             previous_node=previous[0],
             previous_epoch=previous[1],
-            revoked=self.revoked or not stays,
+            revoked=self.revoked or not unchanged,
             earlier=tuple(earlier),
         )
 
@@ -147,7 +149,7 @@ class Assignment:
         """The previous holder gets no more grants."""
         return replace(self, revoked=True)
 
-    def again(self, cause: str, *, step: str = "", operation: str = "") -> Assignment:
+    def retry(self, cause: str, *, step: str = "", operation: str = "") -> Assignment:
         """The same node tries again what failed, at the same epoch."""
         return replace(self, attempt=self.attempt + 1, retry_step=step, cause=cause, operation=operation)
 
@@ -216,7 +218,7 @@ class GroupRecord:
     """Epochs of the failovers that count for the group's limit."""
     alone: str = ""
     """Why the loss of its node would not be survived, as the alert told; empty: it would, or nothing was told."""
-    copies: Mapping[str, Copies] = field(default_factory=dict)
+    copies: Mapping[str, ReplicaRecord] = field(default_factory=dict)
     """Resource -> which copies of its data may take over."""
     directories: CopySet = field(default_factory=CopySet)
     """Which copies of its replicated directories have everything."""
@@ -233,15 +235,17 @@ class GroupRecord:
     destination_until: int = 0
     """When the destination expires, in seconds since 1970."""
 
-    def outdated(self, node: str, forgotten: Collection[str] = ()) -> str:
+    def outdated_reason(self, node: str, ignored: Collection[str] = ()) -> str:
         """Why the data on this node may lack something that was confirmed; empty: they have everything."""
-        known = ((name, copies) for name, copies in self.copies.items() if name not in forgotten)
-        return "; ".join(f"{name}: {_whole(copies)}" for name, copies in known if not copies.may_serve(node))
+        records = ((name, record) for name, record in self.copies.items() if name not in ignored)
+        return "; ".join(
+            f"{name}: {_describe_in_sync(record)}" for name, record in records if not record.can_serve(node)
+        )
 
 
-def _whole(copies: Copies) -> str:
-    known = " and ".join(filter(None, (copies.primary, copies.partner)))
-    return f"only the copy on {known} has everything" if known else "which copy has everything is not in the backup"
+def _describe_in_sync(record: ReplicaRecord) -> str:
+    nodes = " and ".join(filter(None, (record.primary, record.partner)))
+    return f"only the copy on {nodes} has everything" if nodes else "which copy has everything is not in the backup"
 
 
 class OperationState(StrEnum):
@@ -266,7 +270,7 @@ class OperationRecord:
     """Seconds that it took until its end."""
 
     @property
-    def running(self) -> bool:
+    def is_running(self) -> bool:
         """Begun; False: pending."""
         return self.state is OperationState.RUNNING
 

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-PORT = 7414
+PROMETHEUS_PORT = 7414
 """Of the page for Prometheus."""
-LEAST, MOST = 1.0, 3600.0
+MIN_PUSH_SECONDS, MAX_PUSH_SECONDS = 1.0, 3600.0
 """Seconds between two pushes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Telemetry:
+class TelemetryConfig:
     """At least one of the page and the endpoint is set."""
 
     address: str = ""
@@ -30,31 +30,40 @@ class Telemetry:
     """What is pushed."""
 
 
-Refuse = Callable[[str, str], Any]
+RaiseInvalid = Callable[[str, str], Any]
 """Field and why; raises."""
 
 
-def read(raw: Mapping[str, Any], refuse: Refuse, seconds: Callable[[Mapping[str, Any]], float], own: str) -> Telemetry:
-    """The checked content of ``telemetry``. ``seconds`` reads ``otlp.interval``; ``own``: the node's first address."""
-    parts = {}
+def parse_telemetry(
+    raw: Mapping[str, Any],
+    refuse: RaiseInvalid,
+    parse_interval: Callable[[Mapping[str, Any]], float],
+    default_address: str,
+) -> TelemetryConfig:
+    """The checked content of ``telemetry``. ``parse_interval`` reads ``otlp.interval``; ``default_address``: the node's first address."""
+    sections = {}
     for name in ("prometheus", "otlp"):
         value = raw.get(name)
         if name in raw and value is not None and not isinstance(value, dict):
             refuse(f"telemetry.{name}", "expected a mapping")
         if name in raw:
-            parts[name] = value or {}
-    if not parts:
+            sections[name] = value or {}
+    if not sections:
         refuse("telemetry", "set prometheus, otlp or both, or leave it out")
-    page, otlp = parts.get("prometheus"), parts.get("otlp")
-    return Telemetry(
-        **(place("telemetry.prometheus", page, refuse, own, PORT) if page is not None else {}),
-        **(_otlp(otlp, refuse, seconds) if otlp is not None else {}),
+    prometheus, otlp = sections.get("prometheus"), sections.get("otlp")
+    return TelemetryConfig(
+        **(
+            parse_listener("telemetry.prometheus", prometheus, refuse, default_address, PROMETHEUS_PORT)
+            if prometheus is not None
+            else {}
+        ),
+        **(_parse_otlp(otlp, refuse, parse_interval) if otlp is not None else {}),
     )
 
 
-def place(field: str, raw: Mapping[str, Any], refuse: Refuse, address: str, port: int) -> dict[str, Any]:
+def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, address: str, port: int) -> dict[str, Any]:
     """``address`` and ``port`` of a page, with these defaults."""
-    _known(field, raw, ("address", "port"), refuse)
+    _check_known_fields(field, raw, ("address", "port"), refuse)
     address, port = raw.get("address", address), raw.get("port", port)
     try:
         if "address" in raw:
@@ -66,8 +75,10 @@ def place(field: str, raw: Mapping[str, Any], refuse: Refuse, address: str, port
     return {"address": str(address), "port": port}
 
 
-def _otlp(raw: Mapping[str, Any], refuse: Refuse, seconds: Callable[[Mapping[str, Any]], float]) -> dict[str, Any]:
-    _known("telemetry.otlp", raw, ("endpoint", "interval", "metrics", "traces"), refuse)
+def _parse_otlp(
+    raw: Mapping[str, Any], refuse: RaiseInvalid, parse_interval: Callable[[Mapping[str, Any]], float]
+) -> dict[str, Any]:
+    _check_known_fields("telemetry.otlp", raw, ("endpoint", "interval", "metrics", "traces"), refuse)
     endpoint = raw.get("endpoint")
     try:
         parts = urlsplit(endpoint) if isinstance(endpoint, str) else None
@@ -76,19 +87,19 @@ def _otlp(raw: Mapping[str, Any], refuse: Refuse, seconds: Callable[[Mapping[str
         complete = None
     if not complete:
         refuse("telemetry.otlp.endpoint", f"{endpoint!r}: write it like http://10.0.0.9:4317, or https://")
-    interval = seconds(raw)
-    if not LEAST <= interval <= MOST:
-        refuse("telemetry.otlp.interval", f"use {LEAST:g}s to {MOST:g}s")
+    interval = parse_interval(raw)
+    if not MIN_PUSH_SECONDS <= interval <= MAX_PUSH_SECONDS:
+        refuse("telemetry.otlp.interval", f"use {MIN_PUSH_SECONDS:g}s to {MAX_PUSH_SECONDS:g}s")
     for name in ("metrics", "traces"):
         if not isinstance(raw.get(name, True), bool):
             refuse(f"telemetry.otlp.{name}", f"{raw[name]!r}: use true or false")
-    kinds = {name: raw.get(name, True) for name in ("metrics", "traces")}
-    if not any(kinds.values()):
+    signals = {name: raw.get(name, True) for name in ("metrics", "traces")}
+    if not any(signals.values()):
         refuse("telemetry.otlp", "neither metrics nor traces: leave it out")
-    return {"endpoint": endpoint, "interval": interval, **kinds}
+    return {"endpoint": endpoint, "interval": interval, **signals}
 
 
-def _known(field: str, raw: Mapping[str, Any], known: tuple[str, ...], refuse: Refuse) -> None:
+def _check_known_fields(field: str, raw: Mapping[str, Any], known: tuple[str, ...], refuse: RaiseInvalid) -> None:
     for key in raw:
         if key not in known:
             refuse(f"{field}.{key}", f"unknown field; known are {', '.join(known)}")

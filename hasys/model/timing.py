@@ -14,7 +14,7 @@ RHO = 0.01
 """Largest assumed rate error of a monotonic clock (1 %)."""
 
 
-class TimingRefused(ValueError):
+class InvalidTiming(ValueError):
     """The timings contradict each other; the message carries both numbers and says which to change."""
 
 
@@ -46,14 +46,14 @@ class Timing:
     """How long the guard keeps the lease without an agent before it fences."""
 
     def check(self) -> Timing:
-        """Return self, or raise :class:`TimingRefused` naming the first inequality that does not hold."""
+        """Return self, or raise :class:`InvalidTiming` naming the first inequality that does not hold."""
         for f in fields(self):
             if not getattr(self, f.name) > 0:
-                raise TimingRefused(f"timing.{f.name} is {show(getattr(self, f.name))}: must be more than 0")
-        _below("3 x heartbeat", 3 * self.heartbeat, "leader_fallback", self.leader_fallback)
-        _below("leader_fallback", self.leader_fallback, "election_min", self.election_min)
-        _below("election_min", self.election_min, "election_max", self.election_max)
-        _below(
+                raise InvalidTiming(f"timing.{f.name} is {format_seconds(getattr(self, f.name))}: must be more than 0")
+        _check_below("3 x heartbeat", 3 * self.heartbeat, "leader_fallback", self.leader_fallback)
+        _check_below("leader_fallback", self.leader_fallback, "election_min", self.election_min)
+        _check_below("election_min", self.election_min, "election_max", self.election_max)
+        _check_below(
             "heartbeat + keepalive + election_max + 2 x (rtt + fsync) + one retry (keepalive / 2)",
             self.leader_change,
             "ttl - fence_budget",
@@ -61,14 +61,14 @@ class Timing:
         )
         return self
 
-    def admit(self) -> Timing:
+    def check_new(self) -> Timing:
         """:meth:`check`, and what is asked of timings when they are chosen. What a version that asked less has stored
         goes on, and costs a keep-alive period now and then."""
         self.check()
-        _below("2 x keepalive", 2 * self.keepalive, "leader_fallback", self.leader_fallback)
+        _check_below("2 x keepalive", 2 * self.keepalive, "leader_fallback", self.leader_fallback)
         return self
 
-    def patient(self, ttl_max: float) -> Timing:
+    def relaxed_for(self, ttl_max: float) -> Timing:
         """By which guards are judged while some may still keep the periods of a longer TTL of up to ``ttl_max``.
 
         A guard learns of other periods by the answer to its next keep-alive; nobody may take it for lost before. What
@@ -76,12 +76,12 @@ class Timing:
         """
         if ttl_max <= self.ttl:
             return self
-        longest = ttl_max / 1.5
+        max_keepalive = ttl_max / 1.5
         return replace(
             self,
             ttl=ttl_max,
-            keepalive=max(self.keepalive, longest),
-            leader_fallback=max(self.leader_fallback, 2 * longest),
+            keepalive=max(self.keepalive, max_keepalive),
+            leader_fallback=max(self.leader_fallback, 2 * max_keepalive),
         )
 
     @property
@@ -95,12 +95,12 @@ class Timing:
         return self.keepalive / 2
 
     @property
-    def grant_over(self) -> float:
+    def grant_expiry(self) -> float:
         """After this long on another clock, a grant of ``ttl`` has ended on its holder's."""
-        return over(self.ttl)
+        return with_drift(self.ttl)
 
     @property
-    def suspicion(self) -> float:
+    def suspicion_timeout(self) -> float:
         """Silence of a guard after which its groups are assigned elsewhere: late enough to forgive a hiccup, early
         enough that the commit is done when the grant ends."""
         return self.ttl - 2 * (self.rtt + self.fsync) - self.heartbeat
@@ -111,10 +111,10 @@ class Timing:
 
         The grant ends (counted on the new side), then at most an election that began late, one push, one retry.
         """
-        return max(self.grant_over, self.leader_change) + self.retry + 2 * (self.rtt + self.fsync)
+        return max(self.grant_expiry, self.leader_change) + self.retry + 2 * (self.rtt + self.fsync)
 
 
-def over(ttl: float) -> float:
+def with_drift(ttl: float) -> float:
     """Time that must pass on one clock until a duration ``ttl`` has passed on any other: ttl (1 + rho) / (1 - rho).
 
     TTL (1 + 2 rho) is 0.02 % too short when both clocks are at their limits: docs/decisions/0002.
@@ -122,7 +122,7 @@ def over(ttl: float) -> float:
     return ttl * (1 + RHO) / (1 - RHO)
 
 
-def show(seconds: float) -> str:
+def format_seconds(seconds: float) -> str:
     """A duration in manifest spelling: ``500ms``, ``1.5s``, ``10m``, ``1h``."""
     for size, unit in ((3600, "h"), (60, "m")):
         if seconds >= size and seconds % size == 0:
@@ -132,9 +132,11 @@ def show(seconds: float) -> str:
     return f"{seconds:.6g}s"
 
 
-def _below(left: str, a: float, right: str, b: float) -> None:
-    if not a < b:
-        raise TimingRefused(f"timing: {left} = {show(a)} must be below {right} = {show(b)}")
+def _check_below(low_name: str, low: float, high_name: str, high: float) -> None:
+    if not low < high:
+        raise InvalidTiming(
+            f"timing: {low_name} = {format_seconds(low)} must be below {high_name} = {format_seconds(high)}"
+        )
 
 
 PROFILES: dict[str, Timing] = {
@@ -143,10 +145,10 @@ PROFILES: dict[str, Timing] = {
     "fast": Timing(0.5, 0.04, 0.06, 0.13, 0.15, 0.24, 0.005, 0.01, 0.05),
     "wan": Timing(5.0, 0.4, 0.6, 1.4, 1.6, 2.6, 0.3, 0.1, 0.25),
 }
-"""Named settings; ``default`` unless chosen at init. Each passes :meth:`Timing.admit`. Whoever chooses one stores its
+"""Named settings; ``default`` unless chosen at init. Each passes :meth:`Timing.check_new`. Whoever chooses one stores its
 figures: a later version may mean others by the name."""
 
-BY_NAME: dict[str, Timing] = {
+LEGACY_PROFILES: dict[str, Timing] = {
     **PROFILES,
     "default": Timing(1.0, 0.115, 0.15, 0.35, 0.37, 0.49, 0.01, 0.02, 0.1),
 }
@@ -154,17 +156,17 @@ BY_NAME: dict[str, Timing] = {
 figures. Members of two versions must read the same there, so this never changes, whatever becomes of ``PROFILES``."""
 
 
-def figures(timing: Timing) -> dict[str, tuple[str, float]]:
+def timing_settings(timing: Timing) -> dict[str, tuple[str, float]]:
     """The spelling of each figure in manifests and node.yaml -> its name here, and its value."""
     names = [field.name for field in fields(timing)]
-    spelled = [first + "".join(word.capitalize() for word in rest) for first, *rest in (n.split("_") for n in names)]
-    return {key: (name, getattr(timing, name)) for key, name in zip(spelled, names, strict=True)}
+    keys = [first + "".join(word.capitalize() for word in rest) for first, *rest in (n.split("_") for n in names)]
+    return {key: (name, getattr(timing, name)) for key, name in zip(keys, names, strict=True)}
 
 
-def profile(name: str, own: Mapping[str, float], meaning: Mapping[str, Timing] = PROFILES) -> Timing:
-    """The checked timing of a profile with own figures laid over. Raises :class:`TimingRefused`."""
+def resolve_profile(name: str, overrides: Mapping[str, float], profiles: Mapping[str, Timing] = PROFILES) -> Timing:
+    """The checked timing of a profile with own figures laid over. Raises :class:`InvalidTiming`."""
     try:
-        base = meaning[name]
+        base = profiles[name]
     except KeyError:
-        raise TimingRefused(f"profile {name!r} is unknown: use one of {', '.join(meaning)}") from None
-    return replace(base, **own).check()
+        raise InvalidTiming(f"profile {name!r} is unknown: use one of {', '.join(profiles)}") from None
+    return replace(base, **overrides).check()

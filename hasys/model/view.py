@@ -12,7 +12,7 @@ from enum import StrEnum
 
 from hasys.model.copyset import Notes
 from hasys.model.findings import Finding, MonitorAction
-from hasys.model.networks import LostNetworks, Trouble
+from hasys.model.networks import InterfaceFault, LostNetworks
 from hasys.model.orders import Operation as Operation
 from hasys.model.orders import OperationType as OperationType
 from hasys.model.records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
@@ -27,7 +27,7 @@ class Role(StrEnum):
     OBSERVER = "Observer"
 
 
-WOULD_FAIL = "a move would fail: "
+MOVE_BLOCKED_MARKER = "a move would fail: "
 """In the message of a disk that runs: what follows keeps it where it is."""
 
 
@@ -55,7 +55,7 @@ class Fencing:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeSeen:
+class NodeObservation:
     """What this leader knows of a node: mostly by the last words of its guard."""
 
     heard: float | None = None
@@ -81,7 +81,7 @@ class NodeSeen:
     """Seats that clients are connected to though new ones go elsewhere."""
     open: Mapping[str, int] = field(default_factory=dict)
     """Seat -> the buckets that may be open there."""
-    networks: tuple[Trouble, ...] = ()
+    networks: tuple[InterfaceFault, ...] = ()
     """Its interfaces that are not well, by its own word."""
     networks_since: float | None = None
     """When this leader last heard another word about them."""
@@ -116,7 +116,7 @@ class Node:
     name: str
     role: Role = Role.VOTER
     record: NodeRecord = field(default_factory=NodeRecord)
-    seen: NodeSeen = field(default_factory=NodeSeen)
+    seen: NodeObservation = field(default_factory=NodeObservation)
     fencing: Fencing | None = None
     site: str = ""
     """Where it stands; empty: the first one."""
@@ -128,16 +128,16 @@ class Node:
         return self.role is not Role.WITNESS
 
     @property
-    def leaving(self) -> bool:
+    def is_leaving(self) -> bool:
         """Takes no groups, and gives away what it has."""
         return self.record.drained or bool(self.record.shutdown_boot_id)
 
-    def since(self, last: Node, now: float) -> Node:
+    def with_change_times(self, previous: Node, now: float) -> Node:
         """With the times since when it is as it is: what differs from the last picture began now."""
-        seen, before = self.seen, last.seen
-        same = (seen.connected, seen.needed) == (before.connected, before.needed)
-        state_since = before.state_since if self.record.state is last.record.state else now
-        seen = replace(seen, state_since=state_since, connected_since=before.connected_since if same else now)
+        seen, before = self.seen, previous.seen
+        unchanged = (seen.connected, seen.needed) == (before.connected, before.needed)
+        state_since = before.state_since if self.record.state is previous.record.state else now
+        seen = replace(seen, state_since=state_since, connected_since=before.connected_since if unchanged else now)
         return replace(self, seen=seen)
 
 
@@ -163,7 +163,7 @@ class Resource:
     epoch: int = 0
     state: ResourceState = ResourceState.UNKNOWN
     message: str = ""
-    vital: bool = True
+    essential: bool = True
     """False: its failure degrades the group and moves nothing (``onStartFailure: Continue``)."""
     version: int = 0
     """Log index of its last change, status included."""
@@ -179,7 +179,7 @@ class Resource:
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class FailoverLimit:
     """Anti ping-pong. Seconds."""
 
     failovers: int
@@ -189,37 +189,37 @@ class Limit:
 
 
 @dataclass(frozen=True, slots=True)
-class Copied:
+class DirectoryReplica:
     """What a node says of its copy of a group's directories."""
 
-    life: str = ""
+    incarnation: str = ""
     """Empty: it cannot be used."""
     notes: Notes | None = None
     """None: there is no copy yet."""
-    files: bool = False
+    has_files: bool = False
     """There is none, but there are files."""
-    writes: bool = False
+    is_writing: bool = False
     """The application writes to it."""
-    followed: frozenset[str] = frozenset()
+    remote_followers: frozenset[str] = frozenset()
     """Then: nodes at another site whose copies follow, and can have everything in a moment."""
     lagging: frozenset[str] = frozenset()
-    """Nodes of ``followed`` that are too far behind to catch up during an orderly stop."""
+    """Nodes of ``remote_followers`` that are too far behind to catch up during an orderly stop."""
 
 
 @dataclass(frozen=True, slots=True)
-class Replica:
+class DatabaseReplica:
     """A node's last report about its replica of a PostgreSQL database."""
 
     state: str = ""
     message: str = ""
 
 
-MOST_SPOKEN = 8
+MAX_FAULT_TIMES = 8
 """Times that are remembered of a node's monitors."""
 
 
 @dataclass(frozen=True, slots=True)
-class GroupSeen:
+class GroupObservation:
     """What only this leader knows of a group."""
 
     may_hold: frozenset[str] = frozenset()
@@ -239,9 +239,9 @@ class GroupSeen:
     """Epoch of a failover that counts for the limit -> when this leader first saw it; without one: it was before."""
     turned_away: Mapping[str, float] = field(default_factory=dict)
     """Of a farm: node that had clients and should have none -> when this leader first saw that."""
-    spoken_against: tuple[float, ...] = ()
+    fault_times: tuple[float, ...] = ()
     """Of a seat: when this leader saw monitors begin to speak against its node."""
-    well_since: float | None = None
+    healthy_since: float | None = None
     """And when they last ceased to; None: never under this leader, or they do."""
 
 
@@ -259,7 +259,7 @@ class Group:
     """Of a farm and its seats: seconds that the connections of a node have when it leaves."""
     needs: tuple[str, ...] = ()
     stop_timeout: float = 60.0
-    limit: Limit | None = None
+    limit: FailoverLimit | None = None
     failback: float | None = None
     """Seconds of quiet after which it goes back to a better node; None: it stays."""
     reboots: bool = False
@@ -280,12 +280,12 @@ class Group:
     """Names in ``record.copies`` whose resource is gone."""
     has_directories: bool = False
     """Some of its directories are replicated."""
-    copied: Mapping[str, Copied] = field(default_factory=dict)
+    copied: Mapping[str, DirectoryReplica] = field(default_factory=dict)
     """Node -> its copy of them; who has said nothing yet is missing."""
     first_copy: str = ""
     """The node whose files count when there is no copy anywhere."""
-    seen: GroupSeen = field(default_factory=GroupSeen)
-    replicas: Mapping[str, Mapping[str, Replica]] = field(default_factory=dict)
+    seen: GroupObservation = field(default_factory=GroupObservation)
+    replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
     """PostgreSQL resource -> node -> the replica there."""
 
     @property
@@ -293,30 +293,32 @@ class Group:
         """Whether the group has replicated data of any kind."""
         return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
 
-    def outdated(self, node: str) -> str:
+    def outdated_reason(self, node: str) -> str:
         """Why the data on this node may lack something that was confirmed; empty: they have everything."""
-        return self.record.outdated(node, self.forgotten)
+        return self.record.outdated_reason(node, self.forgotten)
 
-    def since(self, last: Group, now: float, version: int) -> Group:
+    def with_change_times(self, previous: Group, now: float, version: int) -> Group:
         """With what the last picture knew, and since when it is as recorded: what differs began now, at this index."""
-        seen, record, before = last.seen, self.record, last.record
+        seen, record, before = previous.seen, self.record, previous.record
         if record is not before:
             moved = record.assignment.epoch != before.assignment.epoch
-            again = record.assignment.attempt != before.assignment.attempt
-            known = {epoch: time for epoch, time in seen.failovers.items() if epoch in record.failovers}
+            retried = record.assignment.attempt != before.assignment.attempt
+            failover_times = {epoch: time for epoch, time in seen.failovers.items() if epoch in record.failovers}
             seen = replace(
                 seen,
                 epoch_since=now if moved else seen.epoch_since,
                 phase_since=seen.phase_since if record.phase is before.phase else now,
-                attempt_version=0 if moved else version if again else seen.attempt_version,
-                failovers=known | {epoch: now for epoch in record.failovers if epoch not in before.failovers},
+                attempt_version=0 if moved else version if retried else seen.attempt_version,
+                failovers=failover_times | {epoch: now for epoch in record.failovers if epoch not in before.failovers},
             )
             if record.shares != before.shares:
-                closed = {node: now for node in before.shares if before.shares[node]} | dict(seen.turned_away)
-                seen = replace(seen, turned_away={node: t for node, t in closed.items() if not record.shares.get(node)})
-        if self.owner and self.faulted is not last.faulted:
-            begun = (*seen.spoken_against[1 - MOST_SPOKEN :], now) if self.faulted else seen.spoken_against
-            seen = replace(seen, spoken_against=begun, well_since=None if self.faulted else now)
+                emptied = {node: now for node in before.shares if before.shares[node]} | dict(seen.turned_away)
+                seen = replace(
+                    seen, turned_away={node: t for node, t in emptied.items() if not record.shares.get(node)}
+                )
+        if self.owner and self.is_faulted is not previous.is_faulted:
+            fault_times = (*seen.fault_times[1 - MAX_FAULT_TIMES :], now) if self.is_faulted else seen.fault_times
+            seen = replace(seen, fault_times=fault_times, healthy_since=None if self.is_faulted else now)
         return replace(self, seen=seen)
 
     @property
@@ -328,58 +330,62 @@ class Group:
         return self.record.phase
 
     @property
-    def faulted(self) -> bool:
+    def is_faulted(self) -> bool:
         """Of a seat: monitors speak against its node."""
         return any(f.action in (MonitorAction.FAILOVER, MonitorAction.STOP) for f in self.findings)
 
     @property
-    def moving(self) -> bool:
+    def is_moving(self) -> bool:
         """A planned move is under way: the previous holder stops in order and has not let go."""
-        a = self.assignment
+        assignment = self.assignment
         return (
-            bool(a.previous_node)
-            and not a.revoked
-            and a.previous_node != a.node
-            and a.previous_node in self.seen.may_hold
+            bool(assignment.previous_node)
+            and not assignment.revoked
+            and assignment.previous_node != assignment.node
+            and assignment.previous_node in self.seen.may_hold
         )
 
     @property
-    def oath_holder(self) -> str:
+    def override_holder(self) -> str:
         """The node that holds it by an operator's oath and will be assigned to it once everybody was heard; until then
         the assignment is of the time before the oath. Empty: none."""
-        a = self.assignment
-        claims = {node: epoch for node, epoch in self.seen.claims.items() if not (node == a.node and a.epoch > epoch)}
-        node = min(claims, key=lambda n: (n != a.node, n), default="")
+        assignment = self.assignment
+        claims = {
+            node: epoch
+            for node, epoch in self.seen.claims.items()
+            if not (node == assignment.node and assignment.epoch > epoch)
+        }
+        node = min(claims, key=lambda n: (n != assignment.node, n), default="")
         return "" if self.candidate(node) is None or self.deleting else node
 
     @property
     def disk_in_use(self) -> str:
         """What keeps a disk of it in use on its node, whoever is killed: it cannot leave in order. Empty: nothing."""
-        found = (r.message.partition(WOULD_FAIL) for r in self.resources if self.current(r))
-        return "; ".join(what for _, said, what in found if said)
+        splits = (r.message.partition(MOVE_BLOCKED_MARKER) for r in self.resources if self.is_current(r))
+        return "; ".join(reason for _, marker, reason in splits if marker)
 
     def candidate(self, node: str) -> Candidate | None:
         return next((c for c in self.candidates if c.node == node), None)
 
-    def unfit(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
+    def monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
         """What monitors with this action have against the node now; empty: nothing."""
-        return "; ".join(f"monitor {f.monitor}: {f.message or 'failed'}" for f in self.against(node, action))
+        return "; ".join(f"monitor {f.monitor}: {f.message or 'failed'}" for f in self.findings_against(node, action))
 
-    def against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
+    def findings_against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
         """The findings with this action that count against the node now."""
-        a = self.assignment
-        epoch = a.epoch if node == a.node else 0
+        assignment = self.assignment
+        epoch = assignment.epoch if node == assignment.node else 0
         return [f for f in self.findings if f.node == node and f.action is action and f.epoch in (0, epoch)]
 
-    def current(self, resource: Resource) -> bool:
+    def is_current(self, resource: Resource) -> bool:
         """Does its last report speak of the present epoch, and a failure of the present attempt?"""
-        a = self.assignment
-        before = resource.state is ResourceState.FAILED and resource.version < self.seen.attempt_version
-        return resource.node == a.node and resource.epoch == a.epoch and not before
+        assignment = self.assignment
+        earlier_attempt = resource.state is ResourceState.FAILED and resource.version < self.seen.attempt_version
+        return resource.node == assignment.node and resource.epoch == assignment.epoch and not earlier_attempt
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class ClusterView:
     """Everything that :func:`hasys.placement.decide` looks at."""
 
     timing: Timing
@@ -389,7 +395,7 @@ class View:
     """No earlier leader granted anything after this."""
     now: float
     """The moment that it shows."""
-    wall: float = 0.0
+    wall_time: float = 0.0
     """The same by the leader's wall clock, in seconds since 1970: for what people asked for a time of day alone."""
     cold: bool = False
     """This leader never saw another one: the cluster is starting, absence proves little yet."""
@@ -403,13 +409,13 @@ class View:
     """Every member knows groups of mode Farm."""
     prepares_moves: bool = True
     """Every member knows the destination of a planned move."""
-    home: str = ""
+    primary_site: str = ""
     """The site to whose nodes groups go by themselves."""
     met_later_site: bool = False
     """Another site has declared a takeover although this one still leads. It is a rival, or it has yielded."""
-    elsewhere: tuple[str, ...] = ()
+    awaited_members: tuple[str, ...] = ()
     """Members of other sites that have to answer before groups may run, which could run there too."""
-    taking_over: bool = False
+    two_node_takeover: bool = False
     """Of two nodes the one that is left takes over by itself, without a leader: policies arbiter and alone-allowed."""
-    changing: frozenset[str] = frozenset()
+    changing_instances: frozenset[str] = frozenset()
     """Seats of farms where a change is about to end what runs: their clients go elsewhere first."""

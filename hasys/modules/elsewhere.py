@@ -6,46 +6,50 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import yaml
 
-_BORDER = "---\n"
+_DOCUMENT_SEPARATOR = "---\n"
 
 
-def spread(text: str, address: str, here: Sequence[str], elsewhere: Mapping[str, tuple[str, Sequence[str]]]) -> str:
-    """The manifest ``text``, in which a virtual IP with ``address`` gets only the nodes ``here``, and is followed by
+def add_site_addresses(
+    text: str, address: str, local_nodes: Sequence[str], remote_sites: Mapping[str, tuple[str, Sequence[str]]]
+) -> str:
+    """The manifest ``text``, in which a virtual IP with ``address`` gets only the nodes ``local_nodes``, and is followed by
     one for each other site: the address there, and its nodes."""
-    objects = text.split(_BORDER)
-    if any(_is_farm(one) for one in objects):  # each of its nodes has the address
+    documents = text.split(_DOCUMENT_SEPARATOR)
+    if any(_is_farm(document) for document in documents):  # each of its nodes has the address
         return text
-    parts = (_parts(one, address, here, elsewhere) for one in objects)
-    return _BORDER.join(part for found in parts for part in found)
+    expansions = (_expand_document(document, address, local_nodes, remote_sites) for document in documents)
+    return _DOCUMENT_SEPARATOR.join(part for expansion in expansions for part in expansion)
 
 
 def _is_farm(text: str) -> bool:
-    mode = _fields(_fields(yaml.compose(text, Loader=yaml.SafeLoader)).get("spec")).get("mode")
+    mode = _mapping_fields(_mapping_fields(yaml.compose(text, Loader=yaml.SafeLoader)).get("spec")).get("mode")
     return mode is not None and mode.value == "Farm"
 
 
-def _parts(
-    text: str, address: str, here: Sequence[str], elsewhere: Mapping[str, tuple[str, Sequence[str]]]
+def _expand_document(
+    text: str, address: str, local_nodes: Sequence[str], remote_sites: Mapping[str, tuple[str, Sequence[str]]]
 ) -> Iterator[str]:
-    fields = _fields(yaml.compose(text, Loader=yaml.SafeLoader))
+    fields = _mapping_fields(yaml.compose(text, Loader=yaml.SafeLoader))
     spec = fields.get("spec")
-    found = _fields(spec).get("address") if fields["kind"].value == "VirtualIP" else None
-    if not isinstance(spec, yaml.MappingNode) or found is None or found.value != address:
+    address_node = _mapping_fields(spec).get("address") if fields["kind"].value == "VirtualIP" else None
+    if not isinstance(spec, yaml.MappingNode) or address_node is None or address_node.value != address:
         yield text
         return
-    border = ", " if spec.flow_style else "\n" + " " * spec.start_mark.column
-    name = _fields(fields["metadata"])["name"]
-    yield _written(text, {found: f"{address}{border}nodes: [{', '.join(here)}]"})
-    for site, (other, nodes) in elsewhere.items():
-        yield _written(text, {name: f"{name.value}-{site}", found: f"{other}{border}nodes: [{', '.join(nodes)}]"})
+    separator = ", " if spec.flow_style else "\n" + " " * spec.start_mark.column
+    name = _mapping_fields(fields["metadata"])["name"]
+    yield _replace_nodes(text, {address_node: f"{address}{separator}nodes: [{', '.join(local_nodes)}]"})
+    for site, (site_address, nodes) in remote_sites.items():
+        yield _replace_nodes(
+            text, {name: f"{name.value}-{site}", address_node: f"{site_address}{separator}nodes: [{', '.join(nodes)}]"}
+        )
 
 
-def _fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
+def _mapping_fields(node: yaml.Node | None) -> dict[str, yaml.Node]:
     return {key.value: value for key, value in node.value} if isinstance(node, yaml.MappingNode) else {}
 
 
-def _written(text: str, new: Mapping[yaml.Node, str]) -> str:
+def _replace_nodes(text: str, replacements: Mapping[yaml.Node, str]) -> str:
     """With other values in these places."""
-    for node in sorted(new, key=lambda one: -one.start_mark.index):
-        text = text[: node.start_mark.index] + new[node] + text[node.end_mark.index :]
+    for node in sorted(replacements, key=lambda item: -item.start_mark.index):
+        text = text[: node.start_mark.index] + replacements[node] + text[node.end_mark.index :]
     return text

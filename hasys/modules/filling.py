@@ -14,145 +14,157 @@ from typing import Any, NoReturn
 
 import yaml
 
-from hasys.api.schema.hints import closest
+from hasys.api.schema.hints import suggest_name
 from hasys.model.errors import Refused
-from hasys.modules.module import BUILT_IN, OBJECTS, SCRIPTS, Module, holds
+from hasys.modules.module import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
 
-_PLACE = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
-_PLAIN = re.compile(rb"[^A-Za-z0-9:_.]|^\.")
+_PLACEHOLDER = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
+_NEEDS_ESCAPE = re.compile(rb"[^A-Za-z0-9:_.]|^\.")
 """What systemd.unit(5) writes in another way in a part of a unit's name."""
-_BORDER = re.compile(r"^---[ \t]*(?:#.*)?\n", re.MULTILINE)
+_DOCUMENT_SEPARATOR = re.compile(r"^---[ \t]*(?:#.*)?\n", re.MULTILINE)
 
 
-def manifest(module: Module, answers: Mapping[str, str], group: str, nodes: Sequence[str]) -> str:
+def render_manifest(module: Module, answers: Mapping[str, str], group: str, nodes: Sequence[str]) -> str:
     """The text that ``hasys apply`` takes. ``answers`` are whole and checked. Raises ``Refused``."""
-    values: dict[str, Any] = {one.name: one.read(answers[one.name]) for one in module.parameters if one.name in answers}
+    values: dict[str, Any] = {
+        parameter.name: parameter.parse(answers[parameter.name])
+        for parameter in module.parameters
+        if parameter.name in answers
+    }
     priorities = [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)]
-    made_from = {"name": module.name, "version": module.version, "answers": dict(answers)}
-    values |= {"group": group, "nodes": priorities, "here": nodes[0], "module": made_from}
-    return "---\n".join(_objects(module, values, answers))
+    origin = {"name": module.name, "version": module.version, "answers": dict(answers)}
+    values |= {"group": group, "nodes": priorities, "here": nodes[0], "module": origin}
+    return "---\n".join(_render_objects(module, values, answers))
 
 
-def said(text: str, answers: Mapping[str, str]) -> str:
+def substitute(text: str, values: Mapping[str, str]) -> str:
     """A text for people, or a word of a command, with the answers in it."""
-    return _PLACE.sub(lambda place: answers.get(place[1], place[0]), text)
+    return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
 
-def notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
+def render_notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
     """By language, what people should know when it runs."""
-    return {language: said(text, words(module, answers, group)) for language, text in module.notes.items()}
+    return {
+        language: substitute(text, display_values(module, answers, group)) for language, text in module.notes.items()
+    }
 
 
-def words(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
+def display_values(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
     """The answers as people use them: an address as clients type it."""
-    addresses = {one.name for one in module.parameters if one.type == "address"}
+    addresses = {parameter.name for parameter in module.parameters if parameter.type == "address"}
     return {"group": group} | {n: text.partition("/")[0] if n in addresses else text for n, text in answers.items()}
 
 
-def new_volume(answers: Mapping[str, str]) -> bool:
+def needs_new_volume(answers: Mapping[str, str]) -> bool:
     """Whether the data are to lie on a volume that is made for them: the device is a plain disk yet (parts/storage)."""
     return answers.get("data") == "volume" and not answers["device"].startswith("/dev/drbd")
 
 
-def escaped(text: str) -> str:
+def systemd_escape(text: str) -> str:
     """As ``systemd-escape`` writes it."""
-    return _PLAIN.sub(lambda found: b"-" if found[0] == b"/" else b"\\x%02x" % found[0][0], text.encode()).decode()
+    return _NEEDS_ESCAPE.sub(
+        lambda match: b"-" if match[0] == b"/" else b"\\x%02x" % match[0][0], text.encode()
+    ).decode()
 
 
-def _objects(module: Module, values: Mapping[str, Any], answers: Mapping[str, str]) -> Iterator[str]:
+def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[str, str]) -> Iterator[str]:
     line = 0
-    for text in _BORDER.split(module.files[OBJECTS]):
-        part = _Part(module, text, line, values)
+    for text in _DOCUMENT_SEPARATOR.split(module.files[OBJECTS_FILE]):
+        template = _ObjectTemplate(module, text, line, values)
         line += text.count("\n") + 1
-        node = part.node()
+        node = template.parse()
         if node is not None:
-            condition = part.take_out(node, "when")
-            if condition is None or holds(condition, answers):
-                part.fill(node)
-                yield part.text()
+            condition = template.remove_field(node, "when")
+            if condition is None or is_condition_met(condition, answers):
+                template.substitute_values(node)
+                yield template.render()
 
 
-class _Part:
+class _ObjectTemplate:
     """One object of the text, and what is to be put in its places."""
 
-    def __init__(self, module: Module, text: str, line: int, values: Mapping[str, Any]) -> None:
-        self._module, self._text, self._line, self._values = module, text, line, values
-        self._new: list[tuple[int, int, str]] = []
+    def __init__(self, module: Module, text: str, first_line: int, values: Mapping[str, Any]) -> None:
+        self._module, self._text, self._first_line, self._values = module, text, first_line, values
+        self._edits: list[tuple[int, int, str]] = []
 
-    def node(self) -> yaml.MappingNode | None:
+    def parse(self) -> yaml.MappingNode | None:
         """None: nothing but comments."""
         try:
             node = yaml.compose(self._text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as e:
             mark = e.problem_mark or e.context_mark
-            return self.refuse(mark.line if mark else 0, e.problem or "it is no YAML")
+            return self.fail(mark.line if mark else 0, e.problem or "it is no YAML")
         except (yaml.YAMLError, RecursionError) as e:
-            return self.refuse(0, str(e))
+            return self.fail(0, str(e))
         if node is not None and not isinstance(node, yaml.MappingNode):
-            self.refuse(node.start_mark.line, "an object is expected")
+            self.fail(node.start_mark.line, "an object is expected")
         return node
 
-    def text(self) -> str:
-        parts, at = [], 0
-        for start, end, new in sorted(self._new):
-            parts += [self._text[at:start], new]
-            at = end
-        return "".join([*parts, self._text[at:]])
+    def render(self) -> str:
+        parts, position = [], 0
+        for start, end, replacement in sorted(self._edits):
+            parts += [self._text[position:start], replacement]
+            position = end
+        return "".join([*parts, self._text[position:]])
 
-    def take_out(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
+    def remove_field(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
         """The value of a top field, which is none of the object's."""
         for key, value in node.value:
             if key.value == name:
                 if not isinstance(value, yaml.MappingNode) or node.flow_style:
-                    self.refuse(
+                    self.fail(
                         value.start_mark.line, f"{name}: write it on a line of its own: {name}: {{parameter: answer}}"
                     )
-                line = self._text.rfind("\n", 0, key.start_mark.index) + 1
-                self._new.append((line, self._text.find("\n", value.end_mark.index - 1) + 1 or len(self._text), ""))
-                found = {str(k.value): str(v.value) for k, v in value.value}
-                unknown = found.keys() - {one.name for one in self._module.parameters}
+                line_start = self._text.rfind("\n", 0, key.start_mark.index) + 1
+                self._edits.append(
+                    (line_start, self._text.find("\n", value.end_mark.index - 1) + 1 or len(self._text), "")
+                )
+                condition = {str(k.value): str(v.value) for k, v in value.value}
+                unknown = condition.keys() - {parameter.name for parameter in self._module.parameters}
                 if unknown:
-                    self.refuse(value.start_mark.line, f"{name}: there is no parameter {min(unknown)!r}")
-                return found
+                    self.fail(value.start_mark.line, f"{name}: there is no parameter {min(unknown)!r}")
+                return condition
         return None
 
-    def fill(self, node: yaml.Node) -> None:
+    def substitute_values(self, node: yaml.Node) -> None:
         if isinstance(node, yaml.ScalarNode):
-            if _PLACE.search(node.value):
-                block = "\n" if node.style in ("|", ">") else ""
-                self._new.append((node.start_mark.index, node.end_mark.index, _written(self._value(node)) + block))
+            if _PLACEHOLDER.search(node.value):
+                newline = "\n" if node.style in ("|", ">") else ""
+                self._edits.append(
+                    (node.start_mark.index, node.end_mark.index, _to_flow_yaml(self._scalar_value(node)) + newline)
+                )
             return
         for child in node.value:
-            for one in child if isinstance(child, tuple) else (child,):
-                self.fill(one)
+            for item in child if isinstance(child, tuple) else (child,):
+                self.substitute_values(item)
 
-    def _value(self, node: yaml.ScalarNode) -> object:
-        whole = _PLACE.fullmatch(node.value)
-        if whole:
-            value = self._known(node, whole[1])
+    def _scalar_value(self, node: yaml.ScalarNode) -> object:
+        full_match = _PLACEHOLDER.fullmatch(node.value)
+        if full_match:
+            value = self._resolve_placeholder(node, full_match[1])
             return str(value) if node.style in ("'", '"') else value
-        return _PLACE.sub(lambda place: str(self._known(node, place[1])), node.value)
+        return _PLACEHOLDER.sub(lambda match: str(self._resolve_placeholder(node, match[1])), node.value)
 
-    def _known(self, node: yaml.ScalarNode, name: str) -> object:
+    def _resolve_placeholder(self, node: yaml.ScalarNode, name: str) -> object:
         if name.startswith("file:"):
-            script = self._module.files.get(SCRIPTS + name.removeprefix("file:"))
+            script = self._module.files.get(SCRIPTS_PREFIX + name.removeprefix("file:"))
             if script is None:
-                self.refuse(node.start_mark.line, f"<{name}>: there is no {SCRIPTS}{name.removeprefix('file:')}")
+                self.fail(node.start_mark.line, f"<{name}>: there is no {SCRIPTS_PREFIX}{name.removeprefix('file:')}")
             return script
         if name.startswith("escaped:"):
-            return escaped(str(self._known(node, name.removeprefix("escaped:"))))
+            return systemd_escape(str(self._resolve_placeholder(node, name.removeprefix("escaped:"))))
         if name in self._values:
             return self._values[name]
-        known = [*BUILT_IN, *(one.name for one in self._module.parameters)]
-        if name in known:
+        names = [*BUILTIN_VARIABLES, *(parameter.name for parameter in self._module.parameters)]
+        if name in names:
             return ""  # it was not asked, for its condition does not hold
-        return self.refuse(node.start_mark.line, f"there is no parameter <{name}>{closest(name, known)}")
+        return self.fail(node.start_mark.line, f"there is no parameter <{name}>{suggest_name(name, names)}")
 
-    def refuse(self, line: int, why: str) -> NoReturn:
-        raise Refused(f"{self._module.name}/{OBJECTS}:{self._line + line + 1}: {' '.join(why.split())}")
+    def fail(self, line: int, reason: str) -> NoReturn:
+        raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: {' '.join(reason.split())}")
 
 
-def _written(value: object) -> str:
+def _to_flow_yaml(value: object) -> str:
     """As YAML that can stand anywhere, also within a list on one line."""
     text = yaml.safe_dump([value], default_flow_style=True, width=1 << 30, allow_unicode=True, sort_keys=False)
     return text.strip()[1:-1]

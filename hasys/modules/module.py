@@ -9,19 +9,19 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.formats import label
-from hasys.api.schema.hints import closest
+from hasys.api.schema.formats import check_label
+from hasys.api.schema.hints import suggest_name
 from hasys.config.reading import read_yaml
 from hasys.model.errors import Refused
-from hasys.modules.values import TYPES, Value
+from hasys.modules.values import PARSERS, Value
 
-ABOUT, OBJECTS, TEST, SCRIPTS = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
-BUILT_IN = ("group", "nodes", "here", "module")
+MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
+BUILTIN_VARIABLES = ("group", "nodes", "here", "module")
 """What every module may use beside its parameters: the group's name, its nodes, the first of them, and what the
 group was made from."""
-_NAME = re.compile(r"[a-z][a-z0-9-]{0,40}")
-_VERSION = re.compile(r"[0-9A-Za-z][0-9A-Za-z.+~-]{0,40}")
-_FIELDS = {
+_NAME_PATTERN = re.compile(r"[a-z][a-z0-9-]{0,40}")
+_VERSION_PATTERN = re.compile(r"[0-9A-Za-z][0-9A-Za-z.+~-]{0,40}")
+_ALLOWED_FIELDS = {
     "module": {"name", "version", "title", "about", "needs", "parameters", "notes", "proven", "include", "prepare"},
     "parameter": {"name", "type", "title", "help", "default", "find", "of", "when", "optional"},
     "need": {"test", "else", "when"},
@@ -39,7 +39,7 @@ class Parameter:
     """By language: the question."""
     help: Mapping[str, str] = field(default_factory=dict)
     default: str = ""
-    of: tuple[str, ...] = ()
+    choices: tuple[str, ...] = ()
     """Of type choice."""
     find: tuple[str, ...] = ()
     """A command that prints the answer on the server where it is typed."""
@@ -48,30 +48,30 @@ class Parameter:
     optional: bool = False
     """No answer is one too."""
 
-    def read(self, text: str) -> Value:
+    def parse(self, text: str) -> Value:
         """Raises ``Refused`` with what is wrong and how to write it."""
         if not text and self.optional:
             return ""
         if not text:
             raise Refused("an answer is needed")
         if self.type != "choice":
-            return TYPES[self.type](text)
-        if text not in self.of:
-            raise Refused(f"{text[:40]!r} is none of {', '.join(self.of)}")
+            return PARSERS[self.type](text)
+        if text not in self.choices:
+            raise Refused(f"{text[:40]!r} is none of {', '.join(self.choices)}")
         return text
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class Requirement:
     """What must hold on every node before anything changes."""
 
     test: tuple[str, ...]
-    otherwise: str
+    message: str
     when: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class PrepareStep:
     """A command on every node, right before the objects are applied. ``<name>`` stands for an answer."""
 
     run: tuple[str, ...]
@@ -85,8 +85,8 @@ class Module:
     title: Mapping[str, str]
     about: Mapping[str, str]
     parameters: tuple[Parameter, ...]
-    needs: tuple[Need, ...]
-    prepare: tuple[Step, ...]
+    requirements: tuple[Requirement, ...]
+    prepare: tuple[PrepareStep, ...]
     notes: Mapping[str, str]
     """Said after it was installed; may name parameters."""
     proven: bool
@@ -95,150 +95,164 @@ class Module:
     """Name -> text."""
 
 
-def holds(when: Mapping[str, str], answers: Mapping[str, str]) -> bool:
+def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool:
     """Whether a part with this condition counts. Several values are separated by a comma, ``*`` is any answer."""
-    said = {name: answers.get(name, "") for name in when}
-    return all(said[name] in wanted.split(",") or (wanted == "*" and said[name]) for name, wanted in when.items())
+    actual = {name: values.get(name, "") for name in when}
+    return all(
+        actual[name] in accepted.split(",") or (accepted == "*" and actual[name]) for name, accepted in when.items()
+    )
 
 
-def read(files: Mapping[str, str], where: str, parts: Callable[[str], Module | None] = lambda name: None) -> Module:
-    """From the texts of its folder; ``where`` names that in messages. ``parts``: modules that it may include, whose
+def parse_module(
+    files: Mapping[str, str], source: str, find_part: Callable[[str], Module | None] = lambda name: None
+) -> Module:
+    """From the texts of its folder; ``source`` names that in messages. ``find_part``: modules that it may include, whose
     questions and objects come after its own. Raises ``Refused`` with all faults."""
-    for name in (ABOUT, OBJECTS):
+    for name in (MODULE_FILE, OBJECTS_FILE):
         if name not in files:
-            raise Refused(f"{where} is no module: {name} is missing; 'hasys module new' makes an example")
+            raise Refused(f"{source} is no module: {name} is missing; 'hasys module new' makes an example")
     try:
-        about = read_yaml(files[ABOUT])
+        document = read_yaml(files[MODULE_FILE])
     except yaml.YAMLError as e:
-        raise Refused(f"{where}/{ABOUT}: {' '.join(str(e).split())}") from None
-    reader = _Reader(parts)
-    module = reader.module(about, files)
-    if reader.faults:
-        raise Refused("\n".join(f"{where}/{ABOUT}: {fault}" for fault in reader.faults))
+        raise Refused(f"{source}/{MODULE_FILE}: {' '.join(str(e).split())}") from None
+    parser = _ModuleParser(find_part)
+    module = parser.parse_module(document, files)
+    if parser.errors:
+        raise Refused("\n".join(f"{source}/{MODULE_FILE}: {fault}" for fault in parser.errors))
     return module
 
 
-class _Reader:
-    def __init__(self, parts: Callable[[str], Module | None]) -> None:
-        self.faults: list[str] = []
-        self._parts = parts
+class _ModuleParser:
+    def __init__(self, find_part: Callable[[str], Module | None]) -> None:
+        self.errors: list[str] = []
+        self._find_part = find_part
 
-    def module(self, raw: object, files: Mapping[str, str]) -> Module:
-        known = self.mapping(raw, "", "module")
-        name = self.matching(known, "name", _NAME, "small letters, digits and '-'")
-        version = self.matching(known, "version", _VERSION, 'like "1.0"')
-        included = [part for word in self.items(known.get("include", []), "include") if (part := self.part(str(word)))]
-        parameters = tuple(self.parameters(known.get("parameters", [])))
+    def parse_module(self, raw: object, files: Mapping[str, str]) -> Module:
+        fields = self.expect_mapping(raw, "", "module")
+        name = self.expect_match(fields, "name", _NAME_PATTERN, "small letters, digits and '-'")
+        version = self.expect_match(fields, "version", _VERSION_PATTERN, 'like "1.0"')
+        included = [
+            part for key in self.expect_list(fields.get("include", []), "include") if (part := self.load_part(str(key)))
+        ]
+        parameters = tuple(self.parse_parameters(fields.get("parameters", [])))
         own = {parameter.name for parameter in parameters}  # in place of the part's question of that name
-        parameters += tuple(one for part in included for one in part.parameters if one.name not in own)
+        parameters += tuple(
+            inherited for part in included for inherited in part.parameters if inherited.name not in own
+        )
         names = {parameter.name for parameter in parameters}
-        needs = tuple(self.needs(known.get("needs", []), names))
-        needs += tuple(need for part in included for need in part.needs)
-        steps = tuple(self.steps(known.get("prepare", []), names)) + tuple(s for part in included for s in part.prepare)
+        requirements = tuple(self.parse_requirements(fields.get("needs", []), names))
+        requirements += tuple(requirement for part in included for requirement in part.requirements)
+        steps = tuple(self.parse_steps(fields.get("prepare", []), names)) + tuple(
+            s for part in included for s in part.prepare
+        )
         files = {name: text for part in included for name, text in part.files.items()} | dict(files)
-        files[OBJECTS] = "---\n".join([files[OBJECTS], *(part.files[OBJECTS] for part in included)])
+        files[OBJECTS_FILE] = "---\n".join([files[OBJECTS_FILE], *(part.files[OBJECTS_FILE] for part in included)])
         for parameter in parameters:
-            self.conditions(parameter.when, f"parameters: {parameter.name}: when", names)
-        title, about, notes = (self.told(known, word) for word in ("title", "about", "notes"))
-        proven = known.get("proven") is True
-        return Module(name, version, title, about, parameters, needs, steps, notes, proven, files)
+            self.check_condition(parameter.when, f"parameters: {parameter.name}: when", names)
+        title, about, notes = (self.parse_localized(fields, key) for key in ("title", "about", "notes"))
+        proven = fields.get("proven") is True
+        return Module(name, version, title, about, parameters, requirements, steps, notes, proven, files)
 
-    def part(self, name: str) -> Module | None:
-        found = self._parts(name)
-        if found is None:
-            self.faults.append(f"include: there is no part {name!r}")
-        return found
+    def load_part(self, name: str) -> Module | None:
+        part = self._find_part(name)
+        if part is None:
+            self.errors.append(f"include: there is no part {name!r}")
+        return part
 
-    def parameters(self, raw: object) -> Iterator[Parameter]:
+    def parse_parameters(self, raw: object) -> Iterator[Parameter]:
         seen: set[str] = set()
-        for n, one in enumerate(self.items(raw, "parameters")):
-            where = f"parameters[{n}]"
-            known = self.mapping(one, where, "parameter")
-            name, kind = str(known.get("name", "")), str(known.get("type", "text"))
-            where = f"parameters: {name}" if name else where
-            if label(name) or name in seen or name in BUILT_IN:
-                self.faults.append(
-                    f"{where}: name: {'given twice or built in' if name else 'is missing'}: choose another"
+        for n, item in enumerate(self.expect_list(raw, "parameters")):
+            location = f"parameters[{n}]"
+            fields = self.expect_mapping(item, location, "parameter")
+            name, kind = str(fields.get("name", "")), str(fields.get("type", "text"))
+            location = f"parameters: {name}" if name else location
+            if check_label(name) or name in seen or name in BUILTIN_VARIABLES:
+                self.errors.append(
+                    f"{location}: name: {'given twice or built in' if name else 'is missing'}: choose another"
                 )
             seen.add(name)
-            of = tuple(map(str, self.items(known.get("of", []), f"{where}: of")))
-            if kind != "choice" and kind not in TYPES:
-                self.faults.append(f"{where}: type {kind[:40]!r} is unknown{closest(kind, (*TYPES, 'choice'))}")
+            choices = tuple(map(str, self.expect_list(fields.get("of", []), f"{location}: of")))
+            if kind != "choice" and kind not in PARSERS:
+                self.errors.append(
+                    f"{location}: type {kind[:40]!r} is unknown{suggest_name(kind, (*PARSERS, 'choice'))}"
+                )
                 kind = "text"
-            if (kind == "choice") != bool(of):
-                self.faults.append(f"{where}: a choice, and nothing else, has 'of' with its answers")
+            if (kind == "choice") != bool(choices):
+                self.errors.append(f"{location}: a choice, and nothing else, has 'of' with its answers")
             parameter = Parameter(
-                name, kind, self.told(known, "title"), self.told(known, "help"), plain(known.get("default", "")), of,
-                tuple(map(str, self.items(known.get("find", []), f"{where}: find"))),
-                self.when(known, where), known.get("optional") is True,
+                name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"), scalar_to_text(fields.get("default", "")), choices,
+                tuple(map(str, self.expect_list(fields.get("find", []), f"{location}: find"))),
+                self.parse_condition(fields, location), fields.get("optional") is True,
             )  # fmt: skip
             if parameter.default:
                 try:
-                    parameter.read(parameter.default)
+                    parameter.parse(parameter.default)
                 except Refused as e:
-                    self.faults.append(f"{where}: default: {e}")
+                    self.errors.append(f"{location}: default: {e}")
             yield parameter
 
-    def needs(self, raw: object, names: set[str]) -> Iterator[Need]:
-        for n, one in enumerate(self.items(raw, "needs")):
-            where = f"needs[{n}]"
-            known = self.mapping(one, where, "need")
-            test = tuple(map(str, self.items(known.get("test", []), f"{where}: test")))
-            if not test or not known.get("else"):
-                self.faults.append(f"{where}: 'test' is a command with its words, 'else' says what to do if it fails")
-            when = self.when(known, where)
-            self.conditions(when, f"{where}: when", names)
-            yield Need(test, str(known.get("else", "")), when)
+    def parse_requirements(self, raw: object, names: set[str]) -> Iterator[Requirement]:
+        for n, item in enumerate(self.expect_list(raw, "needs")):
+            location = f"needs[{n}]"
+            fields = self.expect_mapping(item, location, "need")
+            test = tuple(map(str, self.expect_list(fields.get("test", []), f"{location}: test")))
+            if not test or not fields.get("else"):
+                self.errors.append(
+                    f"{location}: 'test' is a command with its words, 'else' says what to do if it fails"
+                )
+            when = self.parse_condition(fields, location)
+            self.check_condition(when, f"{location}: when", names)
+            yield Requirement(test, str(fields.get("else", "")), when)
 
-    def steps(self, raw: object, names: set[str]) -> Iterator[Step]:
-        for n, one in enumerate(self.items(raw, "prepare")):
-            where = f"prepare[{n}]"
-            known = self.mapping(one, where, "step")
-            run = tuple(map(str, self.items(known.get("run", []), f"{where}: run")))
+    def parse_steps(self, raw: object, names: set[str]) -> Iterator[PrepareStep]:
+        for n, item in enumerate(self.expect_list(raw, "prepare")):
+            location = f"prepare[{n}]"
+            fields = self.expect_mapping(item, location, "step")
+            run = tuple(map(str, self.expect_list(fields.get("run", []), f"{location}: run")))
             if not run:
-                self.faults.append(f"{where}: 'run' is a command with its words")
-            when = self.when(known, where)
-            self.conditions(when, f"{where}: when", names)
-            yield Step(run, when)
+                self.errors.append(f"{location}: 'run' is a command with its words")
+            when = self.parse_condition(fields, location)
+            self.check_condition(when, f"{location}: when", names)
+            yield PrepareStep(run, when)
 
-    def conditions(self, when: Mapping[str, str], where: str, names: set[str]) -> None:
-        self.faults += [f"{where}: there is no parameter {name!r}" for name in when if name not in names]
+    def check_condition(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
+        self.errors += [f"{location}: there is no parameter {name!r}" for name in when if name not in names]
 
-    def mapping(self, raw: object, where: str, what: str) -> Mapping[str, Any]:
+    def expect_mapping(self, raw: object, location: str, section: str) -> Mapping[str, Any]:
         if not isinstance(raw, dict):
-            self.faults.append(f"{where + ': ' if where else ''}fields with values are expected")
+            self.errors.append(f"{location + ': ' if location else ''}fields with values are expected")
             return {}
         for name in raw:
-            if name not in _FIELDS[what]:
-                unknown = closest(str(name), _FIELDS[what])
-                self.faults.append(f"{where + ': ' if where else ''}{str(name)[:40]!r} is unknown{unknown}")
+            if name not in _ALLOWED_FIELDS[section]:
+                suggestion = suggest_name(str(name), _ALLOWED_FIELDS[section])
+                self.errors.append(f"{location + ': ' if location else ''}{str(name)[:40]!r} is unknown{suggestion}")
         return raw
 
-    def items(self, raw: object, where: str) -> list[Any]:
+    def expect_list(self, raw: object, location: str) -> list[Any]:
         if not isinstance(raw, list):
-            self.faults.append(f"{where}: a list is expected")
+            self.errors.append(f"{location}: a list is expected")
             return []
         return raw
 
-    def matching(self, known: Mapping[str, Any], name: str, pattern: re.Pattern[str], example: str) -> str:
-        text = str(known.get(name, ""))
+    def expect_match(self, fields: Mapping[str, Any], name: str, pattern: re.Pattern[str], example: str) -> str:
+        text = str(fields.get(name, ""))
         if not pattern.fullmatch(text):
-            self.faults.append(f"{name}: {text[:40]!r}: {example} is expected")
+            self.errors.append(f"{name}: {text[:40]!r}: {example} is expected")
         return text
 
-    def when(self, known: Mapping[str, Any], where: str) -> dict[str, str]:
-        raw = known.get("when", {})
+    def parse_condition(self, fields: Mapping[str, Any], location: str) -> dict[str, str]:
+        raw = fields.get("when", {})
         if not isinstance(raw, dict):
-            self.faults.append(f"{where}: when: names of parameters with their answers are expected")
+            self.errors.append(f"{location}: when: names of parameters with their answers are expected")
             return {}
-        return {str(name): plain(value) for name, value in raw.items()}
+        return {str(name): scalar_to_text(value) for name, value in raw.items()}
 
-    def told(self, known: Mapping[str, Any], name: str) -> dict[str, str]:
+    def parse_localized(self, fields: Mapping[str, Any], name: str) -> dict[str, str]:
         """One text, or one for each language."""
-        raw = known.get(name, "")
+        raw = fields.get(name, "")
         return {str(k): str(v) for k, v in raw.items()} if isinstance(raw, dict) else {"en": str(raw)} if raw else {}
 
 
-def plain(value: object) -> str:
+def scalar_to_text(value: object) -> str:
     """As somebody would type it."""
     return {True: "yes", False: "no"}[value] if isinstance(value, bool) else str(value)

@@ -6,27 +6,29 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
-from hasys.api.schema.formats import label
+from hasys.api.schema.formats import check_label
 from hasys.modules import packed
-from hasys.modules.module import Module, read
+from hasys.modules.module import Module, parse_module
 
-LIBRARY = Path(__file__).parent / "library"
+LIBRARY_DIR = Path(__file__).parent / "library"
 
 
 @cache
-def library() -> Mapping[str, Module]:
+def builtin_modules() -> Mapping[str, Module]:
     """By name."""
-    folders = sorted(path for path in LIBRARY.iterdir() if (path / "module.yaml").exists())
-    return {path.name: whole(packed.from_folder(path), path.name) for path in folders}
+    directories = sorted(path for path in LIBRARY_DIR.iterdir() if (path / "module.yaml").exists())
+    return {path.name: parse_with_parts(packed.read_directory(path), path.name) for path in directories}
 
 
 @cache
-def part(name: str) -> Module | None:
+def find_part(name: str) -> Module | None:
     """What several modules ask and make alike."""
-    folder = LIBRARY / "parts" / name
-    return read(packed.from_folder(folder), name) if label(name) == "" and folder.is_dir() else None
+    directory = LIBRARY_DIR / "parts" / name
+    return (
+        parse_module(packed.read_directory(directory), name) if check_label(name) == "" and directory.is_dir() else None
+    )
 
 
-def whole(files: Mapping[str, str], where: str) -> Module:
+def parse_with_parts(files: Mapping[str, str], source: str) -> Module:
     """The module of these texts with the parts that it includes. Raises ``Refused``."""
-    return read(files, where, part)
+    return parse_module(files, source, find_part)

@@ -11,13 +11,13 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.hints import closest
+from hasys.api.schema.hints import suggest_name
 from hasys.model.errors import Refused
-from hasys.modules.module import TEST, Module, plain
+from hasys.modules.module import TEST_FILE, Module, scalar_to_text
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class ModuleTest:
     """One program with which the module is tried. ``<name>`` in its commands stands for an answer."""
 
     write: str
@@ -38,44 +38,46 @@ class Trial:
     """At the client: prints every number that is there. Empty: the service keeps nothing."""
 
 
-def trials(module: Module) -> tuple[Trial, ...]:
+def parse_tests(module: Module) -> tuple[ModuleTest, ...]:
     """Of a module; none if it has no test. Raises ``Refused``."""
-    where = f"{module.name}/{TEST}"
+    source = f"{module.name}/{TEST_FILE}"
     try:
-        return tuple(_trial(one, module, where) for one in _documents(module))
+        return tuple(_parse_test(document, module, source) for document in _documents(module))
     except yaml.YAMLError as e:
-        raise Refused(f"{where}: {' '.join(str(e).split())}") from None
+        raise Refused(f"{source}: {' '.join(str(e).split())}") from None
 
 
-def answers(module: Module, trial: Trial) -> dict[str, str]:
+def values_for_test(module: Module, test: ModuleTest) -> dict[str, str]:
     """Those that the test gives, free addresses of the lab for those that the module asks for, and none where one would
     be found on this computer that is not needed: the lab is in no cloud."""
-    asked = [one.name for one in module.parameters if one.type == "address" and not one.optional]
-    none = {one.name: "" for one in module.parameters if one.optional and one.find}
-    return none | dict(trial.set) | {name: f"10.77.0.{host}/24" for host, name in enumerate(asked, 100)}
+    address_names = [
+        parameter.name for parameter in module.parameters if parameter.type == "address" and not parameter.optional
+    ]
+    blanks = {parameter.name: "" for parameter in module.parameters if parameter.optional and parameter.find}
+    return blanks | dict(test.set) | {name: f"10.77.0.{host}/24" for host, name in enumerate(address_names, 100)}
 
 
 def _documents(module: Module) -> Iterator[Any]:
-    return filter(None, yaml.safe_load_all(module.files.get(TEST, "")))
+    return filter(None, yaml.safe_load_all(module.files.get(TEST_FILE, "")))
 
 
-def _trial(raw: object, module: Module, where: str) -> Trial:
+def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
     if not isinstance(raw, dict):
-        raise Refused(f"{where}: fields with values are expected")
-    known = [one.name for one in fields(Trial)]
+        raise Refused(f"{source}: fields with values are expected")
+    field_names = [item.name for item in fields(ModuleTest)]
     for name in raw:
-        if name not in known:
-            raise Refused(f"{where}: {str(name)[:40]!r} is unknown{closest(str(name), known)}")
+        if name not in field_names:
+            raise Refused(f"{source}: {str(name)[:40]!r} is unknown{suggest_name(str(name), field_names)}")
     for name in ("write", "kill"):
         if not raw.get(name):
-            raise Refused(f"{where}: {name} is missing: 'hasys docs reference/modules' says what it is")
-    given, packages = raw.get("set") or {}, raw.get("packages") or []
-    if not isinstance(given, dict) or not isinstance(packages, list):
-        raise Refused(f"{where}: set: name: answer; packages: [name, name]")
-    parameters = [one.name for one in module.parameters]
-    for name in given:
+            raise Refused(f"{source}: {name} is missing: 'hasys docs reference/modules' says what it is")
+    raw_values, packages = raw.get("set") or {}, raw.get("packages") or []
+    if not isinstance(raw_values, dict) or not isinstance(packages, list):
+        raise Refused(f"{source}: set: name: answer; packages: [name, name]")
+    parameters = [item.name for item in module.parameters]
+    for name in raw_values:
         if name not in parameters:
-            raise Refused(f"{where}: set: there is no parameter {name!r}{closest(str(name), parameters)}")
+            raise Refused(f"{source}: set: there is no parameter {name!r}{suggest_name(str(name), parameters)}")
     texts = {name: str(value) for name, value in raw.items() if name not in ("set", "packages")}
-    said = {str(name): plain(value) for name, value in given.items()}
-    return Trial(**texts, set=said, packages=tuple(map(str, packages)))
+    values = {str(name): scalar_to_text(value) for name, value in raw_values.items()}
+    return ModuleTest(**texts, set=values, packages=tuple(map(str, packages)))

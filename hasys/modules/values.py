@@ -10,46 +10,46 @@ from hasys.api.schema.convert import parse_duration
 from hasys.model.errors import Refused
 
 Value: TypeAlias = str | int | bool
-YES, NO = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")
+TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")
 
 
-def _checked(form: Callable[[str], str]) -> Callable[[str], Value]:
-    def read(text: str) -> Value:
-        if fault := form(text):
+def _from_validator(validate: Callable[[str], str]) -> Callable[[str], Value]:
+    def parse(text: str) -> Value:
+        if fault := validate(text):
             raise Refused(fault)
         return text
 
-    return read
+    return parse
 
 
-def _text(text: str) -> Value:
+def _parse_text(text: str) -> Value:
     if not text.isprintable():
         raise Refused("one printable line is needed")
     return text
 
 
-def _number(text: str) -> Value:
+def _parse_number(text: str) -> Value:
     if not text.isascii() or not text.isdecimal() or len(text) > 15:
         raise Refused(f"{text[:40]!r} is no whole number")
     return int(text)
 
 
-def _port(text: str) -> Value:
-    port = _number(text)
+def _parse_port(text: str) -> Value:
+    port = _parse_number(text)
     if not 0 < int(port) < 65536:
         raise Refused(f"{text} is no port: 1 to 65535")
     return port
 
 
-def _flag(text: str) -> Value:
-    if text.lower() in YES:
+def _parse_flag(text: str) -> Value:
+    if text.lower() in TRUE_WORDS:
         return True
-    if text.lower() in NO:
+    if text.lower() in FALSE_WORDS:
         return False
     raise Refused(f"{text[:40]!r}: answer yes or no")
 
 
-def _duration(text: str) -> Value:
+def _parse_duration(text: str) -> Value:
     try:
         parse_duration(text)
     except ValueError as e:
@@ -57,18 +57,18 @@ def _duration(text: str) -> Value:
     return text
 
 
-TYPES: Mapping[str, Callable[[str], Value]] = {
-    "text": _text,
-    "number": _number,
-    "port": _port,
-    "flag": _flag,
-    "duration": _duration,
-    "address": _checked(formats.ip_prefix),
-    "network": _checked(formats.network),
-    "directory": _checked(formats.mount_point),
-    "path": _checked(formats.absolute_path),
-    "unit": _checked(formats.service_unit),
-    "interface": _checked(formats.interface),
-    "name": _checked(formats.label),
+PARSERS: Mapping[str, Callable[[str], Value]] = {
+    "text": _parse_text,
+    "number": _parse_number,
+    "port": _parse_port,
+    "flag": _parse_flag,
+    "duration": _parse_duration,
+    "address": _from_validator(formats.check_ip_prefix),
+    "network": _from_validator(formats.check_network),
+    "directory": _from_validator(formats.check_mount_point),
+    "path": _from_validator(formats.check_absolute_path),
+    "unit": _from_validator(formats.check_service_unit),
+    "interface": _from_validator(formats.check_interface),
+    "name": _from_validator(formats.check_label),
 }
 """Each raises ``Refused`` with what is wrong and how to write it."""

@@ -8,67 +8,76 @@ import anyio
 
 from hasys.api.schema.rules import fill_defaults
 from hasys.config import endpoint
-from hasys.monitors.commands import Commands
+from hasys.monitors.commands import MonitorCommandRunner
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.names import Name
+from hasys.monitors.names import HostResolver
 from hasys.monitors.ping import PingCheck
 from hasys.monitors.port import Check
 from hasys.monitors.script import ScriptCheck
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import THREADS, Blocking
+from hasys.monitors.threads import MAX_THREADS, ThreadRunner
 from hasys.monitors.udp import UdpCheck
-from hasys.monitors.watcher import one_look
+from hasys.monitors.watcher import run_check
 from hasys.resources import settings
-from hasys.resources.cgroup import AGENT, Cgroup
+from hasys.resources.cgroup import AGENT_DIR, Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 
-class Behind:
+class BackendChecker:
     """One per agent."""
 
-    def __init__(self, base: Cgroup, node: str, commands: Callable[[Cgroup], Commands] = Commands) -> None:
-        self._commands = commands
-        self._base = base
+    def __init__(
+        self,
+        base_cgroup: Cgroup,
+        node: str,
+        runner_factory: Callable[[Cgroup], MonitorCommandRunner] = MonitorCommandRunner,
+    ) -> None:
+        self._runner_factory = runner_factory
+        self._base_cgroup = base_cgroup
         self._node = node
-        self._limiter = anyio.CapacityLimiter(THREADS)
+        self._limiter = anyio.CapacityLimiter(MAX_THREADS)
 
-    def look(self, balancer: pb.LoadBalancer, server: pb.RealServer) -> Callable[[], Awaitable[str]]:
+    def create_probe(self, balancer: pb.LoadBalancer, server: pb.RealServer) -> Callable[[], Awaitable[str]]:
         """What looks at it once, and says what is wrong."""
-        wanted = pb.ServerCheck()
-        wanted.CopyFrom(server.check if server.HasField("check") else balancer.spec.check)
-        fill_defaults(wanted)
-        limit = settings.seconds(wanted, "timeout")
-        check = self._check(balancer, server, wanted, limit)
+        check_spec = pb.ServerCheck()
+        check_spec.CopyFrom(server.check if server.HasField("check") else balancer.spec.check)
+        fill_defaults(check_spec)
+        timeout = settings.seconds(check_spec, "timeout")
+        check = self._create_check(balancer, server, check_spec, timeout)
 
-        async def once() -> str:
-            found = await one_look(check, limit)
-            return found.trouble if isinstance(check, ScriptCheck) or not found.unsure else ""
+        async def probe() -> str:
+            result = await run_check(check, timeout)
+            return result.error if isinstance(check, ScriptCheck) or not result.inconclusive else ""
 
-        return once
+        return probe
 
-    def _check(
-        self, balancer: pb.LoadBalancer, server: pb.RealServer, wanted: pb.ServerCheck, limit: float
+    def _create_check(
+        self, balancer: pb.LoadBalancer, server: pb.RealServer, check_spec: pb.ServerCheck, timeout: float
     ) -> Check:  # fmt: skip
         spec, address = balancer.spec, server.address
-        port = wanted.port or server.port or spec.port
-        name = Name(address, Blocking(self._limiter), limit)
-        if wanted.HasField("http"):
-            page = wanted.http
-            url = f"{'https' if page.tls else 'http'}://{endpoint(address, port)}{page.path}"
-            http = mpb.HttpMonitor(url=url, statuses=page.statuses, contains=page.contains, insecure=True)
-            return HttpCheck(http, name, Blocking(self._limiter), limit)
-        if wanted.HasField("script"):
-            of = balancer.metadata
-            place = Cgroup(self._base.path / AGENT / f"server.{of.group}.{of.name}.{address}.{port}")
+        port = check_spec.port or server.port or spec.port
+        resolver = HostResolver(address, ThreadRunner(self._limiter), timeout)
+        if check_spec.HasField("http"):
+            http_spec = check_spec.http
+            url = f"{'https' if http_spec.tls else 'http'}://{endpoint(address, port)}{http_spec.path}"
+            http_monitor = mpb.HttpMonitor(
+                url=url, statuses=http_spec.statuses, contains=http_spec.contains, insecure=True
+            )
+            return HttpCheck(http_monitor, resolver, ThreadRunner(self._limiter), timeout)
+        if check_spec.HasField("script"):
+            metadata = balancer.metadata
+            cgroup = Cgroup(
+                self._base_cgroup.path / AGENT_DIR / f"server.{metadata.group}.{metadata.name}.{address}.{port}"
+            )
             environment = {
-                "HASYS_NODE": self._node, "HASYS_GROUP": of.group, "HASYS_RESOURCE": of.name,
+                "HASYS_NODE": self._node, "HASYS_GROUP": metadata.group, "HASYS_RESOURCE": metadata.name,
                 "HASYS_SERVER": address, "HASYS_PORT": str(port),
             }  # fmt: skip
-            return ScriptCheck(wanted.script, self._commands(place), environment)
-        if spec.protocol == pb.LoadBalancerSpec.UDP and not wanted.HasField("tcp"):
+            return ScriptCheck(check_spec.script, self._runner_factory(cgroup), environment)
+        if spec.protocol == pb.LoadBalancerSpec.UDP and not check_spec.HasField("tcp"):
             ping = PingCheck(mpb.PingMonitor(addresses=[address]))
             # by the other ways its program listens at the balancer's address alone
             return UdpCheck(address, port, ping) if spec.forwarding == pb.LoadBalancerSpec.NAT else ping
-        answer = wanted.tcp
-        return TcpCheck(mpb.TcpMonitor(host=address, port=port, send=answer.send, expect=answer.expect), name)
+        tcp_spec = check_spec.tcp
+        return TcpCheck(mpb.TcpMonitor(host=address, port=port, send=tcp_spec.send, expect=tcp_spec.expect), resolver)

@@ -26,81 +26,83 @@ from hasys.monitors import (
     traffic,
     volume,
 )
-from hasys.monitors.evaluation import Action, Restarts, Settings
-from hasys.monitors.names import Name
-from hasys.monitors.port import Check, Surroundings
+from hasys.monitors.evaluation import EvaluationPolicy, FailureAction, RestartPolicy
+from hasys.monitors.names import HostResolver
+from hasys.monitors.port import Check, CheckContext
 from hasys.monitors.processes import ProcessTable
-from hasys.monitors.threads import THREADS, Blocking
-from hasys.monitors.watcher import Pace
+from hasys.monitors.threads import MAX_THREADS, ThreadRunner
+from hasys.monitors.watcher import CheckSchedule
 from hasys.v1 import monitors_pb2 as mpb
 
 
-class Catalogue:
+class CheckFactory:
     """Makes checks; holds what they share. One per agent."""
 
     def __init__(self) -> None:
-        self._limiter = anyio.CapacityLimiter(THREADS)
-        self.processes = ProcessTable(self._limiter)
+        self._limiter = anyio.CapacityLimiter(MAX_THREADS)
+        self.process_table = ProcessTable(self._limiter)
 
-    def make(self, spec: mpb.MonitorSpec, around: Surroundings) -> Check:
-        """The check of a spec with its defaults filled in (:func:`complete`). Raises ``ValueError``, ``OSError``."""
-        machine, commands, limit = around.machine, around.commands, seconds(spec.timeout)
+    def create(self, spec: mpb.MonitorSpec, context: CheckContext) -> Check:
+        """The check of a spec with its defaults filled in (:func:`with_defaults`). Raises ``ValueError``, ``OSError``."""
+        agent, runner, timeout = context.agent, context.runner, seconds(spec.timeout)
 
-        def named(host: str) -> Name:
+        def create_resolver(host: str) -> HostResolver:
             """It gets half of the time; the other half is for who is asked."""
-            return Name(host, Blocking(self._limiter), limit / 2)
+            return HostResolver(host, ThreadRunner(self._limiter), timeout / 2)
 
-        made: dict[str, Callable[[Any], Check]] = {
-            "process": lambda s: process.ProcessCheck(s, self.processes),
-            "process_count": lambda s: process.ProcessCountCheck(s, self.processes),
-            "network": lambda s: network.NetworkCheck(s, machine),
+        factories: dict[str, Callable[[Any], Check]] = {
+            "process": lambda s: process.ProcessCheck(s, self.process_table),
+            "process_count": lambda s: process.ProcessCountCheck(s, self.process_table),
+            "network": lambda s: network.NetworkCheck(s, agent),
             "ping": ping.PingCheck,
             "cpu": load.CpuCheck,
             "memory": load.MemoryCheck,
-            "mount": lambda s: mount.MountCheck(s, Blocking(self._limiter)),
-            "volume": lambda s: volume.VolumeCheck(s, commands, Blocking(self._limiter)),
-            "virtual_ip": lambda s: network.VirtualIPCheck(s, machine, around.group),
+            "mount": lambda s: mount.MountCheck(s, ThreadRunner(self._limiter)),
+            "volume": lambda s: volume.VolumeCheck(s, runner, ThreadRunner(self._limiter)),
+            "virtual_ip": lambda s: network.VirtualIPCheck(s, agent, context.group),
             "traffic": traffic.TrafficCheck,
-            "tcp": lambda s: tcp.TcpCheck(s, named(s.host or "127.0.0.1")),
-            "http": lambda s: http.HttpCheck(s, named(http.host_of(s.url)), Blocking(self._limiter), limit),
-            "ip": lambda s: network.IpCheck(s, machine),
-            "script": lambda s: script.ScriptCheck(s, commands, around.environment),
-            "group": lambda s: group.GroupCheck(s, machine, around.node),
-            "service": lambda s: service.ServiceCheck(s, commands),
-            "hasys": lambda s: own.HasysCheck(s, machine),
-            "replication": lambda s: replication.ReplicationCheck(s, commands, machine, around.group),
-            "copy": lambda s: copied.CopyCheck(s, machine),
+            "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1")),
+            "http": lambda s: http.HttpCheck(
+                s, create_resolver(http.url_host(s.url)), ThreadRunner(self._limiter), timeout
+            ),
+            "ip": lambda s: network.IpCheck(s, agent),
+            "script": lambda s: script.ScriptCheck(s, runner, context.environment),
+            "group": lambda s: group.GroupCheck(s, agent, context.node),
+            "service": lambda s: service.ServiceCheck(s, runner),
+            "hasys": lambda s: own.HasysCheck(s, agent),
+            "replication": lambda s: replication.ReplicationCheck(s, runner, agent, context.group),
+            "copy": lambda s: copied.ReplicaCheck(s, agent),
         }
-        for what, make in made.items():
-            if spec.HasField(what):  # type: ignore[arg-type]  # each is a field of it
-                return make(getattr(spec, what))
+        for kind, factory in factories.items():
+            if spec.HasField(kind):  # type: ignore[arg-type]  # each is a field of it
+                return factory(getattr(spec, kind))
         raise ValueError("this version knows no such monitor")
 
 
-def complete(spec: mpb.MonitorSpec) -> mpb.MonitorSpec:
+def with_defaults(spec: mpb.MonitorSpec) -> mpb.MonitorSpec:
     """A copy with every default written out."""
-    whole = mpb.MonitorSpec()
-    whole.CopyFrom(spec)
-    fill_defaults(whole)
-    return whole
+    result = mpb.MonitorSpec()
+    result.CopyFrom(spec)
+    fill_defaults(result)
+    return result
 
 
-def settings_of(spec: mpb.MonitorSpec) -> Settings:
+def evaluation_policy(spec: mpb.MonitorSpec) -> EvaluationPolicy:
     """How a complete spec is judged."""
     restart = spec.restart
-    return Settings(
-        failures=spec.failures,
+    return EvaluationPolicy(
+        failure_threshold=spec.failures,
         start_delay=seconds(spec.start_delay),
-        action=Action(mpb.MonitorSpec.Action.Name(spec.action)),
-        restarts=Restarts(
+        action=FailureAction(mpb.MonitorSpec.Action.Name(spec.action)),
+        restart_policy=RestartPolicy(
             start_time=seconds(restart.start_time),
             retries=restart.retries,
             backoff=seconds(restart.backoff),
-            then=Action(mpb.MonitorRestart.Then.Name(restart.then)),
+            fallback=FailureAction(mpb.MonitorRestart.Then.Name(restart.then)),
         ),
     )
 
 
-def pace_of(spec: mpb.MonitorSpec) -> Pace:
+def check_schedule(spec: mpb.MonitorSpec) -> CheckSchedule:
     """How often a complete spec is looked at."""
-    return Pace(seconds(spec.interval), seconds(spec.timeout))
+    return CheckSchedule(seconds(spec.interval), seconds(spec.timeout))

@@ -3,29 +3,33 @@
 from __future__ import annotations
 
 from hasys.api.schema.convert import seconds
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Check, Found
-from hasys.postgresql.port import State
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import Check, CheckResult
+from hasys.postgresql.port import ReplicaState
 from hasys.v1 import monitors_pb2 as mpb
 
 
-class CopyCheck(Check):
+class ReplicaCheck(Check):
     """The primary is a good place for readers only while nobody follows: they take from those who write."""
 
-    def __init__(self, spec: mpb.CopyMonitor, machine: Machine) -> None:
+    def __init__(self, spec: mpb.CopyMonitor, agent: AgentState) -> None:
         self._spec = spec
-        self._machine = machine
+        self._agent = agent
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         group, name = self._spec.group, self._spec.database
-        copy = self._machine.copy(group, name)
-        if copy is None:
-            return Found(f"this node has no copy of {name} of {group}")
-        if copy.state is State.PRIMARY:
-            return Found(f"the copy of {name} is the primary, and {copy.partner} follows" if copy.partner else "")
-        if copy.state not in (State.FOLLOWING, State.IN_STEP):
-            why = f": {copy.message}" if copy.message else ""
-            return Found(f"the copy of {name} is {copy.state}{why}")
-        detail = f"{copy.behind:.1f} s behind, {copy.lag + copy.rest} bytes to come"
-        late = copy.behind > (most := seconds(self._spec.max_lag))
-        return Found(f"the copy of {name} is more than {most:g} s behind" if late else "", detail, copy.behind, "s")
+        replica = self._agent.replica_status(group, name)
+        if replica is None:
+            return CheckResult(f"this node has no copy of {name} of {group}")
+        if replica.state is ReplicaState.PRIMARY:
+            return CheckResult(
+                f"the copy of {name} is the primary, and {replica.partner} follows" if replica.partner else ""
+            )
+        if replica.state not in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
+            reason = f": {replica.message}" if replica.message else ""
+            return CheckResult(f"the copy of {name} is {replica.state}{reason}")
+        detail = f"{replica.behind:.1f} s behind, {replica.lag + replica.rest} bytes to come"
+        is_lagging = replica.behind > (max_lag := seconds(self._spec.max_lag))
+        return CheckResult(
+            f"the copy of {name} is more than {max_lag:g} s behind" if is_lagging else "", detail, replica.behind, "s"
+        )

@@ -16,18 +16,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.monitors.port import Found
+from hasys.monitors.port import CheckResult
 
-STABLE = 60.0
+MIN_STABLE_SECONDS = 60.0
 """Seconds of well-being (or ten start times, when longer) after which earlier restarts are forgotten."""
 
 
-AGAIN = 300.0
+RETRY_RESTARTS_SECONDS = 300.0
 """Seconds after which restarts that were used up are tried again, if the group is still here: nothing is given up for
 ever."""
 
 
-class State(StrEnum):
+class MonitorState(StrEnum):
     """Of a monitor on one node."""
 
     WAITING = "Waiting"
@@ -38,7 +38,7 @@ class State(StrEnum):
     """It does not look here now."""
 
 
-class Action(StrEnum):
+class FailureAction(StrEnum):
     """What follows a failure."""
 
     ALERT = "Alert"
@@ -49,7 +49,7 @@ class Action(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Restarts:
+class RestartPolicy:
     """How to mend in place. Durations in seconds."""
 
     start_time: float = 10.0
@@ -57,114 +57,133 @@ class Restarts:
     retries: int = 3
     backoff: float = 1.0
     """Before the second and later restarts."""
-    then: Action = Action.FAILOVER
+    fallback: FailureAction = FailureAction.FAILOVER
 
     @property
     def stable_after(self) -> float:
-        return max(STABLE, 10 * self.start_time)
+        return max(MIN_STABLE_SECONDS, 10 * self.start_time)
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class EvaluationPolicy:
     """How findings are judged. Durations in seconds."""
 
-    failures: int = 3
+    failure_threshold: int = 3
     start_delay: float = 0.0
-    action: Action = Action.ALERT
-    restarts: Restarts = Restarts()
+    action: FailureAction = FailureAction.ALERT
+    restart_policy: RestartPolicy = RestartPolicy()
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
     """What a finding means."""
 
-    state: State
+    state: MonitorState
     message: str = ""
-    action: Action | None = None
+    action: FailureAction | None = None
     """FAILED: what follows."""
     restarts: int = 0
-    restart_in: float | None = None
+    restart_delay: float | None = None
     """Restart now, after this many seconds; None: do not."""
 
 
-class Judge:
+class Evaluator:
     """Judges the findings of one monitor. Times are of one monotonic clock."""
 
-    def __init__(self, settings: Settings, now: float) -> None:
-        self._settings = settings
-        self._begun = now
-        self._bad = 0
-        self._used = 0
-        self._quiet_until = self._failed_at = 0.0
-        self._well_since: float | None = None
-        self._unsure = 0
-        self._judged = Verdict(State.WAITING, "waits for its start delay" if settings.start_delay else "")
+    def __init__(self, policy: EvaluationPolicy, now: float) -> None:
+        self._policy = policy
+        self._started_at = now
+        self._failure_count = 0
+        self._restart_count = 0
+        self._grace_until = self._failed_at = 0.0
+        self._healthy_since: float | None = None
+        self._inconclusive_count = 0
+        self._conclusive_verdict = Verdict(
+            MonitorState.WAITING, "waits for its start delay" if policy.start_delay else ""
+        )
         """By the looks that were sure."""
-        self.verdict = self._judged
+        self.verdict = self._conclusive_verdict
 
-    def waits(self, now: float) -> float:
+    def remaining_start_delay(self, now: float) -> float:
         """Seconds of the start delay that are left."""
-        return max(0.0, self._begun + self._settings.start_delay - now)
+        return max(0.0, self._started_at + self._policy.start_delay - now)
 
-    def take(self, found: Found, now: float) -> Verdict:
+    def evaluate(self, result: CheckResult, now: float) -> Verdict:
         """Judge one finding; also kept as :attr:`verdict`, without the request to restart."""
-        if found.unsure:
-            return self._doubt(found, now)
-        self._unsure = 0
-        new = self._well(now) if found.ok else self._trouble(found, now)
-        self._judged = Verdict(new.state, new.message, new.action, new.restarts)
-        if not found.ok and new.state in (State.WAITING, State.OK) and self.verdict.state is State.FAILED:
+        if result.inconclusive:
+            return self._on_inconclusive(result, now)
+        self._inconclusive_count = 0
+        verdict = self._on_success(now) if result.ok else self._on_failure(result, now)
+        self._conclusive_verdict = Verdict(verdict.state, verdict.message, verdict.action, verdict.restarts)
+        if (
+            not result.ok
+            and verdict.state in (MonitorState.WAITING, MonitorState.OK)
+            and self.verdict.state is MonitorState.FAILED
+        ):
             return self.verdict  # the alert stays until it is known which it is
-        self.verdict = self._judged
-        return new
+        self.verdict = self._conclusive_verdict
+        return verdict
 
-    def restarted(self, now: float) -> None:
+    def record_restart(self, now: float) -> None:
         """A restart that was asked for is done: its start time counts from here."""
-        self._quiet_until = now + self._settings.restarts.start_time
+        self._grace_until = now + self._policy.restart_policy.start_time
 
-    def _doubt(self, found: Found, now: float) -> Verdict:
-        self._unsure += 1
-        undecided = self._judged.state is not State.FAILED and now >= self._quiet_until
-        if undecided and self._unsure >= self._settings.failures:
-            self.verdict = Verdict(State.FAILED, found.trouble, Action.ALERT, self._judged.restarts)
+    def _on_inconclusive(self, result: CheckResult, now: float) -> Verdict:
+        self._inconclusive_count += 1
+        undecided = self._conclusive_verdict.state is not MonitorState.FAILED and now >= self._grace_until
+        if undecided and self._inconclusive_count >= self._policy.failure_threshold:
+            self.verdict = Verdict(
+                MonitorState.FAILED, result.error, FailureAction.ALERT, self._conclusive_verdict.restarts
+            )
         return self.verdict
 
-    def _well(self, now: float) -> Verdict:
-        self._bad = 0
-        self._quiet_until = 0.0
-        if self._well_since is None:
-            self._well_since = now
-        elif self._used and now >= self._well_since + self._settings.restarts.stable_after:
-            self._used = 0
-        return Verdict(State.OK, restarts=self._used)
+    def _on_success(self, now: float) -> Verdict:
+        self._failure_count = 0
+        self._grace_until = 0.0
+        if self._healthy_since is None:
+            self._healthy_since = now
+        elif self._restart_count and now >= self._healthy_since + self._policy.restart_policy.stable_after:
+            self._restart_count = 0
+        return Verdict(MonitorState.OK, restarts=self._restart_count)
 
-    def _trouble(self, found: Found, now: float) -> Verdict:
-        before = self._judged
-        action = self._settings.action if found.action is None else _ACTIONS[found.action]
-        if before.state is State.FAILED and (action is not Action.RESTART or now < self._failed_at + AGAIN):
-            return Verdict(State.FAILED, found.trouble, self._follows(action), self._used)
-        if before.state is State.RESTARTING and now < self._quiet_until:
-            return before
-        self._bad += 1
+    def _on_failure(self, result: CheckResult, now: float) -> Verdict:
+        previous = self._conclusive_verdict
+        action = self._policy.action if result.action is None else _ACTIONS[result.action]
+        if previous.state is MonitorState.FAILED and (
+            action is not FailureAction.RESTART or now < self._failed_at + RETRY_RESTARTS_SECONDS
+        ):
+            return Verdict(MonitorState.FAILED, result.error, self._final_action(action), self._restart_count)
+        if previous.state is MonitorState.RESTARTING and now < self._grace_until:
+            return previous
+        self._failure_count += 1
         # after a restart and its start time the first bad look is enough: it was given its time
-        if before.state in (State.WAITING, State.OK) and self._bad < self._settings.failures:
-            return before
-        if before.state is State.FAILED:
-            self._used = 0
-        self._well_since = None
-        self._bad = 0
-        said = found.trouble
-        if action is Action.RESTART and self._used < self._settings.restarts.retries:
-            self._used += 1
-            wait = 0.0 if self._used == 1 else self._settings.restarts.backoff
-            self._quiet_until = now + wait + self._settings.restarts.start_time
-            return Verdict(State.RESTARTING, said, None, self._used, wait)
+        if (
+            previous.state in (MonitorState.WAITING, MonitorState.OK)
+            and self._failure_count < self._policy.failure_threshold
+        ):
+            return previous
+        if previous.state is MonitorState.FAILED:
+            self._restart_count = 0
+        self._healthy_since = None
+        self._failure_count = 0
+        message = result.error
+        if action is FailureAction.RESTART and self._restart_count < self._policy.restart_policy.retries:
+            self._restart_count += 1
+            delay = 0.0 if self._restart_count == 1 else self._policy.restart_policy.backoff
+            self._grace_until = now + delay + self._policy.restart_policy.start_time
+            return Verdict(MonitorState.RESTARTING, message, None, self._restart_count, delay)
         self._failed_at = now
-        return Verdict(State.FAILED, said, self._follows(action), self._used)
+        return Verdict(MonitorState.FAILED, message, self._final_action(action), self._restart_count)
 
-    def _follows(self, action: Action) -> Action:
-        return self._settings.restarts.then if action is Action.RESTART else action
+    def _final_action(self, action: FailureAction) -> FailureAction:
+        return self._policy.restart_policy.fallback if action is FailureAction.RESTART else action
 
 
-_ACTIONS = (Action.ALERT, Action.RESTART, Action.FAILOVER, Action.STOP, Action.PREFER)
+_ACTIONS = (
+    FailureAction.ALERT,
+    FailureAction.RESTART,
+    FailureAction.FAILOVER,
+    FailureAction.STOP,
+    FailureAction.PREFER,
+)
 """By number in ``MonitorSpec.Action``."""

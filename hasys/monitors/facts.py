@@ -11,60 +11,60 @@ import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.convert import duration
-from hasys.monitors.load import Processors, memory
-from hasys.monitors.traffic import Rates
-from hasys.procfs import text
+from hasys.monitors.load import CpuSampler, memory_percent
+from hasys.monitors.traffic import RateMeter
+from hasys.procfs import read_value
 from hasys.v1 import monitors_pb2 as mpb
 
-_MODELS = ("/sys/class/dmi/id/product_name", "/proc/device-tree/model")
+_MODEL_FILES = ("/sys/class/dmi/id/product_name", "/proc/device-tree/model")
 
 
-class Gauges:
+class HostMetrics:
     """Reads the figures of this machine; a difference counts since the last reading. Touches files of the kernel
     alone."""
 
     def __init__(self) -> None:
-        self._processors = Processors()
-        self._rates = Rates()
-        self._disks = Rates(_disks)
-        self._host = host()
+        self._cpu = CpuSampler()
+        self._network_rates = RateMeter()
+        self._disk_rates = RateMeter(_read_disk_counters)
+        self._host_facts = read_host_facts()
 
     def read(self) -> mpb.NodeFigures:
         """The figures as of now."""
-        figures = mpb.NodeFigures(
-            cpu=self._processors.read() or 0.0,
-            memory=memory(),
+        metrics = mpb.NodeFigures(
+            cpu=self._cpu.read() or 0.0,
+            memory=memory_percent(),
             processes=sum(name.isdecimal() for name in os.listdir("/proc")),
-            host=self._host,
+            host=self._host_facts,
             time=Timestamp(seconds=int(time.time())),
         )
-        figures.host.uptime.CopyFrom(duration(round(time.clock_gettime(time.CLOCK_BOOTTIME))))
-        for name, (received, sent) in self._rates.take().items():
-            figures.traffic[name].received, figures.traffic[name].sent = received, sent
-        for read, written in self._disks.take().values():
-            figures.disk.read, figures.disk.written = read, written
-        return figures
+        metrics.host.uptime.CopyFrom(duration(round(time.clock_gettime(time.CLOCK_BOOTTIME))))
+        for name, (received, sent) in self._network_rates.sample().items():
+            metrics.traffic[name].received, metrics.traffic[name].sent = received, sent
+        for read, written in self._disk_rates.sample().values():
+            metrics.disk.read, metrics.disk.written = read, written
+        return metrics
 
 
-def host() -> mpb.HostFacts:
+def read_host_facts() -> mpb.HostFacts:
     """What does not change while the machine runs."""
     release = platform.freedesktop_os_release() if Path("/etc/os-release").exists() else {}
     return mpb.HostFacts(
-        model=next((model for path in _MODELS if (model := text(path).strip("\0 ")[:100])), "unknown"),
+        model=next((model for path in _MODEL_FILES if (model := read_value(path).strip("\0 ")[:100])), "unknown"),
         os=release.get("PRETTY_NAME", platform.system()),
         kernel=platform.release(),
-        processor=_processor() or platform.machine(),
+        processor=_read_cpu_model() or platform.machine(),
         processors=psutil.cpu_count() or 1,
         memory=psutil.virtual_memory().total,
     )
 
 
-def _disks() -> dict[str, tuple[int, int]]:
+def _read_disk_counters() -> dict[str, tuple[int, int]]:
     """Bytes read and written by all disks together; nothing where there is none."""
-    counted = psutil.disk_io_counters(nowrap=False)
-    return {"all": (counted.read_bytes, counted.write_bytes)} if counted else {}
+    counters = psutil.disk_io_counters(nowrap=False)
+    return {"all": (counters.read_bytes, counters.write_bytes)} if counters else {}
 
 
-def _processor() -> str:
-    lines = text("/proc/cpuinfo").splitlines()
+def _read_cpu_model() -> str:
+    lines = read_value("/proc/cpuinfo").splitlines()
     return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "")[:100]

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Check, Found
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
-SERVING = ("Running", "Degraded")
+SERVING_PHASES = ("Running", "Degraded")
 
 
 class GroupCheck(Check):
     """As this node last heard of the group."""
 
-    def __init__(self, spec: mpb.GroupMonitor, machine: Machine, node: str) -> None:
+    def __init__(self, spec: mpb.GroupMonitor, agent: AgentState, node: str) -> None:
         self._spec = spec
-        self._machine = machine
+        self._agent = agent
         self._node = node
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         name = self._spec.name
-        known = self._machine.group(name)
-        if known is None:
-            return Found(f"group {name} does not exist")
-        if known.phase not in (self._spec.phases or SERVING):
-            return Found(f"group {name} is {known.phase or 'Stopped'}")
-        if self._spec.same_node and known.assignment.node != self._node:
-            return Found(f"group {name} is on {known.assignment.node or 'no node'}")
-        return Found()
+        status = self._agent.group_status(name)
+        if status is None:
+            return CheckResult(f"group {name} does not exist")
+        if status.phase not in (self._spec.phases or SERVING_PHASES):
+            return CheckResult(f"group {name} is {status.phase or 'Stopped'}")
+        if self._spec.same_node and status.assignment.node != self._node:
+            return CheckResult(f"group {name} is on {status.assignment.node or 'no node'}")
+        return CheckResult()

@@ -4,34 +4,34 @@ from __future__ import annotations
 
 import psutil
 
-from hasys.monitors.port import Check, Found
+from hasys.monitors.port import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
 
-class Processors:
+class CpuSampler:
     """The use of all processors together between two readings. psutil reads /proc/stat, which never blocks."""
 
     def __init__(self) -> None:
-        self._last = _busy()
+        self._last = _read_cpu_times()
 
     def read(self) -> float | None:
         """Percent since the last reading; None when no time has passed."""
-        total, busy = _busy()
-        before_total, before_busy = self._last
-        if total <= before_total:
+        total, busy = _read_cpu_times()
+        previous_total, previous_busy = self._last
+        if total <= previous_total:
             return None
         self._last = total, busy
-        return min(100.0, max(0.0, 100.0 * (busy - before_busy) / (total - before_total)))
+        return min(100.0, max(0.0, 100.0 * (busy - previous_busy) / (total - previous_total)))
 
 
-def _busy() -> tuple[float, float]:
+def _read_cpu_times() -> tuple[float, float]:
     """Seconds of all processors: in total, and not idle."""
     times = psutil.cpu_times()
     total = sum(times[:8])  # guest time is contained in user time
     return total, total - times.idle - times.iowait
 
 
-def memory() -> float:
+def memory_percent() -> float:
     """Percent of memory that could not be given to a program that asks for it."""
     return float(psutil.virtual_memory().percent)
 
@@ -41,10 +41,10 @@ class CpuCheck(Check):
 
     def __init__(self, spec: mpb.LoadMonitor) -> None:
         self._limit = spec.limit
-        self._processors = Processors()
+        self._cpu = CpuSampler()
 
-    async def look(self) -> Found:
-        return _judge(self._processors.read(), self._limit, "processor use")
+    async def run(self) -> CheckResult:
+        return _compare_with_limit(self._cpu.read(), self._limit, "processor use")
 
 
 class MemoryCheck(Check):
@@ -53,12 +53,12 @@ class MemoryCheck(Check):
     def __init__(self, spec: mpb.LoadMonitor) -> None:
         self._limit = spec.limit
 
-    async def look(self) -> Found:
-        return _judge(memory(), self._limit, "memory use")
+    async def run(self) -> CheckResult:
+        return _compare_with_limit(memory_percent(), self._limit, "memory use")
 
 
-def _judge(percent: float | None, limit: int, what: str) -> Found:
+def _compare_with_limit(percent: float | None, limit: int, label: str) -> CheckResult:
     if percent is None:
-        return Found()
-    over = percent >= limit
-    return Found(f"{what} is at or over {limit} %" if over else "", f"{percent:.0f} %", percent, "%")
+        return CheckResult()
+    is_exceeded = percent >= limit
+    return CheckResult(f"{label} is at or over {limit} %" if is_exceeded else "", f"{percent:.0f} %", percent, "%")

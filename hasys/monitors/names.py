@@ -9,40 +9,42 @@ from collections.abc import Sequence
 
 import anyio
 
-from hasys.monitors.port import Found
-from hasys.monitors.threads import Blocking, Hanging
+from hasys.monitors.port import CheckResult
+from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 
 
-class Unknown(Exception):
+class ResolutionError(Exception):
     """The name has no address now; the text says why."""
 
     @property
-    def found(self) -> Found:
+    def result(self) -> CheckResult:
         """What a look has seen that got no further."""
-        return Found(f"{self}; with an address no name service is needed", unsure=True)
+        return CheckResult(f"{self}; with an address no name service is needed", inconclusive=True)
 
 
-class Name:
+class HostResolver:
     """A machine by its name or address."""
 
-    def __init__(self, host: str, blocking: Blocking, patience: float) -> None:
-        """``patience``: seconds that the name service gets."""
+    def __init__(self, host: str, thread: ThreadRunner, timeout: float) -> None:
+        """``timeout``: seconds that the name service gets."""
         self.host = host
-        self._blocking = blocking
-        self._patience = patience
+        self._thread = thread
+        self._timeout = timeout
 
-    async def addresses(self) -> Sequence[str]:
-        """In the order in which they should be tried, at least one. Raises :class:`Unknown`."""
+    async def resolve(self) -> Sequence[str]:
+        """In the order in which they should be tried, at least one. Raises :class:`ResolutionError`."""
         with contextlib.suppress(ValueError):
             return [str(ipaddress.ip_address(self.host))]
         try:
-            with anyio.fail_after(self._patience):
-                found = await self._blocking.call(self._ask, self.host)
-        except (TimeoutError, Hanging):
-            raise Unknown(f"the name {self.host} was not resolved within {self._patience:g} s") from None
+            with anyio.fail_after(self._timeout):
+                records = await self._thread.call(self._getaddrinfo, self.host)
+        except (TimeoutError, PreviousCallHung):
+            raise ResolutionError(f"the name {self.host} was not resolved within {self._timeout:g} s") from None
         except (OSError, UnicodeError) as e:
-            raise Unknown(f"the name {self.host} cannot be resolved ({getattr(e, 'strerror', '') or e})") from None
-        return list(dict.fromkeys(str(address[0]) for *_, address in found))
+            raise ResolutionError(
+                f"the name {self.host} cannot be resolved ({getattr(e, 'strerror', '') or e})"
+            ) from None
+        return list(dict.fromkeys(str(address[0]) for *_, address in records))
 
-    def _ask(self) -> list[tuple[object, object, object, str, tuple[object, ...]]]:
+    def _getaddrinfo(self) -> list[tuple[object, object, object, str, tuple[object, ...]]]:
         return socket.getaddrinfo(self.host, None, type=socket.SOCK_STREAM)  # type: ignore[return-value]

@@ -21,257 +21,267 @@ import anyio
 from anyio import to_thread
 from anyio.lowlevel import checkpoint
 
-from hasys.model.arp import Told
-from hasys.model.networks import Fault, Trouble
+from hasys.model.arp import ArpClaim
+from hasys.model.networks import FaultLevel, InterfaceFault
 from hasys.monitors import routes
-from hasys.monitors.health import Health, Neighbour
-from hasys.neighbours import ArpEar, Ear, NeighbourEar
-from hasys.resources.addresses import Addresses
+from hasys.monitors.health import InterfaceHealth, Neighbor
+from hasys.neighbours import ArpListener, NdpListener, NeighborListener
+from hasys.resources.addresses import AddressTable
 from hasys.resources.links import alternative_name_fault
-from hasys.resources.virtual_ip import Probe
+from hasys.resources.virtual_ip import AddressProbe
 
 log = logging.getLogger(__name__)
 
-PERIOD, HURRY = 0.6, 0.2
+PROBE_INTERVAL_SECONDS, FAST_PROBE_INTERVAL_SECONDS = 0.6, 0.2
 """Seconds between two questions to a neighbour; while one is missed that is not silent yet. Who falls silent is so told
 1.2 to 1.8 s later, after a hiccup of 1.2 s at the least."""
-EACH_CLAIM = 2
+CONFLICT_PROBE_ROUNDS = 2
 """In each so many rounds it is asked who else has an address of ours."""
-PROBE_TIMEOUT = 0.1
+PROBE_TIMEOUT_SECONDS = 0.1
 """Seconds to wait for the answer to a single probe. The answer comes from the kernel of a machine on the same link."""
 
 
 @dataclass(frozen=True, slots=True)
-class Watched:
+class MonitoredNetworks:
     """What the node's groups need."""
 
     interfaces: frozenset[str]
-    virtual: frozenset[str] = frozenset()
+    virtual_ips: frozenset[str] = frozenset()
     """Addresses of groups: they come and go, so nobody is asked in their name."""
     members: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The other members of the cluster and their addresses."""
 
 
-Challenged = Callable[[str], None]
+ConflictCallback = Callable[[str], None]
 """Called with the MAC address of a foreign machine."""
 
 
 @dataclass(slots=True)
-class _Interface:
+class _MonitoredInterface:
     """One watched interface and its ears."""
 
-    health: Health
+    health: InterfaceHealth
     index: int = 0
-    ears: dict[int, Ear] = field(default_factory=dict)
+    listeners: dict[int, NeighborListener] = field(default_factory=dict)
     """By IP version."""
-    neighbours: tuple[Neighbour, ...] = ()
-    own: tuple[str, ...] = ()
+    neighbors: tuple[Neighbor, ...] = ()
+    own_addresses: tuple[str, ...] = ()
     """Its addresses that are nobody else's, with their prefix lengths."""
 
 
 class NetworkMonitor:
-    """One per agent. ``watched`` answers None while it is not known."""
+    """One per agent. ``get_networks`` answers None while it is not known."""
 
     def __init__(
         self,
-        links: Addresses,
-        watched: Callable[[], Watched | None],
-        tell: Callable[[tuple[Trouble, ...]], Awaitable[None]],
+        links: AddressTable,
+        get_networks: Callable[[], MonitoredNetworks | None],
+        on_change: Callable[[tuple[InterfaceFault, ...]], Awaitable[None]],
     ) -> None:
         self._links = links
-        self._watched = watched
-        self._tell = tell
-        self._routes: dict[str, tuple[str, ...]] = {}
-        self._interfaces: dict[str, _Interface] = {}
-        self._macs: frozenset[bytes] = frozenset()
+        self._get_networks = get_networks
+        self._on_change = on_change
+        self._gateways: dict[str, tuple[str, ...]] = {}
+        self._interfaces: dict[str, _MonitoredInterface] = {}
+        self._local_macs: frozenset[bytes] = frozenset()
         """Of every interface of this machine: Linux answers for an address of one on all that hear the question."""
-        self._matched: tuple[object, ...] | None = None
+        self._synced_inputs: tuple[object, ...] | None = None
         """What the interfaces and their ears were made for; None: some are missing."""
-        self._defended: dict[tuple[str, str], Challenged] = {}
-        self._told: tuple[Trouble, ...] | None = None
-        self._untold: tuple[Trouble, ...] | None = None
-        self._news = anyio.Event()
-        self._to_tell = anyio.Event()
+        self._defended: dict[tuple[str, str], ConflictCallback] = {}
+        self._last_faults: tuple[InterfaceFault, ...] | None = None
+        self._faults_to_report: tuple[InterfaceFault, ...] | None = None
+        self._refresh_requested = anyio.Event()
+        self._report_requested = anyio.Event()
 
     # ------------------------------------------------------------ for drivers
     @contextmanager
-    def defended(self, interface: str, address: str, challenged: Challenged) -> Iterator[Probe]:
+    def defend(self, interface: str, address: str, on_conflict: ConflictCallback) -> Iterator[AddressProbe]:
         """Report machines that claim this address while the block lasts. The yielded function probes at once."""
         key = interface, address
-        self._defended[key] = challenged
-        self._matched = None
+        self._defended[key] = on_conflict
+        self._synced_inputs = None
         try:
-            yield lambda: self._probe(interface, address)
+            yield lambda: self._probe_conflict(interface, address)
         finally:
-            if self._defended.get(key) is challenged:
+            if self._defended.get(key) is on_conflict:
                 del self._defended[key]
-                self._matched = None
+                self._synced_inputs = None
 
-    async def _probe(self, interface: str, address: str) -> None:
+    async def _probe_conflict(self, interface: str, address: str) -> None:
         await checkpoint()  # addresses that start together share one look
-        if self._matched is None:
-            self._look(anyio.current_time())
-        one, link = self._interfaces.get(interface), self._links.link(interface)
-        if one is not None and link is not None and _asked(one, address, link.mac, in_nobodys_name=True):
-            await anyio.sleep(PROBE_TIMEOUT)
-            self._hear()
+        if self._synced_inputs is None:
+            self._refresh(anyio.current_time())
+        state, link = self._interfaces.get(interface), self._links.link(interface)
+        if state is not None and link is not None and _send_probe(state, address, link.mac, anonymous=True):
+            await anyio.sleep(PROBE_TIMEOUT_SECONDS)
+            self._receive_packets()
 
     # ------------------------------------------------------------ life
-    def look(self) -> None:
+    def request_refresh(self) -> None:
         """What is watched may have changed."""
-        self._news.set()
+        self._refresh_requested.set()
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        self._routes = await to_thread.run_sync(routes.gateways)
+        self._gateways = await to_thread.run_sync(routes.read_gateways)
         async with anyio.create_task_group() as tasks:
-            for follow in (self._follow_links, self._follow_routes, self._follow_news, self._telling):
-                tasks.start_soon(follow)
+            for loop in (self._watch_links, self._watch_routes, self._refresh_loop, self._report_loop):
+                tasks.start_soon(loop)
             try:
-                await self._rounds()
+                await self._probe_loop()
             finally:
-                for one in self._interfaces.values():
-                    _close(one)
+                for state in self._interfaces.values():
+                    _close_listeners(state)
 
-    async def _rounds(self) -> None:
-        number = 0
+    async def _probe_loop(self) -> None:
+        round_number = 0
         while True:
-            self._look(anyio.current_time(), ask=True, claims=number % EACH_CLAIM == 0)
-            number += 1
-            await anyio.sleep(self._pause)
+            self._refresh(
+                anyio.current_time(), send_probes=True, probe_conflicts=round_number % CONFLICT_PROBE_ROUNDS == 0
+            )
+            round_number += 1
+            await anyio.sleep(self._probe_interval)
 
     @property
-    def _pause(self) -> float:
-        return HURRY if any(one.health.doubtful for one in self._interfaces.values()) else PERIOD
+    def _probe_interval(self) -> float:
+        return (
+            FAST_PROBE_INTERVAL_SECONDS
+            if any(state.health.has_suspect_neighbor for state in self._interfaces.values())
+            else PROBE_INTERVAL_SECONDS
+        )
 
-    async def _follow_news(self) -> None:
+    async def _refresh_loop(self) -> None:
         while True:
-            await self._news.wait()
-            self._news = anyio.Event()
-            self._look(anyio.current_time())
+            await self._refresh_requested.wait()
+            self._refresh_requested = anyio.Event()
+            self._refresh(anyio.current_time())
 
-    def _look(self, now: float, *, ask: bool = False, claims: bool = False) -> None:
-        watched = self._watched()
-        if watched is not None:
-            self._match(watched)
-            self._hear()
-            if ask:
-                self._ask(claims=claims)
-            self._judge(now)
+    def _refresh(self, now: float, *, send_probes: bool = False, probe_conflicts: bool = False) -> None:
+        networks = self._get_networks()
+        if networks is not None:
+            self._sync_interfaces(networks)
+            self._receive_packets()
+            if send_probes:
+                self._send_probes(probe_conflicts=probe_conflicts)
+            self._evaluate_faults(now)
 
-    async def _follow_routes(self) -> None:
-        over, loop = threading.Event(), asyncio.get_running_loop()
-        thread = ThreadPoolExecutor(1)
+    async def _watch_routes(self) -> None:
+        stop, loop = threading.Event(), asyncio.get_running_loop()
+        executor = ThreadPoolExecutor(1)
         try:
             while True:
-                self._routes = await loop.run_in_executor(thread, routes.changed, self._routes, over)
-                self.look()
+                self._gateways = await loop.run_in_executor(executor, routes.wait_for_change, self._gateways, stop)
+                self.request_refresh()
         finally:
-            over.set()
-            thread.shutdown(wait=False)
+            stop.set()
+            executor.shutdown(wait=False)
 
-    async def _follow_links(self) -> None:
+    async def _watch_links(self) -> None:
         revision = self._links.revision
         while True:
-            await self._links.changed(revision, "")  # addresses of groups come and go by the hundred
+            await self._links.wait_for_change(revision, "")  # addresses of groups come and go by the hundred
             revision = self._links.revision
-            self.look()
+            self.request_refresh()
 
-    async def _telling(self) -> None:
+    async def _report_loop(self) -> None:
         while True:
-            await self._to_tell.wait()
-            self._to_tell = anyio.Event()
-            if self._untold is not None:
-                await self._tell(self._untold)
+            await self._report_requested.wait()
+            self._report_requested = anyio.Event()
+            if self._faults_to_report is not None:
+                await self._on_change(self._faults_to_report)
 
     # ------------------------------------------------------------ what there is
-    def _match(self, watched: Watched) -> None:
+    def _sync_interfaces(self, networks: MonitoredNetworks) -> None:
         """Health and ears for what is watched now."""
-        wanted = watched, self._links.revision, self._routes
-        if wanted == self._matched:
+        inputs = networks, self._links.revision, self._gateways
+        if inputs == self._synced_inputs:
             return
         links = (self._links.link(name) for _, name in socket.if_nameindex())
-        self._macs = frozenset(link.mac for link in links if link is not None and link.mac)
-        complete = True
-        for name in self._interfaces.keys() - watched.interfaces:
-            _close(self._interfaces.pop(name))
-        for name in watched.interfaces:
-            one = self._interfaces.setdefault(name, _Interface(Health(name)))
-            one.own = tuple(f"{a}/{prefix}" for a, prefix in self._links.on(name) if a not in watched.virtual)
-            one.neighbours = self._neighbours(name, one, watched)
+        self._local_macs = frozenset(link.mac for link in links if link is not None and link.mac)
+        is_complete = True
+        for name in self._interfaces.keys() - networks.interfaces:
+            _close_listeners(self._interfaces.pop(name))
+        for name in networks.interfaces:
+            state = self._interfaces.setdefault(name, _MonitoredInterface(InterfaceHealth(name)))
+            state.own_addresses = tuple(
+                f"{a}/{prefix}" for a, prefix in self._links.addresses_on(name) if a not in networks.virtual_ips
+            )
+            state.neighbors = self._find_neighbors(name, state, networks)
             link = self._links.link(name)
-            if one.index != (link.index if link else 0):
-                _close(one)
-                one.index = link.index if link else 0
+            if state.index != (link.index if link else 0):
+                _close_listeners(state)
+                state.index = link.index if link else 0
             if link is not None and link.up:
-                complete &= self._listen(name, one)
-        self._matched = wanted if complete else None
+                is_complete &= self._open_listeners(name, state)
+        self._synced_inputs = inputs if is_complete else None
 
-    def _neighbours(self, name: str, one: _Interface, watched: Watched) -> tuple[Neighbour, ...]:
-        found = [Neighbour(address) for address in self._routes.get(name, ())]
-        nets = [_interface(own).network for own in one.own]
-        for member, addresses in watched.members.items():
-            on_link = [a for a in addresses if any(_address(a) in net for net in nets)]
-            found += [Neighbour(address, member) for address in on_link[:1]]
-        return tuple(sorted(found))
+    def _find_neighbors(
+        self, name: str, state: _MonitoredInterface, networks: MonitoredNetworks
+    ) -> tuple[Neighbor, ...]:
+        neighbors = [Neighbor(address) for address in self._gateways.get(name, ())]
+        subnets = [_parse_interface(own).network for own in state.own_addresses]
+        for member, addresses in networks.members.items():
+            on_link = [a for a in addresses if any(_parse_address(a) in net for net in subnets)]
+            neighbors += [Neighbor(address, member) for address in on_link[:1]]
+        return tuple(sorted(neighbors))
 
-    def _listen(self, name: str, one: _Interface) -> bool:
+    def _open_listeners(self, name: str, state: _MonitoredInterface) -> bool:
         """Open the ears that are needed and can be opened; False: there are others, to be tried again in the next
         round."""
-        needed = {_version(n.address) for n in one.neighbours}
-        needed |= {_version(address) for interface, address in self._defended if interface == name}
-        for version in needed - one.ears.keys():
+        needed = {_ip_version(n.address) for n in state.neighbors}
+        needed |= {_ip_version(address) for interface, address in self._defended if interface == name}
+        for version in needed - state.listeners.keys():
             try:
-                ear: Ear = ArpEar(name) if version == 4 else NeighbourEar(name)
+                listener: NeighborListener = ArpListener(name) if version == 4 else NdpListener(name)
             except OSError as e:
                 log.debug("%s: cannot listen: %s", name, e)
                 continue
-            one.ears[version] = ear
-        return needed <= one.ears.keys()
+            state.listeners[version] = listener
+        return needed <= state.listeners.keys()
 
-    def _hear(self) -> None:
+    def _receive_packets(self) -> None:
         """All that was said since the last round. Nothing waits for it sooner: it is judged in rounds."""
-        for name, one in self._interfaces.items():
-            for ear in one.ears.values():
+        for name, state in self._interfaces.items():
+            for listener in state.listeners.values():
                 try:
-                    for told in ear.hear():
-                        self._heard(name, one, told)
+                    for claim in listener.receive():
+                        self._handle_claim(name, state, claim)
                 except OSError as e:  # the link went down: the next one tells that it is up
                     log.debug("%s: cannot hear: %s", name, e)
 
     # ------------------------------------------------------------ rounds
-    def _ask(self, *, claims: bool) -> None:
-        for name, one in self._interfaces.items():
+    def _send_probes(self, *, probe_conflicts: bool) -> None:
+        for name, state in self._interfaces.items():
             link = self._links.link(name)
             if link is None or not (link.up and link.carrier):
                 continue
-            for neighbour in one.neighbours:
-                if _asked(one, neighbour.address, link.mac):
-                    one.health.asked(neighbour)
-            for interface, address in self._defended if claims else ():
+            for neighbor in state.neighbors:
+                if _send_probe(state, neighbor.address, link.mac):
+                    state.health.record_probe(neighbor)
+            for interface, address in self._defended if probe_conflicts else ():
                 if interface == name:
-                    _asked(one, address, link.mac, in_nobodys_name=True)
+                    _send_probe(state, address, link.mac, anonymous=True)
 
-    def _heard(self, name: str, one: _Interface, told: Told) -> None:
-        one.health.answered(told.address)
-        challenged = self._defended.get((name, told.address))
-        if challenged is not None and bytes.fromhex(told.mac.replace(":", "")) not in self._macs:
-            challenged(told.mac or "a machine that does not name itself")
+    def _handle_claim(self, name: str, state: _MonitoredInterface, claim: ArpClaim) -> None:
+        state.health.record_reply(claim.address)
+        on_conflict = self._defended.get((name, claim.address))
+        if on_conflict is not None and bytes.fromhex(claim.mac.replace(":", "")) not in self._local_macs:
+            on_conflict(claim.mac or "a machine that does not name itself")
 
-    def _judge(self, now: float) -> None:
-        found = []
-        for name, one in sorted(self._interfaces.items()):
-            trouble = one.health.look(self._link_trouble(name), one.neighbours, now)
-            if trouble is None and self._links.trouble:  # what is known of it may be old: nobody moves for that
-                old = f"{self._links.trouble}: what is known of interface {name} may be old"
-                trouble = Trouble(name, Fault.UNSTEADY, old)
-            if trouble is not None:
-                found.append(trouble)
-        if tuple(found) != self._told:
-            self._told = self._untold = tuple(found)
-            self._to_tell.set()
+    def _evaluate_faults(self, now: float) -> None:
+        faults = []
+        for name, state in sorted(self._interfaces.items()):
+            fault = state.health.evaluate(self._link_error(name), state.neighbors, now)
+            if fault is None and self._links.error:  # what is known of it may be old: nobody moves for that
+                message = f"{self._links.error}: what is known of interface {name} may be old"
+                fault = InterfaceFault(name, FaultLevel.UNSTEADY, message)
+            if fault is not None:
+                faults.append(fault)
+        if tuple(faults) != self._last_faults:
+            self._last_faults = self._faults_to_report = tuple(faults)
+            self._report_requested.set()
 
-    def _link_trouble(self, name: str) -> str:
+    def _link_error(self, name: str) -> str:
         link = self._links.link(name)
         if link is None:
             return f"interface {name} does not exist"
@@ -282,45 +292,45 @@ class NetworkMonitor:
         return "" if link.carrier else f"interface {name} has no carrier: cable or switch port"
 
 
-def _asked(one: _Interface, target: str, mac: bytes, *, in_nobodys_name: bool = False) -> bool:
+def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymous: bool = False) -> bool:
     """Did a question leave? One that cannot even be asked proves nothing."""
-    version = _version(target)
-    ear, sender = one.ears.get(version), _sender(one.own, target, in_nobodys_name)
-    if ear is None or len(mac) != 6 or (version == 6 and not sender):
+    version = _ip_version(target)
+    listener, source = state.listeners.get(version), _source_address(state.own_addresses, target, anonymous)
+    if listener is None or len(mac) != 6 or (version == 6 and not source):
         return False
     try:
-        ear.ask(target, sender, mac)
+        listener.query(target, source, mac)
     except OSError:
         return False
     return True
 
 
 @lru_cache(maxsize=1024)
-def _sender(own: tuple[str, ...], target: str, in_nobodys_name: bool) -> str:
+def _source_address(own_addresses: tuple[str, ...], target: str, anonymous: bool) -> str:
     """Which of our own addresses asks; empty: none does."""
-    ours = [_interface(text) for text in own]
-    if _version(target) == 6:
-        ours = [i for i in ours if i.version == 6 and i.is_link_local]
+    candidates = [_parse_interface(text) for text in own_addresses]
+    if _ip_version(target) == 6:
+        candidates = [i for i in candidates if i.version == 6 and i.is_link_local]
     else:
-        ours = [i for i in ours if _address(target) in i.network and not in_nobodys_name]
-    return str(ours[0].ip) if ours else ""
+        candidates = [i for i in candidates if _parse_address(target) in i.network and not anonymous]
+    return str(candidates[0].ip) if candidates else ""
 
 
 @lru_cache(maxsize=1024)
-def _interface(text: str) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface:
+def _parse_interface(text: str) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface:
     return ipaddress.ip_interface(text)
 
 
 @lru_cache(maxsize=1024)
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     return ipaddress.ip_address(text)
 
 
-def _version(address: str) -> int:
+def _ip_version(address: str) -> int:
     return 6 if ":" in address else 4
 
 
-def _close(one: _Interface) -> None:
-    for ear in one.ears.values():
-        ear.socket.close()
-    one.ears.clear()
+def _close_listeners(state: _MonitoredInterface) -> None:
+    for listener in state.listeners.values():
+        listener.socket.close()
+    state.listeners.clear()

@@ -8,43 +8,43 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from hasys.api.schema.convert import duration
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Check, Found, judged
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import Check, CheckResult, combine_errors
 from hasys.processes import RoleLock
 from hasys.v1 import monitors_pb2 as mpb
 
-_TICKS = os.sysconf("SC_CLK_TCK")
-_PAGE = os.sysconf("SC_PAGE_SIZE")
+_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class HasysCheck(Check):
-    def __init__(self, spec: mpb.HasysMonitor, machine: Machine) -> None:
-        self._names = [mpb.HasysMonitor.Process.Name(one) for one in spec.processes if one]
-        self._machine = machine
+    def __init__(self, spec: mpb.HasysMonitor, agent: AgentState) -> None:
+        self._names = [mpb.HasysMonitor.Process.Name(process) for process in spec.processes if process]
+        self._agent = agent
 
-    async def look(self) -> Found:
-        known = await self._machine.own()
-        return judged(mpb.All, {name: known.get(name, "") for name in self._names or known})
+    async def run(self) -> CheckResult:
+        errors = await self._agent.check_own_processes()
+        return combine_errors(mpb.All, {name: errors.get(name, "") for name in self._names or errors})
 
 
-def processes(run_dir: Path, roles: Sequence[str]) -> Iterator[mpb.OwnProcess]:
+def list_own_processes(run_dir: Path, roles: Sequence[str]) -> Iterator[mpb.OwnProcess]:
     """This node's own processes, those that do not run with pid 0; the supervisor only where there is one."""
     now = time.clock_gettime(time.CLOCK_BOOTTIME)
     for role in ("supervisor", *roles):
-        taken = RoleLock(run_dir, role).taken()
-        if taken is None or not taken.by.alive:
+        lock = RoleLock(run_dir, role).read_record()
+        if lock is None or not lock.process.alive:
             if role != "supervisor":
                 yield mpb.OwnProcess(role=role)
             continue
-        one = mpb.OwnProcess(role=role, pid=taken.by.pid, restarts=max(0, taken.starts - 1))
-        one.uptime.CopyFrom(duration(max(0, round(now - taken.by.start_time / _TICKS))))
-        one.memory = _resident(taken.by.pid)
-        yield one
+        process = mpb.OwnProcess(role=role, pid=lock.process.pid, restarts=max(0, lock.starts - 1))
+        process.uptime.CopyFrom(duration(max(0, round(now - lock.process.start_time / _TICKS_PER_SECOND))))
+        process.memory = _resident_bytes(lock.process.pid)
+        yield process
 
 
-def _resident(pid: int) -> int:
+def _resident_bytes(pid: int) -> int:
     """Bytes; 0 when it ended meanwhile."""
     try:
-        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * _PAGE
+        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * _PAGE_BYTES
     except (OSError, IndexError):
         return 0

@@ -5,56 +5,61 @@ from __future__ import annotations
 import fnmatch
 import re
 
-from hasys.monitors.port import Check, Found, beyond, judged
-from hasys.monitors.processes import ProcessTable, Program
+from hasys.monitors.port import Check, CheckResult, bounds_violation, combine_errors
+from hasys.monitors.processes import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb
 
-KERNEL_NAME = 15
+MAX_COMM_LENGTH = 15
 """Characters that the kernel keeps of a name."""
 
 
-class Wanted:
+class ProcessMatcher:
     """A name, or a pattern in which ``*`` and ``?`` stand for anything, as in a shell. Brackets may also be
     those of the command line itself: ``postgres: app shop [local] idle``."""
 
     def __init__(self, *, name: str = "", pattern: str = "") -> None:
         self.text = name or pattern
-        self._name = name[:KERNEL_NAME]
-        meant = (pattern, pattern.replace("[", "[[]"))
-        self._pattern = re.compile("|".join(map(fnmatch.translate, meant))) if pattern else None
+        self._name = name[:MAX_COMM_LENGTH]
+        variants = (pattern, pattern.replace("[", "[[]"))
+        self._pattern = re.compile("|".join(map(fnmatch.translate, variants))) if pattern else None
 
-    def matches(self, program: Program) -> bool:
+    def matches(self, process: ProcessInfo) -> bool:
         if self._pattern is not None:
-            return self._pattern.match(program.command) is not None
-        return program.name == self._name
+            return self._pattern.match(process.command) is not None
+        return process.name == self._name
 
 
 class ProcessCheck(Check):
     def __init__(self, spec: mpb.ProcessMonitor, table: ProcessTable) -> None:
         self._rule = spec.need
-        self._wanted = [Wanted(name=name) for name in spec.names] + [Wanted(pattern=text) for text in spec.patterns]
+        self._matchers = [ProcessMatcher(name=name) for name in spec.names] + [
+            ProcessMatcher(pattern=text) for text in spec.patterns
+        ]
         self._table = table
 
-    async def look(self) -> Found:
-        programs = await self._table.read()
-        troubles = {
-            wanted.text: "" if any(map(wanted.matches, programs)) else f"no process {wanted.text}"
-            for wanted in self._wanted
+    async def run(self) -> CheckResult:
+        processes = await self._table.read()
+        errors = {
+            matcher.text: "" if any(map(matcher.matches, processes)) else f"no process {matcher.text}"
+            for matcher in self._matchers
         }
-        return judged(self._rule, troubles)
+        return combine_errors(self._rule, errors)
 
 
 class ProcessCountCheck(Check):
     """How many processes of a name or pattern there are."""
 
     def __init__(self, spec: mpb.ProcessCountMonitor, table: ProcessTable) -> None:
-        self._wanted = Wanted(name=spec.name, pattern=spec.pattern)
+        self._matcher = ProcessMatcher(name=spec.name, pattern=spec.pattern)
         self._spec = spec
         self._table = table
 
-    async def look(self) -> Found:
-        count = sum(map(self._wanted.matches, await self._table.read()))
-        wrong = beyond(self._spec, count, "fewer")
-        return Found(
-            f"{wrong} processes {self._wanted.text}" if wrong else "", f"{count} found", float(count), "processes"
+    async def run(self) -> CheckResult:
+        count = sum(map(self._matcher.matches, await self._table.read()))
+        violation = bounds_violation(self._spec, count, "fewer")
+        return CheckResult(
+            f"{violation} processes {self._matcher.text}" if violation else "",
+            f"{count} found",
+            float(count),
+            "processes",
         )

@@ -6,46 +6,48 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from hasys.model.readiness import not_yet
-from hasys.model.reasons import reason
-from hasys.monitors.commands import Commands
-from hasys.monitors.port import Check, Found, beyond
+from hasys.model.readiness import is_not_ready
+from hasys.model.reasons import best_error_line
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.port import Check, CheckResult, bounds_violation
 from hasys.v1 import monitors_pb2 as mpb
 
 _NUMBER = re.compile(r"([+-]?\d{1,15}(?:\.\d{1,15})?)\s*(%?)")
 
 
 class ScriptCheck(Check):
-    def __init__(self, spec: mpb.ScriptMonitor, commands: Commands, environment: Mapping[str, str]) -> None:
+    def __init__(self, spec: mpb.ScriptMonitor, runner: MonitorCommandRunner, environment: Mapping[str, str]) -> None:
         self._spec = spec
-        self._commands = commands
+        self._runner = runner
         self._environment = {**environment, **spec.env}
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         spec = self._spec
-        ended = await self._commands.run(
+        result = await self._runner.run(
             tuple(spec.command),
             user=spec.user or "root",
             directory=spec.working_directory or "/",
             env=self._environment,
         )
-        lines = [line.strip() for line in ended.output.splitlines() if line.strip()]
-        if ended.code == 0:
-            return self._figure(lines[-1] if lines else "")
-        how = f"exit status {ended.code}" if ended.code is not None and ended.code >= 0 else "killed"
-        coming = not_yet(spec.command, ended.code, ended.output)
-        trouble = f"{spec.command[0]}: {how}{': not yet: it starts or recovers' if coming else ''}"
-        return Found(trouble, reason(ended.output), unsure=coming)
+        lines = [line.strip() for line in result.output.splitlines() if line.strip()]
+        if result.exit_code == 0:
+            return self._check_value(lines[-1] if lines else "")
+        outcome = (
+            f"exit status {result.exit_code}" if result.exit_code is not None and result.exit_code >= 0 else "killed"
+        )
+        is_starting = is_not_ready(spec.command, result.exit_code, result.output)
+        error = f"{spec.command[0]}: {outcome}{': not yet: it starts or recovers' if is_starting else ''}"
+        return CheckResult(error, best_error_line(result.output), inconclusive=is_starting)
 
-    def _figure(self, said: str) -> Found:
+    def _check_value(self, last_line: str) -> CheckResult:
         """Judge the last line as a number, if there are bounds."""
         spec = self._spec
         if not spec.HasField("minimum") and not spec.HasField("maximum"):
-            return Found()
-        match = _NUMBER.fullmatch(said)
+            return CheckResult()
+        match = _NUMBER.fullmatch(last_line)
         if match is None:
-            return Found(f"{spec.command[0]}: its last line is no number", said[:200])
+            return CheckResult(f"{spec.command[0]}: its last line is no number", last_line[:200])
         value, unit = float(match[1]), "%" if match[2] else ""
-        if wrong := beyond(spec, value):
-            return Found(f"{spec.command[0]}: {wrong}{unit}", said[:200], value=value, unit=unit)
-        return Found(value=value, unit=unit)
+        if violation := bounds_violation(spec, value):
+            return CheckResult(f"{spec.command[0]}: {violation}{unit}", last_line[:200], value=value, unit=unit)
+        return CheckResult(value=value, unit=unit)

@@ -9,7 +9,7 @@ import struct
 from typing import Protocol
 
 
-class Socket(Protocol):
+class ConnectedSocket(Protocol):
     """What is asked of it, also by the one that asyncio shows."""
 
     def getsockname(self) -> object: ...
@@ -19,9 +19,9 @@ class Socket(Protocol):
     def setsockopt(self, level: int, option: int, value: bytes, /) -> None: ...
 
 
-def refuse_own(connected: Socket) -> None:
+def reject_self_connection(sock: ConnectedSocket) -> None:
     """The kernel may choose for the connection the very port that it asks for: then TCP connects it with itself. Raises
     ``ConnectionRefusedError``; the port is free as soon as it is closed, not a minute later."""
-    if connected.getsockname() == connected.getpeername():
-        connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    if sock.getsockname() == sock.getpeername():
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))

@@ -5,83 +5,89 @@ from __future__ import annotations
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.monitors.commands import Commands
-from hasys.monitors.port import Check, Found
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.port import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
-PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"
-PATIENCE = 2.0
+UNIT_PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"
+SYSTEMCTL_TIMEOUT_SECONDS = 2.0
 """Seconds. A systemd that hangs says nothing of the service."""
-SERVES = ("active", "reloading", "refreshing", "activating")
-RESTS = ("inactive", "deactivating", "maintenance")
+RUNNING_STATES = ("active", "reloading", "refreshing", "activating")
+STOPPED_STATES = ("inactive", "deactivating", "maintenance")
 """``ActiveState``; besides there is failed (unit_active_state_table in systemd's unit-def.c). A service in maintenance
 is stopped, and its files are being cleaned."""
-HUNG = ("watchdog", "timeout")
+HUNG_RESULTS = ("watchdog", "timeout")
 """Results by which systemd says that a service did not answer, start or stop in time."""
 
 
 class ServiceCheck(Check):
     """Asks ``systemctl``, which does not change anything."""
 
-    def __init__(self, spec: mpb.ServiceMonitor, commands: Commands) -> None:
+    def __init__(self, spec: mpb.ServiceMonitor, runner: MonitorCommandRunner) -> None:
         self._spec = spec
-        self._commands = commands
+        self._runner = runner
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         unit = self._spec.unit
-        with anyio.move_on_after(PATIENCE):
+        with anyio.move_on_after(SYSTEMCTL_TIMEOUT_SECONDS):
             try:
-                (told,) = await self._show(unit)
-                found = self._judge(unit, told)
+                (properties,) = await self._read_properties(unit)
+                result = self._evaluate_unit(unit, properties)
                 # without a process of its own it stands for others, as Debian's postgresql.service does
-                parts = [name for name in told.get("ConsistsOf", "").split() if name.endswith(".service")]
-                if found.ok and told.get("SubState") == "exited" and parts:
-                    broken = map(self._broken, parts, await self._show(*parts))
-                    return next((one for one in broken if one is not None and not one.ok), found)
-                return found
+                subunits = [name for name in properties.get("ConsistsOf", "").split() if name.endswith(".service")]
+                if result.ok and properties.get("SubState") == "exited" and subunits:
+                    failures = map(self._detect_failure, subunits, await self._read_properties(*subunits))
+                    return next((failure for failure in failures if failure is not None and not failure.ok), result)
+                return result
             except HasysError as e:  # while systemd is executed anew, for example
-                return Found(f"systemctl does not answer: {e}", unsure=True)
-        return Found(f"systemd does not answer within {PATIENCE:g} s", unsure=True)
+                return CheckResult(f"systemctl does not answer: {e}", inconclusive=True)
+        return CheckResult(f"systemd does not answer within {SYSTEMCTL_TIMEOUT_SECONDS:g} s", inconclusive=True)
 
-    async def _show(self, *units: str) -> list[dict[str, str]]:
+    async def _read_properties(self, *units: str) -> list[dict[str, str]]:
         """The properties of each. Raises ``HasysError``."""
-        ended = await self._commands.run(("systemctl", "show", "--property", PROPERTIES, "--", *units))
-        if ended.code != 0:
-            raise HasysError(ended.output.strip()[:200])
-        told = ended.output.split("\n\n")
-        return [dict(line.split("=", 1) for line in one.splitlines() if "=" in line) for one in told]
+        result = await self._runner.run(("systemctl", "show", "--property", UNIT_PROPERTIES, "--", *units))
+        if result.exit_code != 0:
+            raise HasysError(result.output.strip()[:200])
+        blocks = result.output.split("\n\n")
+        return [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
 
-    def _broken(self, unit: str, told: dict[str, str]) -> Found | None:
+    def _detect_failure(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
         """What is to be said of a service that ended, though nobody stopped it."""
-        active, sub, result = told.get("ActiveState", ""), told.get("SubState", ""), told.get("Result", "")
-        if "auto-restart" in sub:
-            fault = self._spec.hung if result in HUNG else self._spec.restarting
-            return self._fault(f"{unit} is started again by systemd ({result})", fault)
-        if active == "failed" or (active == "deactivating" and result not in ("", "success")):
-            if result in HUNG:
-                return self._fault(f"{unit} hung ({result})", self._spec.hung)
-            return self._fault(f"{unit} crashed ({result})", self._spec.crashed)
+        active_state, sub_state, result = (
+            properties.get("ActiveState", ""),
+            properties.get("SubState", ""),
+            properties.get("Result", ""),
+        )
+        if "auto-restart" in sub_state:
+            reaction = self._spec.hung if result in HUNG_RESULTS else self._spec.restarting
+            return self._failure_result(f"{unit} is started again by systemd ({result})", reaction)
+        if active_state == "failed" or (active_state == "deactivating" and result not in ("", "success")):
+            if result in HUNG_RESULTS:
+                return self._failure_result(f"{unit} hung ({result})", self._spec.hung)
+            return self._failure_result(f"{unit} crashed ({result})", self._spec.crashed)
         return None
 
-    def _judge(self, unit: str, told: dict[str, str]) -> Found:
-        active = told.get("ActiveState", "")
-        if told.get("LoadState") == "not-found":
-            return self._fault(f"{unit} does not exist", self._spec.not_started)
-        if told.get("LoadState") == "masked" and active == "inactive":
-            return self._fault(f"{unit} is masked", self._spec.not_started)
-        if (broken := self._broken(unit, told)) is not None:
-            return broken
-        if active in SERVES:
-            return Found()
-        if active in RESTS:
-            return self._fault(f"{unit} is not started", self._spec.not_started)
-        return self._fault(f"{unit} is in an unknown state ({active or 'none'})", mpb.ServiceMonitor.AsMonitor)
+    def _evaluate_unit(self, unit: str, properties: dict[str, str]) -> CheckResult:
+        active_state = properties.get("ActiveState", "")
+        if properties.get("LoadState") == "not-found":
+            return self._failure_result(f"{unit} does not exist", self._spec.not_started)
+        if properties.get("LoadState") == "masked" and active_state == "inactive":
+            return self._failure_result(f"{unit} is masked", self._spec.not_started)
+        if (failure := self._detect_failure(unit, properties)) is not None:
+            return failure
+        if active_state in RUNNING_STATES:
+            return CheckResult()
+        if active_state in STOPPED_STATES:
+            return self._failure_result(f"{unit} is not started", self._spec.not_started)
+        return self._failure_result(
+            f"{unit} is in an unknown state ({active_state or 'none'})", mpb.ServiceMonitor.AsMonitor
+        )
 
     @staticmethod
-    def _fault(trouble: str, do: int) -> Found:
-        if do == mpb.ServiceMonitor.Ignore:
-            return Found(detail=trouble)
-        return Found(trouble, action=_ACTIONS.get(do))
+    def _failure_result(error: str, reaction: int) -> CheckResult:
+        if reaction == mpb.ServiceMonitor.Ignore:
+            return CheckResult(detail=error)
+        return CheckResult(error, action=_ACTIONS.get(reaction))
 
 
 _ACTIONS: dict[int, int] = {

@@ -13,101 +13,112 @@ import anyio
 from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.convert import duration, seconds
-from hasys.api.schema.kinds import Resource, resource
+from hasys.api.schema.kinds import Resource, resource_in
 from hasys.config import NodeConfig
 from hasys.model.errors import HasysError
 from hasys.model.farms import farm_of
-from hasys.monitors.catalogue import Catalogue, complete
-from hasys.monitors.commands import Commands
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Found, Surroundings
-from hasys.monitors.watcher import one_look
-from hasys.netlink import Link, Route
+from hasys.monitors.catalogue import CheckFactory, with_defaults
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import CheckContext, CheckResult
+from hasys.monitors.watcher import run_check
+from hasys.netlink import Link, RouteNetlink
 from hasys.processes import RoleLock
-from hasys.resources.addresses import Held
-from hasys.resources.cgroup import AGENT, Cgroup, base_of
-from hasys.resources.links import interfaces
+from hasys.resources.addresses import AssignedAddress
+from hasys.resources.cgroup import AGENT_DIR, Cgroup, node_cgroup_path
+from hasys.resources.links import list_interfaces
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-LONGEST = 8.0
+MAX_TIMEOUT_SECONDS = 8.0
 """Seconds for a look, whatever its own limit is: somebody waits for the answer."""
-RATES = ("cpu", "traffic")
+RATE_CHECKS = ("cpu", "traffic")
 """What is counted between two moments."""
-BETWEEN = 1.0
+RATE_SAMPLE_SECONDS = 1.0
 """Seconds between these."""
 
 
-ASKS_FOR_NETWORKS = ("network", "virtual_ip", "ip")
+INTERFACE_CHECKS = ("network", "virtual_ip", "ip")
 """For these the interfaces are read, which takes most of the time."""
 
 
-class Now:
+class InterfaceSnapshot:
     """Interfaces and addresses of this machine as they are; changes nothing."""
 
     def __init__(self) -> None:
         self._links: dict[str, Link] = {}
-        self._held: list[Held] = []
+        self._addresses: list[AssignedAddress] = []
 
-    def read(self) -> None:
-        self._links = {link.name: link for link in interfaces()}
+    def load(self) -> None:
+        self._links = {link.name: link for link in list_interfaces()}
         names = {link.index: link.name for link in self._links.values()}
-        kernel = Route()
+        netlink = RouteNetlink()
         try:
-            self._held = [Held(names[a.index], a.address, a.prefix) for a in kernel.addresses() if a.index in names]
+            self._addresses = [
+                AssignedAddress(names[a.index], a.address, a.prefix) for a in netlink.addresses() if a.index in names
+            ]
         finally:
-            kernel.close()
+            netlink.close()
 
     def link(self, name: str) -> Link | None:
         return self._links.get(name)
 
-    def holders(self, address: str) -> tuple[Held, ...]:
-        return tuple(held for held in self._held if held.address == address)
+    def assignments(self, address: str) -> tuple[AssignedAddress, ...]:
+        return tuple(assigned for assigned in self._addresses if assigned.address == address)
 
 
-async def try_monitor(monitor: pb.Monitor, known: Iterable[pb.Object], config: NodeConfig) -> api.TryMonitorResponse:
-    """``known``: the groups that it may ask about, and what belongs to its own."""
-    answer = api.TryMonitorResponse(node=config.name)
-    found = await _look(monitor, known, config, answer.took)
-    answer.trouble, answer.detail = found.trouble, found.detail
-    return answer
+async def try_monitor(monitor: pb.Monitor, objects: Iterable[pb.Object], config: NodeConfig) -> api.TryMonitorResponse:
+    """``objects``: the groups that it may ask about, and what belongs to its own."""
+    response = api.TryMonitorResponse(node=config.name)
+    result = await _run_once(monitor, objects, config, response.took)
+    response.trouble, response.detail = result.error, result.detail
+    return response
 
 
-async def _look(monitor: pb.Monitor, known: Iterable[pb.Object], config: NodeConfig, took: Duration) -> Found:
-    spec, group, name = complete(monitor.spec), monitor.metadata.group, monitor.metadata.name
+async def _run_once(
+    monitor: pb.Monitor, objects: Iterable[pb.Object], config: NodeConfig, elapsed: Duration
+) -> CheckResult:
+    spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
     try:
-        cgroup = Cgroup(base_of(config.instance) / AGENT / f"try.{os.getpid()}")
+        cgroup = Cgroup(node_cgroup_path(config.instance) / AGENT_DIR / f"try.{os.getpid()}")
         environment = {"HASYS_NODE": config.name, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
-        now = Now()
-        if any(spec.HasField(what) for what in ASKS_FOR_NETWORKS):  # type: ignore[arg-type]
-            await anyio.to_thread.run_sync(now.read)  # pyroute2 has a loop of its own
-        around = Surroundings(group, name, Commands(cgroup), _machine(known, now, config), config.name, environment)
-        check = Catalogue().make(spec, around)
+        snapshot = InterfaceSnapshot()
+        if any(spec.HasField(kind) for kind in INTERFACE_CHECKS):  # type: ignore[arg-type]
+            await anyio.to_thread.run_sync(snapshot.load)  # pyroute2 has a loop of its own
+        context = CheckContext(
+            group,
+            name,
+            MonitorCommandRunner(cgroup),
+            _build_agent_state(objects, snapshot, config),
+            config.name,
+            environment,
+        )
+        check = CheckFactory().create(spec, context)
     except (HasysError, ValueError, OSError) as error:
-        return Found(str(error))
-    if any(spec.HasField(what) for what in RATES):  # type: ignore[arg-type]  # each is a field of it
-        await anyio.sleep(BETWEEN)
-    began = time.monotonic()
+        return CheckResult(str(error))
+    if any(spec.HasField(kind) for kind in RATE_CHECKS):  # type: ignore[arg-type]  # each is a field of it
+        await anyio.sleep(RATE_SAMPLE_SECONDS)
+    started_at = time.monotonic()
     try:
-        return await one_look(check, min(seconds(spec.timeout), LONGEST))
+        return await run_check(check, min(seconds(spec.timeout), MAX_TIMEOUT_SECONDS))
     finally:
-        took.CopyFrom(duration(round(time.monotonic() - began, 3)))
+        elapsed.CopyFrom(duration(round(time.monotonic() - started_at, 3)))
         cgroup.remove()
 
 
-def _machine(known: Iterable[pb.Object], now: Now, config: NodeConfig) -> Machine:
+def _build_agent_state(objects: Iterable[pb.Object], snapshot: InterfaceSnapshot, config: NodeConfig) -> AgentState:
     groups: dict[str, pb.Group] = {}
     resources: dict[str, dict[str, Resource]] = {}
-    for obj in known:
+    for obj in objects:
         if obj.HasField("group"):
             groups[obj.group.metadata.name] = obj.group
-        elif (part := resource(obj)) is not None:
-            resources.setdefault(part.metadata.group, {})[part.metadata.name] = part
-    return Machine(
+        elif (member := resource_in(obj)) is not None:
+            resources.setdefault(member.metadata.group, {})[member.metadata.name] = member
+    return AgentState(
         groups,
         lambda group: resources.get(group, {}),
-        now,
-        lambda: RoleLock(config.run_dir, "guard").recorded() is not None,
+        snapshot,
+        lambda: RoleLock(config.run_dir, "guard").recorded_holder() is not None,
         (config.me.addresses[0], config.me.api_port),
         lambda group, name: None,
     )

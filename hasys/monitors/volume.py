@@ -7,64 +7,66 @@ storage must not hang the agent. One that cannot even be killed is left behind, 
 from __future__ import annotations
 
 from hasys.model.errors import HasysError
-from hasys.model.mounts import TABLE
-from hasys.monitors.commands import Commands
-from hasys.monitors.mount import find, mounts, not_writable
-from hasys.monitors.port import Check, Found
-from hasys.monitors.threads import Blocking
+from hasys.model.mounts import MOUNTINFO_PATH
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.mount import find_mount, read_mounts, write_error
+from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
-PROBE = ".hasys-probe"
+PROBE_FILE = ".hasys-probe"
 """The file that a write look leaves on the volume: one block."""
 
 
 class VolumeCheck(Check):
-    def __init__(self, spec: mpb.VolumeMonitor, commands: Commands, blocking: Blocking, table: str = TABLE) -> None:
+    def __init__(
+        self, spec: mpb.VolumeMonitor, runner: MonitorCommandRunner, thread: ThreadRunner, table: str = MOUNTINFO_PATH
+    ) -> None:
         self._spec = spec
-        self._commands = commands
-        self._blocking = blocking
+        self._runner = runner
+        self._thread = thread
         self._table = table
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         if self._spec.device:
-            return await self._device(self._spec.device)
-        return await self._path(self._spec.path.rstrip("/") or "/")
+            return await self._check_device(self._spec.device)
+        return await self._check_file_system(self._spec.path.rstrip("/") or "/")
 
-    async def _device(self, device: str) -> Found:
+    async def _check_device(self, device: str) -> CheckResult:
         """Read a block past every cache. A disk whose storage was taken away may still be there, with no bytes."""
         argv = ("dd", f"if={device}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
-        ended = await self._commands.run(argv, env={"LC_ALL": "C"})
-        if ended.code == 0 and ended.output.startswith("0+0 records in"):
-            return Found(f"{device} has no data: the disk behind it is gone")
-        return Found("" if ended.code == 0 else f"{device} cannot be read", _last(ended.output))
+        result = await self._runner.run(argv, env={"LC_ALL": "C"})
+        if result.exit_code == 0 and result.output.startswith("0+0 records in"):
+            return CheckResult(f"{device} has no data: the disk behind it is gone")
+        return CheckResult("" if result.exit_code == 0 else f"{device} cannot be read", _last_line(result.output))
 
-    async def _path(self, path: str) -> Found:
-        mount = await find(path, mounts(self._table), self._blocking)
+    async def _check_file_system(self, path: str) -> CheckResult:
+        mount = await find_mount(path, read_mounts(self._table), self._thread)
         if mount is None:
-            return Found(f"nothing is mounted at {path}")
-        if why := not_writable(mount):
-            return Found(why)
-        used = await self._used(path)
+            return CheckResult(f"nothing is mounted at {path}")
+        if error := write_error(mount):
+            return CheckResult(error)
+        used = await self._used_percent(path)
         if self._spec.write:
-            probe = f"{path if path != '/' else ''}/{PROBE}"
+            probe = f"{path if path != '/' else ''}/{PROBE_FILE}"
             argv = ("dd", "if=/dev/zero", f"of={probe}", "bs=512", "count=1", "conv=notrunc,fsync")
-            ended = await self._commands.run(argv)
-            if ended.code != 0:
-                return Found(f"{path} cannot be written", _last(ended.output), used, "%")
+            result = await self._runner.run(argv)
+            if result.exit_code != 0:
+                return CheckResult(f"{path} cannot be written", _last_line(result.output), used, "%")
         limit = self._spec.used_limit if self._spec.HasField("used_limit") else 0
-        full = limit and used >= limit
-        return Found(f"{path} is at or over {limit} % full" if full else "", f"{used:.0f} %", used, "%")
+        is_full = limit and used >= limit
+        return CheckResult(f"{path} is at or over {limit} % full" if is_full else "", f"{used:.0f} %", used, "%")
 
-    async def _used(self, path: str) -> float:
+    async def _used_percent(self, path: str) -> float:
         """Percent of space, or of inodes when that is more, that ordinary users cannot have any more."""
-        ended = await self._commands.run(("stat", "--file-system", "--format", "%b %f %a %c %d", path))
+        result = await self._runner.run(("stat", "--file-system", "--format", "%b %f %a %c %d", path))
         try:
-            blocks, free, available, files, files_free = map(int, ended.output.split())
+            blocks, free, available, files, files_free = map(int, result.output.split())
         except ValueError:
-            raise HasysError(f"{path} does not tell its space: {_last(ended.output)}") from None
+            raise HasysError(f"{path} does not tell its space: {_last_line(result.output)}") from None
         space = 100.0 * (blocks - free) / max(1, blocks - free + available)
         return max(space, 100.0 * (files - files_free) / files if files else 0.0)
 
 
-def _last(output: str) -> str:
+def _last_line(output: str) -> str:
     return next((line for line in reversed(output.splitlines()) if line.strip()), "")[:200]

@@ -13,14 +13,14 @@ from dataclasses import dataclass
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.monitors.evaluation import Judge, Settings, State, Verdict
-from hasys.monitors.port import Check, Found
+from hasys.monitors.evaluation import EvaluationPolicy, Evaluator, MonitorState, Verdict
+from hasys.monitors.port import Check, CheckResult
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class CheckSchedule:
     """Seconds."""
 
     interval: float
@@ -28,100 +28,102 @@ class Pace:
 
 
 @dataclass(frozen=True, slots=True)
-class Outside:
+class MonitorCallbacks:
     """What a watcher tells and asks."""
 
-    said: Callable[[Verdict], None]
+    on_verdict: Callable[[Verdict], None]
     """The verdict, after each look that changed it."""
-    record: Callable[[str, str], None]
+    record_event: Callable[[str, str], None]
     """Record an event: reason and cause."""
-    answered: Callable[[], None]
+    on_first_success: Callable[[], None]
     """The first good look."""
-    figure: Callable[[float, str], None]
+    on_value: Callable[[float, str], None]
     """The latest figure and its unit."""
     restart: Callable[[], Awaitable[str]]
     """Mend in place: returns what was done. Raises ``HasysError`` when it failed."""
-    starting: Callable[[], bool] = lambda: False
+    is_starting: Callable[[], bool] = lambda: False
     """What it would restart is on its way up, as a database that recovers: that has a time limit of its own."""
 
 
-async def one_look(check: Check, limit: float) -> Found:
-    """Whatever it does not say within ``limit`` seconds, or cannot say, is trouble."""
+async def run_check(check: Check, timeout: float) -> CheckResult:
+    """Whatever it does not say within ``timeout`` seconds, or cannot say, is trouble."""
     try:
-        with anyio.fail_after(limit):
-            return await check.look()
+        with anyio.fail_after(timeout):
+            return await check.run()
     except TimeoutError:
-        return Found(f"no answer within {limit:g} s")
+        return CheckResult(f"no answer within {timeout:g} s")
     except HasysError as e:
-        return Found(str(e))
+        return CheckResult(str(e))
     except OSError as e:
-        return Found(e.strerror or str(e))
+        return CheckResult(e.strerror or str(e))
     except Exception as e:
         log.exception("a monitor failed")
-        return Found(f"internal error: {type(e).__name__}: {e}", unsure=True)
+        return CheckResult(f"internal error: {type(e).__name__}: {e}", inconclusive=True)
 
 
-class Watcher:
+class MonitorTask:
     """``run`` looks until cancelled."""
 
-    def __init__(self, check: Check, settings: Settings, pace: Pace, outside: Outside) -> None:
+    def __init__(
+        self, check: Check, policy: EvaluationPolicy, schedule: CheckSchedule, callbacks: MonitorCallbacks
+    ) -> None:
         self._check = check
-        self._settings = settings
-        self._pace = pace
-        self._outside = outside
-        self._said: Verdict | None = None
-        self.verdict = Verdict(State.WAITING)
+        self._policy = policy
+        self._schedule = schedule
+        self._callbacks = callbacks
+        self._reported: Verdict | None = None
+        self.verdict = Verdict(MonitorState.WAITING)
 
     async def run(self) -> None:
-        judge = Judge(self._settings, anyio.current_time())
-        self._tell(judge.verdict)
-        await anyio.sleep(judge.waits(anyio.current_time()))
+        evaluator = Evaluator(self._policy, anyio.current_time())
+        self._report_verdict(evaluator.verdict)
+        await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
         while True:
-            await anyio.sleep(self._until_next(anyio.current_time()))
-            found = await self._look()
-            if found.trouble and self._outside.starting():
+            await anyio.sleep(self._seconds_until_next_check(anyio.current_time()))
+            result = await self._check_once()
+            if result.error and self._callbacks.is_starting():
                 continue
-            before = judge.verdict
-            verdict = judge.take(found, anyio.current_time())
-            self._record(before, verdict, found)
-            self._tell(judge.verdict)
-            if verdict.restart_in is not None:
-                await self._restart(judge, verdict)
+            previous = evaluator.verdict
+            verdict = evaluator.evaluate(result, anyio.current_time())
+            self._record_transition(previous, verdict, result)
+            self._report_verdict(evaluator.verdict)
+            if verdict.restart_delay is not None:
+                await self._restart(evaluator, verdict)
 
-    def _until_next(self, now: float) -> float:
-        interval = self._pace.interval
+    def _seconds_until_next_check(self, now: float) -> float:
+        interval = self._schedule.interval
         return interval - now % interval
 
-    async def _look(self) -> Found:
-        found = await one_look(self._check, self._pace.timeout)
-        if found.value is not None:
-            self._outside.figure(found.value, found.unit)
-        return found
+    async def _check_once(self) -> CheckResult:
+        result = await run_check(self._check, self._schedule.timeout)
+        if result.value is not None:
+            self._callbacks.on_value(result.value, result.unit)
+        return result
 
-    async def _restart(self, judge: Judge, verdict: Verdict) -> None:
+    async def _restart(self, evaluator: Evaluator, verdict: Verdict) -> None:
         """One attempt; each is an event, with how it went."""
-        await anyio.sleep(verdict.restart_in or 0.0)
-        attempt = f"restart {verdict.restarts} of {self._settings.restarts.retries}"
+        await anyio.sleep(verdict.restart_delay or 0.0)
+        attempt = f"restart {verdict.restarts} of {self._policy.restart_policy.retries}"
         try:
-            done = await self._outside.restart()
+            outcome = await self._callbacks.restart()
         except HasysError as e:
-            done = f"failed: {e}"
-        self._outside.record("MonitorRestart", f"{verdict.message}; {attempt}: {done}")
-        judge.restarted(anyio.current_time())
+            outcome = f"failed: {e}"
+        self._callbacks.record_event("MonitorRestart", f"{verdict.message}; {attempt}: {outcome}")
+        evaluator.record_restart(anyio.current_time())
 
-    def _record(self, before: Verdict, after: Verdict, found: Found) -> None:
-        if after.state is State.FAILED and before.state is not State.FAILED:
-            detail = f" ({found.detail})" if found.detail else ""
-            used = f" after {after.restarts} restarts" if after.restarts else ""
-            follows = f"; {after.action.value}" if after.action is not None else ""
-            self._outside.record("MonitorFailed", f"{after.message}{detail}{used}{follows}")
-        elif after.state is State.OK and before.state in (State.FAILED, State.RESTARTING):
-            self._outside.record("MonitorRecovered", "")
-        elif after.state is State.OK and before.state is State.WAITING:
-            self._outside.answered()
+    def _record_transition(self, before: Verdict, after: Verdict, result: CheckResult) -> None:
+        if after.state is MonitorState.FAILED and before.state is not MonitorState.FAILED:
+            detail = f" ({result.detail})" if result.detail else ""
+            restarts = f" after {after.restarts} restarts" if after.restarts else ""
+            action = f"; {after.action.value}" if after.action is not None else ""
+            self._callbacks.record_event("MonitorFailed", f"{after.message}{detail}{restarts}{action}")
+        elif after.state is MonitorState.OK and before.state in (MonitorState.FAILED, MonitorState.RESTARTING):
+            self._callbacks.record_event("MonitorRecovered", "")
+        elif after.state is MonitorState.OK and before.state is MonitorState.WAITING:
+            self._callbacks.on_first_success()
 
-    def _tell(self, verdict: Verdict) -> None:
+    def _report_verdict(self, verdict: Verdict) -> None:
         self.verdict = verdict
-        if verdict != self._said:
-            self._said = verdict
-            self._outside.said(verdict)
+        if verdict != self._reported:
+            self._reported = verdict
+            self._callbacks.on_verdict(verdict)

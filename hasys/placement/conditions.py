@@ -8,34 +8,34 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hasys.model.networks import ONLY_SMALL
+from hasys.model.networks import LARGE_PACKETS_LOST
 from hasys.model.records import NodeState
-from hasys.model.timing import over
-from hasys.model.view import Group, Node, View
+from hasys.model.timing import with_drift
+from hasys.model.view import ClusterView, Group, Node
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
-    """The state of a node and, unless it is Ready, why. ``why`` holds no running figures: it is stored."""
+class NodeCondition:
+    """The state of a node and, unless it is Ready, why. ``reason`` holds no running figures: it is stored."""
 
     state: NodeState
-    why: str = ""
+    reason: str = ""
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         return self.state is NodeState.READY
 
     @property
-    def lost(self) -> bool:
+    def is_lost(self) -> bool:
         return self.state is NodeState.LOST
 
 
-NOT_HEARD = Condition(NodeState.NOT_READY, "not heard yet")
+NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, "not heard yet")
 """Nothing is known under this leader, for or against the node."""
-NO_AGENT = Condition(NodeState.NOT_READY, "its agent does not run")
+NO_AGENT = NodeCondition(NodeState.NOT_READY, "its agent does not run")
 
 
-def listening(view: View) -> float:
+def discovery_timeout(view: ClusterView) -> float:
     """How long a new leader listens before it may call a node lost.
 
     A guard asks the lost leader within one keep-alive period, all stores after one retry, confirms at once; two of
@@ -44,78 +44,82 @@ def listening(view: View) -> float:
     return view.timing.keepalive + 3 * view.timing.retry + 2 * view.timing.rtt
 
 
-def boot_grace(view: View) -> float:
+def boot_grace(view: ClusterView) -> float:
     """How long after a cold start absence proves nothing: machines do not boot at the same instant."""
     return 2 * view.timing.ttl
 
 
-def first_look(view: View) -> float:
+def discovery_deadline(view: ClusterView) -> float:
     """When a new leader has heard everybody who can be heard."""
-    return view.leader_since + (boot_grace(view) if view.cold else listening(view))
+    return view.leader_since + (boot_grace(view) if view.cold else discovery_timeout(view))
 
 
-def earlier_grants_over(view: View) -> float:
+def earlier_grants_expiry(view: ClusterView) -> float:
     """From when on a new leader can let another node have a group."""
-    return view.silent_since + over(view.timing.ttl)
+    return view.silent_since + with_drift(view.timing.ttl)
 
 
-def contact_since(node: Node, view: View) -> float:
+def timeout_start(node: Node, view: ClusterView) -> float:
     """The moment from which the silence of a node counts."""
-    base = max(view.silent_since, first_look(view) - view.timing.suspicion)
-    last = contact(node, view)
+    base = max(view.silent_since, discovery_deadline(view) - view.timing.suspicion_timeout)
+    last = last_contact(node, view)
     return base if last is None else max(last, base)
 
 
-def contact(node: Node, view: View) -> float | None:
+def last_contact(node: Node, view: ClusterView) -> float | None:
     """When the node was last heard while it heard us too; None: never."""
-    heard, confirmed = node.seen.heard, node.seen.confirmed
-    if heard is None or confirmed is None:
+    last_seen, confirmed = node.seen.heard, node.seen.confirmed
+    if last_seen is None or confirmed is None:
         return None
-    return heard if heard - confirmed <= view.timing.leader_fallback else confirmed
+    return last_seen if last_seen - confirmed <= view.timing.leader_fallback else confirmed
 
 
-def lost_at(node: Node, view: View) -> float:
+def lost_at(node: Node, view: ClusterView) -> float:
     """When the node will count as lost unless it is heard again; already past: it is lost."""
-    return contact_since(node, view) + view.timing.suspicion
+    return timeout_start(node, view) + view.timing.suspicion_timeout
 
 
-def in_contact(node: Node, view: View) -> bool:
+def is_in_contact(node: Node, view: ClusterView) -> bool:
     """Has this leader a fresh confirmation of the node? Not yet after another election, whatever this store heard when
     it led before: nothing that the guard says of itself is known."""
-    last = contact(node, view)
-    return bool(node.seen.boot_id) and last is not None and view.now < last + view.timing.suspicion
+    last = last_contact(node, view)
+    return bool(node.seen.boot_id) and last is not None and view.now < last + view.timing.suspicion_timeout
 
 
-def condition_of(node: Node, view: View) -> Condition:
+def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     """The contract's node state with its reason."""
     record, seen = node.record, node.seen
     if not node.runs_groups:
-        return Condition(NodeState.READY) if seen.connected else Condition(NodeState.LOST, "its store does not answer")
-    if record.fence_confirmed and not in_contact(node, view):
-        return Condition(NodeState.LOST, "an operator confirmed that it is off")
+        return (
+            NodeCondition(NodeState.READY)
+            if seen.connected
+            else NodeCondition(NodeState.LOST, "its store does not answer")
+        )
+    if record.fence_confirmed and not is_in_contact(node, view):
+        return NodeCondition(NodeState.LOST, "an operator confirmed that it is off")
     if view.now >= lost_at(node, view):
-        deaf = seen.heard is not None and view.now < seen.heard + view.timing.suspicion
-        if record.shutdown_boot_id and not deaf:
-            return Condition(NodeState.LOST, "it was shut down in order")
-        return Condition(NodeState.LOST, "it is heard but hears nothing" if deaf else "no keep-alive")
-    if contact(node, view) is None or not seen.boot_id:
-        return NOT_HEARD
-    if node.leaving:
-        return Condition(NodeState.DRAINED, "by an operator" if record.drained else "it shuts down")
+        cannot_receive = seen.heard is not None and view.now < seen.heard + view.timing.suspicion_timeout
+        if record.shutdown_boot_id and not cannot_receive:
+            return NodeCondition(NodeState.LOST, "it was shut down in order")
+        return NodeCondition(NodeState.LOST, "it is heard but hears nothing" if cannot_receive else "no keep-alive")
+    if last_contact(node, view) is None or not seen.boot_id:
+        return NOT_SEEN_YET
+    if node.is_leaving:
+        return NodeCondition(NodeState.DRAINED, "by an operator" if record.drained else "it shuts down")
     if not seen.armed:
-        return Condition(NodeState.NOT_READY, seen.message or "its guard is not armed")
+        return NodeCondition(NodeState.NOT_READY, seen.message or "its guard is not armed")
     if not seen.agent_alive:
         return NO_AGENT
-    if ONLY_SMALL in (seen.cut or ()):
-        return Condition(NodeState.NOT_READY, f"not reached at {ONLY_SMALL}: the MTU differs on the way")
+    if LARGE_PACKETS_LOST in (seen.cut or ()):
+        return NodeCondition(NodeState.NOT_READY, f"not reached at {LARGE_PACKETS_LOST}: the MTU differs on the way")
     if seen.disk_failed:
-        return Condition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
-    return Condition(NodeState.READY)
+        return NodeCondition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
+    return NodeCondition(NodeState.READY)
 
 
-def is_manual(node: str, group: Group, view: View) -> bool:
+def is_manual(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the group may run on this node, but goes there only on a user's command."""
     info, candidate = view.nodes.get(node), group.candidate(node)
     if info is None or candidate is None:
         return False
-    return info.site != view.home if candidate.takeover is None else not candidate.takeover
+    return info.site != view.primary_site if candidate.takeover is None else not candidate.takeover

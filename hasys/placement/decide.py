@@ -11,45 +11,45 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.model.view import View
+from hasys.model.view import ClusterView
 from hasys.placement import farms, fencing, groups, members, needs, operations, redundancy
 from hasys.placement.decision import Decision
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 
-STRETCH = 50
+OBJECTS_PER_STEP = 50
 """Nodes or groups that are looked at without a stop: some milliseconds."""
 
 
-def decide(view: View) -> Decision:
+def decide(view: ClusterView) -> Decision:
     """What to write, and when to look again."""
-    return look(view).decision()
+    return evaluate(view).build()
 
 
-def look(view: View) -> Draft:
+def evaluate(view: ClusterView) -> DecisionBuilder:
     """The picture as it will be, with the changes that lead there."""
-    draft = Draft(view)
-    for _ in steps(draft):
+    builder = DecisionBuilder(view)
+    for _ in evaluate_in_steps(builder):
         pass
-    return draft
+    return builder
 
 
-def steps(draft: Draft) -> Iterator[None]:
+def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
     """Fill the draft. In a large cluster it stops now and then, for who has more to do than to decide."""
-    view, order = draft.view, needs.in_order(draft.groups)
+    view, order = builder.view, needs.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
-        members.look(draft, name)
-        fencing.look(draft, name)
-        if number % STRETCH == 0:
+        members.reconcile(builder, name)
+        fencing.reconcile(builder, name)
+        if number % OBJECTS_PER_STEP == 0:
             yield
     for op in view.operations:
-        if not op.record.running:
-            operations.begin(draft, op)
+        if not op.record.is_running:
+            operations.begin(builder, op)
     for number, name in enumerate(order, 1):
-        groups.look(draft, name)
-        if number % STRETCH == 0:
+        groups.reconcile(builder, name)
+        if number % OBJECTS_PER_STEP == 0:
             yield
-    farms.look(draft)
+    farms.reconcile(builder)
     for op in view.operations:
-        if op.record.running:
-            operations.watch(draft, op)
-    redundancy.look(draft)
+        if op.record.is_running:
+            operations.check_progress(builder, op)
+    redundancy.reconcile(builder)

@@ -12,7 +12,7 @@ from hasys.model.records import Record
 
 
 @dataclass(frozen=True, slots=True)
-class Write:
+class RecordWrite:
     """An object has this record from now on."""
 
     kind: str
@@ -23,11 +23,11 @@ class Write:
 
 
 @dataclass(frozen=True, slots=True)
-class AskFence:
-    """A new operation: ``by`` switches ``node`` off."""
+class FenceRequest:
+    """A new operation: ``executor`` switches ``node`` off."""
 
     node: str
-    by: str
+    executor: str
     cause: str
 
 
@@ -46,7 +46,7 @@ class Event:
     cause: str = ""
 
 
-Step = Write | AskFence | Event
+DecisionStep = RecordWrite | FenceRequest | Event
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Change:
     kind: str
     """Group | Node | Operation."""
     name: str
-    steps: tuple[Step, ...]
+    steps: tuple[DecisionStep, ...]
     """As they were decided, one after the other: of an object's records the last one counts."""
 
 
@@ -65,8 +65,8 @@ class Decision:
     """What to write now, and when to look again if nothing changes before (leader's monotonic clock)."""
 
     changes: tuple[Change, ...]
-    next_look: float | None
+    next_check: float | None
 
     @property
-    def steps(self) -> list[Step]:
+    def steps(self) -> list[DecisionStep]:
         return [step for change in self.changes for step in change.steps]

@@ -9,249 +9,277 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.copyset import SITE, CopySet, formed, told, told_apart
+from hasys.model.copyset import SITE_GENERATION_STEP, CopySet, initial_set, merge_offline_changes, resolve_divergence
 from hasys.model.errors import Refused
 from hasys.model.records import Phase
-from hasys.model.view import Group, View
-from hasys.placement.conditions import condition_of, contact_since, first_look, in_contact, is_manual
-from hasys.placement.draft import Draft
+from hasys.model.view import ClusterView, Group
+from hasys.placement.conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
+from hasys.placement.draft import DecisionBuilder
 
-GRACE = 10.0
+REPORT_GRACE_SECONDS = 10.0
 """Seconds for a node to report its replica: of a new group, or after the whole cluster has started."""
-SAYS = 3.0
+REPORT_DELAY_SECONDS = 3.0
 """Seconds after which a node that heard of a leader has said how its copy is."""
 
 
-def lives(group: Group, view: View) -> Mapping[str, str]:
+def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
     """The lives of the copies that are heard now; empty for one that cannot be used."""
-    found = {}
-    for name, copied in group.copied.items():
+    incarnations = {}
+    for name, replica in group.copied.items():
         node = view.nodes.get(name)
         if (
             node is not None
-            and in_contact(node, view)
-            and (not copied.life or _of_this_boot(copied.life, node.seen.boot_id))
+            and is_in_contact(node, view)
+            and (not replica.incarnation or _is_same_boot(replica.incarnation, node.seen.boot_id))
         ):
-            found[name] = "" if is_modified(name, group) else copied.life
-    return found
+            incarnations[name] = "" if is_modified(name, group) else replica.incarnation
+    return incarnations
 
 
 def is_modified(node: str, group: Group) -> bool:
     """Return whether another program changed the replica on this node, and the set has not accepted it since."""
-    copied = group.copied.get(node)
-    if copied is None or copied.notes is None:
+    replica = group.copied.get(node)
+    if replica is None or replica.notes is None:
         return False
-    return copied.notes.modified and group.record.directories.members.get(node) != copied.life
+    return replica.notes.modified and group.record.directories.members.get(node) != replica.incarnation
 
 
-def _of_this_boot(life: str, boot: str) -> bool:
+def _is_same_boot(incarnation: str, boot_id: str) -> bool:
     """Both begin with the kernel's number of the boot: before its agent has looked, a node says nothing of its copy."""
-    return life.partition(".")[0] == boot.partition(".")[0]
+    return incarnation.partition(".")[0] == boot_id.partition(".")[0]
 
 
-def why_not(node: str, group: Group, view: View) -> str:
+def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why an orderly move could not start from the replica on this node, or "" if it could."""
-    if not follows_writer(node, group, view):
-        return why_incomplete(node, group, view)
+    if not can_receive_final_batch(node, group, view):
+        return explain_incomplete(node, group, view)
     if node in group.copied[group.record.directories.writer].lagging:
         return "its replica of the directories lags too far behind for a planned move"
     return ""  # it gets the last batch when the group has stopped, before the group starts there
 
 
-def follows_writer(node: str, group: Group, view: View) -> bool:
+def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
     """Tell whether the node has an asynchronous replica to which a live writer can still send the last batch."""
-    record, a = group.record.directories, group.assignment
-    writer, holder = group.copied.get(record.writer), view.nodes.get(record.writer)
-    if writer is None or holder is None or a.node != record.writer or node in record.members:
+    record, assignment = group.record.directories, group.assignment
+    primary_replica, primary_node = group.copied.get(record.writer), view.nodes.get(record.writer)
+    if primary_replica is None or primary_node is None or assignment.node != record.writer or node in record.members:
         return False
-    alive = not condition_of(holder, view).lost and holder.seen.released.get(group.name, 0) < a.epoch
-    return alive and writer.writes and node in writer.followed
+    is_alive = (
+        not condition_of(primary_node, view).is_lost
+        and primary_node.seen.released.get(group.name, 0) < assignment.epoch
+    )
+    return is_alive and primary_replica.is_writing and node in primary_replica.remote_followers
 
 
-def why_incomplete(node: str, group: Group, view: View) -> str:
+def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
     """Return why the replica on this node may lack an acknowledged write, or "" if it has all of them."""
     record = group.record.directories
     if not group.has_directories:
         return ""
     if not record.members:
-        found = _first(group, view)
-        return found if isinstance(found, str) else ""
+        initial = _form_initial_set(group, view)
+        return initial if isinstance(initial, str) else ""
     if is_modified(node, group) and not record.is_chosen(node):
         return "its replica of the directories was modified while hasys did not protect it"
     names = " and ".join(sorted(record.members))
     if node not in record.members:
-        half = "; its own is a mixture of old and new files until it has caught up" if is_mixed(node, group) else ""
-        return f"only the copy of its directories on {names} has everything{half}"
+        detail = (
+            "; its own is a mixture of old and new files until it has caught up" if is_inconsistent(node, group) else ""
+        )
+        return f"only the copy of its directories on {names} has everything{detail}"
     if record.permitted == node:
         return ""
-    life = lives(group, view).get(node)
-    if life is None:
+    incarnation = current_incarnations(group, view).get(node)
+    if incarnation is None:
         return "nothing is known yet of its copy of the directories"
-    if not life:
+    if not incarnation:
         return "its copy of the directories cannot be used"
-    if life != record.members[node]:
+    if incarnation != record.members[node]:
         return "its copy of the directories may lack what was not synced when it went down"
     return ""
 
 
-def is_mixed(node: str, group: Group) -> bool:
+def is_inconsistent(node: str, group: Group) -> bool:
     """Did a join begin there that has not ended? Then its files never stood beside each other like this."""
-    copied = group.copied.get(node)
-    return node not in group.record.directories.members and bool(copied and copied.notes and copied.notes.joining)
+    replica = group.copied.get(node)
+    return node not in group.record.directories.members and bool(replica and replica.notes and replica.notes.joining)
 
 
-def asked(draft: Draft, name: str) -> str:
+def await_first_reports(builder: DecisionBuilder, name: str) -> str:
     """A new group waits a moment for the word of its nodes, and nobody is alarmed; empty: it does not."""
-    group = draft.groups[name]
-    if not group.has_directories or group.record.directories.members or group.assignment.node or group.assignment.last:
+    group = builder.groups[name]
+    if (
+        not group.has_directories
+        or group.record.directories.members
+        or group.assignment.node
+        or group.assignment.latest_node
+    ):
         return ""
     if group.phase is Phase.BLOCKED:
         return ""  # its time is over, and that was told
-    found = _first(group, draft.view)
-    return "" if not isinstance(found, str) or draft.look_at(draft.begun(group.seen.phase_since) + GRACE) else found
+    initial = _form_initial_set(group, builder.view)
+    return (
+        ""
+        if not isinstance(initial, str)
+        or builder.check_deadline(builder.wait_start(group.seen.phase_since) + REPORT_GRACE_SECONDS)
+        else initial
+    )
 
 
-def look(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Form the set when there is none, and let a rebooted copy in when no whole one is heard."""
-    group = draft.groups[name]
+    group = builder.groups[name]
     if not group.has_directories or group.deleting:
         return
     if group.record.directories.members:
-        if not _hear_notes(draft, group):
-            _permit(draft, group)
+        if not _adopt_metadata(builder, group):
+            _permit_rebooted(builder, group)
         return
-    found = _first(group, draft.view)
-    if isinstance(found, CopySet):
-        found = replace(found, generation=max(found.generation, group.record.directories.generation + 1))
-        draft.group(name, replace(group.record, directories=found))
+    initial = _form_initial_set(group, builder.view)
+    if isinstance(initial, CopySet):
+        initial = replace(initial, generation=max(initial.generation, group.record.directories.generation + 1))
+        builder.set_group(name, replace(group.record, directories=initial))
 
 
-def _hear_notes(draft: Draft, group: Group) -> bool:
+def _adopt_metadata(builder: DecisionBuilder, group: Group) -> bool:
     """Who went on alone may have died before it could report: then its notes are newer than the record."""
     record = group.record.directories
-    if draft.view.taking_over:
-        return _hear_both(draft, group)
-    notes = [copied.notes for copied in group.copied.values() if copied.notes is not None]
-    if draft.view.met_later_site:  # What that site recorded has a higher generation, and was given up.
-        notes = [one for one in notes if one.copies.generation < record.generation + SITE // 2]
+    if builder.view.two_node_takeover:
+        return _adopt_two_node_metadata(builder, group)
+    metadata = [replica.notes for replica in group.copied.values() if replica.notes is not None]
+    if builder.view.met_later_site:  # What that site recorded has a higher generation, and was given up.
+        metadata = [
+            entry for entry in metadata if entry.copies.generation < record.generation + SITE_GENERATION_STEP // 2
+        ]
     try:
-        newer = told(record, notes)
+        newer = merge_offline_changes(record, metadata)
     except Refused:
         return False  # two histories met: status says who has which copy, and an operator chooses
     if newer is not record:
-        draft.group(group.name, replace(group.record, directories=newer))
+        builder.set_group(group.name, replace(group.record, directories=newer))
     return newer is not record
 
 
-def _hear_both(draft: Draft, group: Group) -> bool:
+def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
     """Two nodes of which each may have gone on without the other. While one of them writes, its own word counts; then
     that of both. True: it was heard, or is waited for."""
-    view, record, heard = draft.view, group.record.directories, lives(group, draft.view)
-    if group.seen.claims or any(group.copied[node].writes for node in heard):
+    view, record, incarnations = builder.view, group.record.directories, current_incarnations(group, builder.view)
+    if group.seen.claims or any(group.copied[node].is_writing for node in incarnations):
         return True
-    if any(candidate.node not in heard for candidate in group.candidates):
+    if any(candidate.node not in incarnations for candidate in group.candidates):
         return False
-    if not draft.look_at(max(first_look(view), view.leader_since + SAYS)):
+    if not builder.check_deadline(max(discovery_deadline(view), view.leader_since + REPORT_DELAY_SECONDS)):
         return True
-    newer = told_apart(record, [copied.notes for copied in group.copied.values() if copied.notes is not None])
+    newer = resolve_divergence(
+        record, [replica.notes for replica in group.copied.values() if replica.notes is not None]
+    )
     if newer is not record:
-        draft.group(group.name, replace(group.record, directories=newer))
+        builder.set_group(group.name, replace(group.record, directories=newer))
     return newer is not record
 
 
-def _first(group: Group, view: View) -> CopySet | str:
+def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     """The set by the word of all nodes, or why there is none yet."""
-    nodes = [c.node for c in sorted(group.candidates, key=lambda c: (-c.priority, c.node))]
-    missing = [node for node in nodes if node not in group.copied or not group.copied[node].life]
-    if needed := [node for node in missing if not _never_wrote(node, group, view)]:
-        return f"which copy of its directories counts is not known before {' and '.join(needed)} can say what is there"
+    nodes = [
+        candidate.node
+        for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
+    ]
+    missing = [node for node in nodes if node not in group.copied or not group.copied[node].incarnation]
+    if awaited := [node for node in missing if not _was_never_primary(node, group, view)]:
+        return f"which copy of its directories counts is not known before {' and '.join(awaited)} can say what is there"
     nodes = [node for node in nodes if node not in missing]
-    notes = {node: group.copied[node].notes for node in nodes}
-    filled = [node for node in nodes if group.copied[node].files]
-    first = group.first_copy or (filled[0] if len(filled) == 1 else "" if filled else nodes[0])
-    if any(notes.values()):
+    metadata = {node: group.copied[node].notes for node in nodes}
+    with_files = [node for node in nodes if group.copied[node].has_files]
+    first = group.first_copy or (with_files[0] if len(with_files) == 1 else "" if with_files else nodes[0])
+    if any(metadata.values()):
         first = group.first_copy  # Among existing replicas, only the user's own choice may override their notes.
     elif not first:
-        return f"{' and '.join(filled)} have files there: say whose count, as in spec.firstCopy: {filled[0]}"
+        return f"{' and '.join(with_files)} have files there: say whose count, as in spec.firstCopy: {with_files[0]}"
     try:
-        return formed(notes, first)
+        return initial_set(metadata, first)
     except Refused as e:
         return str(e)
 
 
-def _never_wrote(node: str, group: Group, view: View) -> bool:
+def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
     """Is it at another site, and does nobody at home know that the group ran there?"""
-    candidate, known = group.candidate(node), view.nodes.get(node)
-    if known is None or known.site == view.home or (candidate is not None and candidate.takeover):
+    candidate, info = group.candidate(node), view.nodes.get(node)
+    if info is None or info.site == view.primary_site or (candidate is not None and candidate.takeover):
         return False
-    home = {name for name, one in view.nodes.items() if one.site == view.home}
-    heard = [copied.notes for name, copied in group.copied.items() if name in home]
-    return bool(heard) and all(notes is None or notes.copies.writer != node for notes in heard)
+    primary_site_nodes = {name for name, member in view.nodes.items() if member.site == view.primary_site}
+    reports = [replica.notes for name, replica in group.copied.items() if name in primary_site_nodes]
+    return bool(reports) and all(metadata is None or metadata.copies.writer != node for metadata in reports)
 
 
-def _permit(draft: Draft, group: Group) -> None:
-    record, view = group.record.directories, draft.view
-    heard = lives(group, view)
-    if record.permitted and heard.get(record.permitted):
+def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
+    record, view = group.record.directories, builder.view
+    incarnations = current_incarnations(group, view)
+    if record.permitted and incarnations.get(record.permitted):
         return
-    if whole := record.whole(heard):
-        _permit_last_writer(draft, group, whole, heard)
+    if in_sync := record.in_sync_nodes(incarnations):
+        _permit_last_primary(builder, group, in_sync, incarnations)
         return
     # Others have to wait until the last writer gives the set back. A modified one does so once the group moves.
-    steps_down = record.writer in heard and is_modified(record.writer, group)
-    able = {record.writer} if record.kept and not steps_down else record.members.keys()
-    usable = [node for node in record.members if heard.get(node) and node in able]
-    silent = [view.nodes[node] for node in record.members if node not in heard and node in view.nodes]
+    steps_down = record.writer in incarnations and is_modified(record.writer, group)
+    allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
+    usable = [node for node in record.members if incarnations.get(node) and node in allowed]
+    unreported = [view.nodes[node] for node in record.members if node not in incarnations and node in view.nodes]
     if not usable:
         return
-    for node in silent:
-        if in_contact(node, view):  # It has just booted. Going on without it would report a loss that is none.
-            deadline = view.leader_since + max(GRACE, view.timing.failover_bound)
+    for node in unreported:
+        if is_in_contact(node, view):  # It has just booted. Going on without it would report a loss that is none.
+            deadline = view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
         else:
-            deadline = max(contact_since(node, view), view.leader_since) + view.timing.failover_bound
-        if not draft.look_at(deadline):
+            deadline = max(timeout_start(node, view), view.leader_since) + view.timing.failover_bound
+        if not builder.check_deadline(deadline):
             return
-    last, doubtful = group.assignment.last, {node for node in usable if _is_doubtful(node, group)}
+    last, doubtful = group.assignment.latest_node, {node for node in usable if _is_doubtful(node, group)}
     chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
-    after = record.permitting(chosen, heard)
+    updated = record.permit_primary(chosen, incarnations)
     # A doubtful replica starts a new line, so that the others quarantine whatever differs from it.
-    draft.group(group.name, replace(group.record, directories=replace(after, lossy=after.lossy or chosen in doubtful)))
-    if after.lossy:
-        names = " and ".join(sorted(node.name for node in silent))
+    builder.set_group(
+        group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
+    )
+    if updated.lossy:
+        names = " and ".join(sorted(node.name for node in unreported))
         cause = f"{names} is silent, and the copy of its directories here may lack what was not synced"
-        draft.group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
+        builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
 
 
-def _permit_last_writer(draft: Draft, group: Group, whole: frozenset[str], heard: Mapping[str, str]) -> None:
+def _permit_last_primary(
+    builder: DecisionBuilder, group: Group, in_sync: frozenset[str], incarnations: Mapping[str, str]
+) -> None:
     """Let the last writer start after a planned shutdown of its site.
 
     The orderly stop sent the last batch to another site, so after the reboot only that site has a complete replica, and
     the group never goes there by itself. The writer has everything that was synced, as it would without that site. It
     starts a new timeline, so that the others quarantine whatever differs.
     """
-    record, view = group.record.directories, draft.view
-    writer = record.writer
-    if group.assignment.node or not heard.get(writer) or is_manual(writer, group, view):
+    record, view = group.record.directories, builder.view
+    primary = record.writer
+    if group.assignment.node or not incarnations.get(primary) or is_manual(primary, group, view):
         return
-    if writer not in record.members or _of_this_boot(record.members[writer], heard[writer]):
+    if primary not in record.members or _is_same_boot(record.members[primary], incarnations[primary]):
         return  # Without a reboot, a new incarnation means a disk error.
-    notes = group.copied[writer].notes
-    if notes is None or notes.joining or (notes.line, notes.copies.begun) != (record.line, record.begun):
+    metadata = group.copied[primary].notes
+    if metadata is None or metadata.joining or (metadata.line, metadata.copies.begun) != (record.line, record.begun):
         return  # The disk was replaced or restored.
-    if any(notes.copies.members.get(node) != record.members[node] for node in whole):
+    if any(metadata.copies.members.get(node) != record.members[node] for node in in_sync):
         return  # The replica is from before the last batch.
-    others = [view.nodes.get(node) for node in record.members if node in whole or node not in heard]
-    if all(node is not None and node.site != view.home and is_manual(node.name, group, view) for node in others):
-        after = replace(record.permitting(writer, heard), lossy=True)
-        draft.group(group.name, replace(group.record, directories=after))
+    others = [view.nodes.get(node) for node in record.members if node in in_sync or node not in incarnations]
+    if all(
+        node is not None and node.site != view.primary_site and is_manual(node.name, group, view) for node in others
+    ):
+        updated = replace(record.permit_primary(primary, incarnations), lossy=True)
+        builder.set_group(group.name, replace(group.record, directories=updated))
 
 
 def _is_doubtful(node: str, group: Group) -> bool:
     """Return whether the replica has given up its line, because it cannot rule out changes by other programs."""
-    notes = group.copied[node].notes
-    return notes is not None and bool(notes.copies.line) and not notes.line
+    metadata = group.copied[node].notes
+    return metadata is not None and bool(metadata.copies.line) and not metadata.line
 
 
 def _priority(group: Group, node: str) -> int:
-    found = group.candidate(node)
-    return found.priority if found is not None else -1
+    candidate = group.candidate(node)
+    return candidate.priority if candidate is not None else -1

@@ -6,63 +6,71 @@ from dataclasses import replace
 
 from hasys.model.view import Group, Operation
 from hasys.placement import choice, farms
-from hasys.placement.draft import Draft
-from hasys.placement.durations import START_ALLOWANCE
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.durations import START_TIMEOUT_SECONDS
 
 
-def begin(draft: Draft, op: Operation) -> str:
+def begin(builder: DecisionBuilder, op: Operation) -> str:
     """``reason: shutdown`` lasts for this boot of the node only, and stops what has nowhere to go."""
-    node = draft.nodes[op.node]
+    node = builder.nodes[op.node]
     if op.reason == "shutdown":
         if not node.seen.boot_id:
             return f"the guard of {op.node} is not heard: there is nothing to hand over"
-        draft.node(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
+        builder.set_node(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
     elif not node.record.drained:
-        draft.node(op.node, replace(node.record, drained=True))
-    draft.node_event(op.node, "NodeDrained", actor=op.actor, cause=op.cause)
-    draft.start(op)
+        builder.set_node(op.node, replace(node.record, drained=True))
+    builder.add_node_event(op.node, "NodeDrained", actor=op.actor, cause=op.cause)
+    builder.start_operation(op)
     return ""
 
 
-def end(draft: Draft, op: Operation) -> str:
-    node = draft.nodes[op.node]
-    if node.leaving:
-        draft.node(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
-    draft.node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
-    draft.finish(op, True, f"{op.node} may take groups")
+def undrain(builder: DecisionBuilder, op: Operation) -> str:
+    node = builder.nodes[op.node]
+    if node.is_leaving:
+        builder.set_node(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
+    builder.add_node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
+    builder.finish_operation(op, True, f"{op.node} may take groups")
     return ""
 
 
-def on_node(draft: Draft, node: str) -> list[Group]:
+def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
     """Groups that the node has, or may still hold."""
-    return [g for g in draft.groups.values() if g.assignment.node == node or node in g.seen.may_hold]
+    return [group for group in builder.groups.values() if group.assignment.node == node or node in group.seen.may_hold]
 
 
-def _in_question(draft: Draft, group: Group) -> bool:
+def _is_unsettled(builder: DecisionBuilder, group: Group) -> bool:
     """An oath is being taken over, or who has it was decided just now: a later look tells if it can go elsewhere."""
-    return bool(group.seen.claims) or draft.moved(group.name)
+    return bool(group.seen.claims) or builder.has_moved(group.name)
 
 
-def watch(draft: Draft, op: Operation) -> None:
-    node = draft.nodes[op.node]
-    if not node.leaving:
-        draft.finish(op, False, f"{op.node} was undrained meanwhile")
+def check_progress(builder: DecisionBuilder, op: Operation) -> None:
+    node = builder.nodes[op.node]
+    if not node.is_leaving:
+        builder.finish_operation(op, False, f"{op.node} was undrained meanwhile")
         return
-    left = on_node(draft, op.node)
-    if not left:
-        draft.finish(op, True, f"{op.node} has no groups")
+    remaining = groups_on_node(builder, op.node)
+    if not remaining:
+        builder.finish_operation(op, True, f"{op.node} has no groups")
         return
-    stuck = [g for g in left if g.assignment.node == op.node and not (g.moving or _in_question(draft, g))]
-    stuck = [g for g in stuck if not (g.owner and farms.why_away(g, draft.view))]  # its clients have their time
+    stuck = [
+        group
+        for group in remaining
+        if group.assignment.node == op.node and not (group.is_moving or _is_unsettled(builder, group))
+    ]
+    stuck = [
+        group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))
+    ]  # its clients have their time
     if stuck:
-        why = choice.obstacles(stuck[0], draft.view, without=[op.node])
-        names = ", ".join(sorted(g.name for g in stuck))
+        obstacles = choice.describe_obstacles(stuck[0], builder.view, without=[op.node])
+        names = ", ".join(sorted(group.name for group in stuck))
         stay, them, move = ("stays", "it", "it moves") if len(stuck) == 1 else ("stay", "them", "they move")
-        text = f"{names} {stay} on {op.node}, no other node can take {them}: {why}; {move} when one can"
-        draft.finish(op, False, text)
+        text = f"{names} {stay} on {op.node}, no other node can take {them}: {obstacles}; {move} when one can"
+        builder.finish_operation(op, False, text)
         return
     deadline = (
-        draft.begun(op.since) + max(g.stop_timeout + (g.drain if g.owner else 0.0) for g in left) + START_ALLOWANCE
+        builder.wait_start(op.since)
+        + max(group.stop_timeout + (group.drain if group.owner else 0.0) for group in remaining)
+        + START_TIMEOUT_SECONDS
     )
-    if draft.look_at(deadline):
-        draft.finish(op, False, f"{op.node} still holds {', '.join(g.name for g in left)}")
+    if builder.check_deadline(deadline):
+        builder.finish_operation(op, False, f"{op.node} still holds {', '.join(group.name for group in remaining)}")

@@ -5,51 +5,62 @@ from __future__ import annotations
 
 from hasys.model.findings import MonitorAction
 from hasys.model.records import Phase
-from hasys.model.timing import show
+from hasys.model.timing import format_seconds
 from hasys.placement import choice, networks
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 from hasys.placement.policy import Policy, policy_of
 
-SETTLED = 3.0
+SETTLE_SECONDS = 3.0
 """Seconds for which a monitor must have preferred another node: others may find the same."""
 
 
-def look(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Move the group, or look again when its better node will have been Ready for long enough."""
-    group = draft.groups[name]
-    if group.moving or group.phase is not Phase.RUNNING or policy_of(group, draft.view) is not Policy.AUTO:
+    group = builder.groups[name]
+    if group.is_moving or group.phase is not Phase.RUNNING or policy_of(group, builder.view) is not Policy.AUTO:
         return
-    preferred = choice.better(group, draft.view)
+    preferred = choice.select_by_monitors(group, builder.view)
     if preferred is not None:
-        since = max(draft.begun(finding.since) for finding in group.findings)
-        if draft.look_at(since + SETTLED):
-            draft.move(name, preferred, group.unfit(group.assignment.node, MonitorAction.PREFER), "MoveStarted")
+        since = max(builder.wait_start(finding.since) for finding in group.findings)
+        if builder.check_deadline(since + SETTLE_SECONDS):
+            builder.move(
+                name, preferred, group.monitor_failures(group.assignment.node, MonitorAction.PREFER), "MoveStarted"
+            )
         return
-    if group.failback is None or _chosen(draft, name):
+    if group.failback is None or _was_placed_by_operator(builder, name):
         return
-    target = better(draft, name)
+    target = find_target(builder, name)
     if target is None:
         return
-    due = max(draft.begun(group.seen.phase_since), draft.begun(draft.nodes[target].seen.state_since)) + group.failback
-    if draft.look_at(due):
-        draft.move(name, target, f"failback: {target} has been well for {show(group.failback)}", "MoveStarted")
+    due = (
+        max(builder.wait_start(group.seen.phase_since), builder.wait_start(builder.nodes[target].seen.state_since))
+        + group.failback
+    )
+    if builder.check_deadline(due):
+        builder.move(
+            name, target, f"failback: {target} has been well for {format_seconds(group.failback)}", "MoveStarted"
+        )
 
 
-def better(draft: Draft, name: str) -> str | None:
+def find_target(builder: DecisionBuilder, name: str) -> str | None:
     """The best node of higher priority against which nothing speaks."""
-    group = draft.groups[name]
-    own = group.candidate(group.assignment.node)
-    for node in choice.able(group, draft.view, without=[group.assignment.node]):
+    group = builder.groups[name]
+    current = group.candidate(group.assignment.node)
+    for node in choice.eligible_nodes(group, builder.view, without=[group.assignment.node]):
         other = group.candidate(node)
-        if own is None or other is None or other.priority <= own.priority:
+        if current is None or other is None or other.priority <= current.priority:
             return None  # those that follow are no better
-        against = group.unfit(node) or group.unfit(node, MonitorAction.PREFER) or choice.unable(node, group, draft.view)
-        if node not in group.record.failures and not against and not networks.fault(group, node, draft.view):
+        objection = (
+            group.monitor_failures(node)
+            or group.monitor_failures(node, MonitorAction.PREFER)
+            or choice.find_preflight_problem(node, group, builder.view)
+        )
+        if node not in group.record.failures and not objection and not networks.fault_level(group, node, builder.view):
             return node
     return None
 
 
-def _chosen(draft: Draft, name: str) -> bool:
+def _was_placed_by_operator(builder: DecisionBuilder, name: str) -> bool:
     """An operator put it where it is."""
-    a = draft.groups[name].assignment
-    return bool(a.operation) and a.attempt == 0
+    assignment = builder.groups[name].assignment
+    return bool(assignment.operation) and assignment.attempt == 0

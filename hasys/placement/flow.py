@@ -42,48 +42,53 @@ def startable(steps: Iterable[Step]) -> tuple[str, ...]:
     return tuple(
         name
         for name, step in by_name.items()
-        if step.progress is Progress.WAITING and not any(_holds_up(p) for p in _before(step, by_name))
+        if step.progress is Progress.WAITING
+        and not any(_is_blocking(dependency) for dependency in _dependencies(step, by_name))
     )
 
 
 def stoppable(steps: Iterable[Step]) -> tuple[str, ...]:
     """The steps that may stop now, by name: those that nothing present comes after."""
     by_name = _by_name(steps)
-    needed = {a for step in by_name.values() if step.progress is not Progress.WAITING for a in step.after}
-    return tuple(n for n, step in by_name.items() if step.progress is not Progress.WAITING and n not in needed)
+    needed = {name for step in by_name.values() if step.progress is not Progress.WAITING for name in step.after}
+    return tuple(name for name, step in by_name.items() if step.progress is not Progress.WAITING and name not in needed)
 
 
-def waits_for(name: str, steps: Iterable[Step]) -> str:
+def explain_wait(name: str, steps: Iterable[Step]) -> str:
     """Why a waiting step does not start: "waiting for a, b" or "not started: a failed"; empty when nothing holds it."""
     by_name = _by_name(steps)
-    holding = [p for p in _before(by_name[name], by_name) if _holds_up(p)]
-    failed = [p.name for p in holding if p.progress is Progress.FAILED]
+    blocking = [dependency for dependency in _dependencies(by_name[name], by_name) if _is_blocking(dependency)]
+    failed = [dependency.name for dependency in blocking if dependency.progress is Progress.FAILED]
     if failed:
         return f"not started: {', '.join(failed)} failed"
-    return f"waiting for {', '.join(p.name for p in holding)}" if holding else ""
+    return f"waiting for {', '.join(dependency.name for dependency in blocking)}" if blocking else ""
 
 
-def layers(steps: Iterable[Step]) -> tuple[tuple[str, ...], ...]:
+def topological_layers(steps: Iterable[Step]) -> tuple[tuple[str, ...], ...]:
     """Topological layers: each one needs only earlier ones. Raises ValueError naming the members of a cycle."""
-    left = _by_name(steps)
-    found: list[tuple[str, ...]] = []
-    while left:
-        layer = tuple(n for n, step in left.items() if not (step.after - {n}) & left.keys() and n not in step.after)
+    remaining = _by_name(steps)
+    layers: list[tuple[str, ...]] = []
+    while remaining:
+        layer = tuple(
+            name
+            for name, step in remaining.items()
+            if not (step.after - {name}) & remaining.keys() and name not in step.after
+        )
         if not layer:
-            raise ValueError(f"cycle among {', '.join(left)}")
-        found.append(layer)
+            raise ValueError(f"cycle among {', '.join(remaining)}")
+        layers.append(layer)
         for name in layer:
-            del left[name]
-    return tuple(found)
+            del remaining[name]
+    return tuple(layers)
 
 
 def _by_name(steps: Iterable[Step]) -> dict[str, Step]:
-    return {s.name: s for s in sorted(steps, key=lambda s: s.name)}
+    return {step.name: step for step in sorted(steps, key=lambda step: step.name)}
 
 
-def _before(step: Step, by_name: Mapping[str, Step]) -> list[Step]:
-    return [by_name[a] for a in sorted(step.after) if a in by_name]
+def _dependencies(step: Step, by_name: Mapping[str, Step]) -> list[Step]:
+    return [by_name[name] for name in sorted(step.after) if name in by_name]
 
 
-def _holds_up(step: Step) -> bool:
+def _is_blocking(step: Step) -> bool:
     return not (step.progress is Progress.UP or (step.progress is Progress.FAILED and step.tolerated))

@@ -22,84 +22,99 @@ from hasys.placement import (
     relays,
 )
 from hasys.placement.conditions import lost_at
-from hasys.placement.draft import Draft
-from hasys.placement.phase import Verdict, is_outdated, phase_of
-from hasys.placement.policy import FAULTS, TABLE, Situation, idle_at, policy_of, situation_of
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.phase import PhaseOverride, has_stale_reports, phase_of
+from hasys.placement.policy import FAULT_SITUATIONS, ROLE_TABLE, Situation, idle_deadline, policy_of, situation_of
 
 
-def look(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Decide about one group and record what follows."""
-    planned.end_pause(draft, name)
-    planned.end_stop(draft, name)
-    group = draft.groups[name]
-    if group.farm and not draft.view.farms:
-        _settle(draft, name, (Phase.BLOCKED, "mode Farm needs every member to run a version that knows it"))
+    planned.resume_if_due(builder, name)
+    planned.start_if_due(builder, name)
+    group = builder.groups[name]
+    if group.farm and not builder.view.farms:
+        _record_phase(builder, name, (Phase.BLOCKED, "mode Farm needs every member to run a version that knows it"))
         return
-    if why := _taken_elsewhere(draft, name):
-        _settle(draft, name, (Phase.BLOCKED, why))
+    if reason := _explain_remote_takeover(builder, name):
+        _record_phase(builder, name, (Phase.BLOCKED, reason))
         return
-    if holders.adopt_oath(draft, name):
-        _settle(draft, name, None)
-        _watch_holder(draft, name)
+    if holders.adopt_override(builder, name):
+        _record_phase(builder, name, None)
+        _schedule_holder_checks(builder, name)
         return
-    moves.finish(draft, name)
-    destinations.look(draft, name)
-    directories.look(draft, name)
-    if waits := directories.asked(draft, name):
-        _settle(draft, name, (Phase.STOPPED, waits))
+    moves.reconcile(builder, name)
+    destinations.reconcile(builder, name)
+    directories.reconcile(builder, name)
+    if wait_reason := directories.await_first_reports(builder, name):
+        _record_phase(builder, name, (Phase.STOPPED, wait_reason))
         return
-    if group.owner and _leaves(draft, name):
+    if group.owner and _drain_instance(builder, name):
         return
-    needs.look(draft, name)
-    group = draft.groups[name]
-    situation, seen = situation_of(group, draft.view)
-    before = draft.groups[name].assignment
-    outcome = TABLE[situation, policy_of(group, draft.view)]
-    lost = draft.nodes[group.assignment.node].record if situation is Situation.LOST else None
-    if lost is not None and draft.view.by_tokens and not lost.fence_confirmed:
-        verdict = holders.needs_fence_confirm(draft, name, seen)
+    needs.reconcile(builder, name)
+    group = builder.groups[name]
+    situation, cause = situation_of(group, builder.view)
+    before = builder.groups[name].assignment
+    outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
+    lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
+    if lost_record is not None and builder.view.by_tokens and not lost_record.fence_confirmed:
+        phase_override = holders.require_fence_confirm(builder, name, cause)
     else:
-        verdict = outcomes.act(draft, name, situation, outcome, seen)
-    if name in draft.groups:
-        _note_failover(draft, name, situation, before)
+        phase_override = outcomes.apply_outcome(builder, name, situation, outcome, cause)
+    if name in builder.groups:
+        _record_failover(builder, name, situation, before)
         if group.farm and situation is Situation.SERVING:
-            relays.look(draft, name)
-        verdict = verdict or needs.held_up(draft, name) or holders.blocked(draft, name)
-        _settle(draft, name, relays.verdict(draft, name) if group.farm and verdict is None else verdict)
-        _watch_holder(draft, name)
+            relays.reconcile(builder, name)
+        phase_override = phase_override or needs.check_waiting(builder, name) or holders.check_blocked(builder, name)
+        _record_phase(
+            builder,
+            name,
+            relays.phase_from_instances(builder, name) if group.farm and phase_override is None else phase_override,
+        )
+        _schedule_holder_checks(builder, name)
 
 
-def _taken_elsewhere(draft: Draft, name: str) -> str:
+def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
     """Why it may run at another site, where an operator can have let it start; empty: it does not."""
-    view, group = draft.view, draft.groups[name]
-    if not view.elsewhere or len({draft.nodes[c.node].site for c in group.candidates if c.node in draft.nodes}) < 2:
+    view, group = builder.view, builder.groups[name]
+    if (
+        not view.awaited_members
+        or len(
+            {builder.nodes[candidate.node].site for candidate in group.candidates if candidate.node in builder.nodes}
+        )
+        < 2
+    ):
         return ""
-    return f"{', '.join(view.elsewhere)} may have taken over and does not answer; if that is not so: hasys site confirm"
+    return f"{', '.join(view.awaited_members)} may have taken over and does not answer; if that is not so: hasys site confirm"
 
 
-def _leaves(draft: Draft, name: str) -> bool:
+def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
     """Is the seat of a farm about to stop in order?"""
-    group = draft.groups[name]
-    why = "" if group.deleting or group.assignment.stopped else farms.why_away(group, draft.view)
-    if not why or draft.condition(group.candidates[0].node).lost:
+    group = builder.groups[name]
+    reason = "" if group.deleting or group.assignment.stopped else farms.explain_planned_stop(group, builder.view)
+    if not reason or builder.condition(group.candidates[0].node).is_lost:
         return False
-    _settle(draft, name, farms.leave(draft, name, why))
-    _watch_holder(draft, name)
+    _record_phase(builder, name, farms.drain_and_stop(builder, name, reason))
+    _schedule_holder_checks(builder, name)
     return True
 
 
-def _note_failover(draft: Draft, name: str, situation: Situation, before: Assignment) -> None:
+def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, before: Assignment) -> None:
     """Count a move that a fault brought about, and have the node rebooted that it left, if the group asks for it."""
-    after = draft.groups[name].assignment
-    if situation in FAULTS and after.epoch != before.epoch and before.node and after.node not in ("", before.node):
-        group = draft.groups[name]
-        failovers = limits.counted(group, draft.view)
+    after = builder.groups[name].assignment
+    if (
+        situation in FAULT_SITUATIONS
+        and after.epoch != before.epoch
+        and before.node
+        and after.node not in ("", before.node)
+    ):
+        group = builder.groups[name]
+        failovers = limits.count_failover(group, builder.view)
         if failovers != group.record.failovers:
-            draft.group(name, replace(group.record, failovers=failovers))
-        reboots.want(draft, name, before)
-    free = limits.free_at(draft.groups[name], draft.view)
-    if free is not None:
-        draft.look_at(free)
+            builder.set_group(name, replace(group.record, failovers=failovers))
+        reboots.request(builder, name, before)
+    expiry = limits.limit_expiry(builder.groups[name], builder.view)
+    if expiry is not None:
+        builder.check_deadline(expiry)
 
 
 _PHASE_EVENTS = {
@@ -110,10 +125,10 @@ _PHASE_EVENTS = {
     Phase.STOPPED: "GroupStopped",
 }
 
-_ON_ITS_WAY = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
+_TRANSITIONAL_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
 
 
-def _settle(draft: Draft, name: str, verdict: Verdict) -> None:
+def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOverride) -> None:
     """Write the phase; entering one that somebody should know of is an event.
 
     Who had it before and is out is forgotten, for what is deleted from the group goes only then. Mostly a phase is
@@ -121,32 +136,34 @@ def _settle(draft: Draft, name: str, verdict: Verdict) -> None:
     group without resources starts again, nor when what lingers on a lost node outlives the move: so a group that is on
     no way is looked at whatever its phase was.
     """
-    group = draft.groups[name]
-    if verdict is None and group.assignment.node and is_outdated(group, draft.view):
-        verdict = Phase.STARTING, f"{group.assignment.node} starts it"
-    phase, reason = verdict or phase_of(group, moved=draft.moved(name))
-    if phase is Phase.RUNNING and (degraded := [r for r in group.resources if r.degraded and group.current(r)]):
-        phase, reason = Phase.DEGRADED, "; ".join(f"{r.name}: {r.message}" for r in degraded)
-    entered = phase is not group.phase
-    left = group.assignment.let_go(group.seen.may_hold)
-    if (entered or phase not in _ON_ITS_WAY) and left != group.assignment and not group.deleting:
-        draft.assign(name, left)
-    record = draft.groups[name].record
+    group = builder.groups[name]
+    if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
+        phase_override = Phase.STARTING, f"{group.assignment.node} starts it"
+    phase, reason = phase_override or phase_of(group, moved=builder.has_moved(name))
+    if phase is Phase.RUNNING and (
+        degraded := [resource for resource in group.resources if resource.degraded and group.is_current(resource)]
+    ):
+        phase, reason = Phase.DEGRADED, "; ".join(f"{resource.name}: {resource.message}" for resource in degraded)
+    is_new_phase = phase is not group.phase
+    pruned = group.assignment.drop_released(group.seen.may_hold)
+    if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
+        builder.assign(name, pruned)
+    record = builder.groups[name].record
     if (record.phase, record.reason) != (phase, reason):
-        draft.group(name, replace(record, phase=phase, reason=reason))
-    told = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # by its farm, and others serve
-    if entered and phase in _PHASE_EVENTS and not told:
-        draft.group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
+        builder.set_group(name, replace(record, phase=phase, reason=reason))
+    is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # by its farm, and others serve
+    if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
+        builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
 
 
-def _watch_holder(draft: Draft, name: str) -> None:
+def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:
     """Look again when the holder would count as lost, its network as lost for good, or as idle."""
-    group = draft.groups[name]
-    node = draft.nodes.get(group.assignment.node)
+    group = builder.groups[name]
+    node = builder.nodes.get(group.assignment.node)
     if node is not None:
-        draft.look_at(lost_at(node, draft.view))
-        if (idle := idle_at(group, draft.view)) < math.inf:
-            draft.look_at(idle)
-        trouble = networks.to_leave(group, draft.view)
-        if trouble is not None:
-            draft.look_at(networks.settled(group, trouble, draft.view))
+        builder.check_deadline(lost_at(node, builder.view))
+        if (idle := idle_deadline(group, builder.view)) < math.inf:
+            builder.check_deadline(idle)
+        fault = networks.holder_fault(group, builder.view)
+        if fault is not None:
+            builder.check_deadline(networks.settled_at(group, fault, builder.view))

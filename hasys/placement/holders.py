@@ -4,72 +4,78 @@ from __future__ import annotations
 
 from hasys.model.records import Phase
 from hasys.model.view import Group
-from hasys.placement.conditions import NOT_HEARD, first_look
-from hasys.placement.draft import Draft
-from hasys.placement.phase import Verdict, phase_of
+from hasys.placement.conditions import NOT_SEEN_YET, discovery_deadline
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.phase import PhaseOverride, phase_of
 
-STILL = 2.0
+RELEASE_GRACE_SECONDS = 2.0
 """Seconds that a node may take to give a group up before status says what keeps it."""
 
 
-def adopt_oath(draft: Draft, name: str) -> bool:
+def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     """Held by an operator's oath from a time without a majority (docs/decisions/0005): whoever serves goes on, once
     everybody who may be heard was heard."""
-    group = draft.groups[name]
-    node = group.oath_holder
+    group = builder.groups[name]
+    node = group.override_holder
     if not node:
         return False
-    if draft.look_at(first_look(draft.view)):
-        oath = group.seen.claims[node]
-        cause = f"{node} held it as epoch {oath} while there was no majority"
-        draft.assign(name, group.assignment.adopted(node, oath, cause))
-        draft.group_event(name, "OathAdopted", node=node, cause="nobody else runs it")
+    if builder.check_deadline(discovery_deadline(builder.view)):
+        override_epoch = group.seen.claims[node]
+        cause = f"{node} held it as epoch {override_epoch} while there was no majority"
+        builder.assign(name, group.assignment.adopt_override(node, override_epoch, cause))
+        builder.add_group_event(name, "OathAdopted", node=node, cause="nobody else runs it")
     return True
 
 
-def blocked(draft: Draft, name: str) -> Verdict:
+def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Somebody who may hold the group keeps its node from starting it, or a new leader does not know yet."""
-    phase, _ = phase_of(draft.groups[name], moved=draft.moved(name))
+    phase, _ = phase_of(builder.groups[name], moved=builder.has_moved(name))
     if phase in (Phase.RUNNING, Phase.DEGRADED):
-        return _stays_blocked(draft, name)
-    return _waits_for_the_lost(draft, name) or _still_there(draft, name) or _stays_blocked(draft, name)
+        return _keep_blocked(builder, name)
+    return _check_lost_holders(builder, name) or _check_unreleased(builder, name) or _keep_blocked(builder, name)
 
 
-def _waits_for_the_lost(draft: Draft, name: str) -> Verdict:
+def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """A silent node held it on an operator's word, or, of two nodes, did not say that it has nothing of it."""
-    group = draft.groups[name]
-    holder, unclear = group.assignment.node, group.seen.may_hold if draft.view.by_tokens else frozenset[str]()
-    for nodes, sworn in ((group.seen.oaths, True), (unclear if holder else (), False)):
-        lost = sorted(n for n in nodes if n != holder and n in draft.nodes and draft.condition(n).lost)
+    group = builder.groups[name]
+    holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.by_tokens else frozenset[str]()
+    for nodes, has_override in ((group.seen.oaths, True), (unconfirmed if holder else (), False)):
+        lost = sorted(
+            other for other in nodes if other != holder and other in builder.nodes and builder.condition(other).is_lost
+        )
         node = lost[0] if lost else ""
-        if sworn and node and not draft.nodes[node].record.fence_confirmed:
+        if has_override and node and not builder.nodes[node].record.fence_confirmed:
             return Phase.BLOCKED, (
                 f"{node} may still hold it on its operator's word: switch {node} on,"
                 f" or off for sure and hasys fence-confirm {node}"
             )
-        if node and not sworn:
+        if node and not has_override:
             return Phase.BLOCKED, (
                 f"{node} may still hold it: switch {node} on, or off for sure and hasys fence-confirm {node}"
             )
     return None
 
 
-def needs_fence_confirm(draft: Draft, name: str, seen: str) -> Verdict:
+def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Two nodes: a lost node may serve behind a cut cable. Only its operator can know that it does not."""
-    holder = draft.groups[name].assignment.node
-    return Phase.BLOCKED, f"{seen}; without a third voter nothing is moved from it before hasys fence-confirm {holder}"
+    holder = builder.groups[name].assignment.node
+    return Phase.BLOCKED, f"{cause}; without a third voter nothing is moved from it before hasys fence-confirm {holder}"
 
 
-def _still_there(draft: Draft, name: str) -> Verdict:
+def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """A node that must not have it any more cannot let go of a disk or a program, or fell silent with one and stays up:
     the next one waits, however long that takes."""
-    group = draft.groups[name]
-    a = group.assignment
-    if not a.revoked:
+    group = builder.groups[name]
+    assignment = group.assignment
+    if not assignment.revoked:
         return None
-    next_one = f"{a.node} starts it" if a.node else "it can be moved"
-    for node in (draft.nodes[n] for n, _ in a.before if n != a.node and n in group.seen.may_hold and n in draft.nodes):
-        if draft.condition(node.name).lost:
+    next_step = f"{assignment.node} starts it" if assignment.node else "it can be moved"
+    for node in (
+        builder.nodes[holder]
+        for holder, _ in assignment.previous_holders
+        if holder != assignment.node and holder in group.seen.may_hold and holder in builder.nodes
+    ):
+        if builder.condition(node.name).is_lost:
             if (
                 node.record.stays_up
                 and not node.record.watchdog
@@ -80,38 +86,38 @@ def _still_there(draft: Draft, name: str) -> Verdict:
                     f"{node.name} is lost and may still use its disks, for nothing ends it (lastResort: none): "
                     f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
                 )
-            failed = node.fencing.record.failed if node.fencing is not None else ""
-            if failed and not node.record.fence_confirmed:
+            fence_error = node.fencing.record.failed if node.fencing is not None else ""
+            if fence_error and not node.record.fence_confirmed:
                 return Phase.BLOCKED, (
-                    f"{node.name} is lost and may still run it, and was not switched off: {failed}; "
+                    f"{node.name} is lost and may still run it, and was not switched off: {fence_error}; "
                     f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
                 )
             continue
-        if name in node.seen.in_use and draft.look_at(_overdue(draft, group)):
-            what = f": {node.seen.message}" if node.seen.message else ""
+        if name in node.seen.in_use and builder.check_deadline(_release_deadline(builder, group)):
+            detail = f": {node.seen.message}" if node.seen.message else ""
             return Phase.BLOCKED, (
-                f"{node.name} still uses what belongs to it{what}; "
-                f"{next_one} as soon as {node.name} lets go, or restart {node.name}"
+                f"{node.name} still uses what belongs to it{detail}; "
+                f"{next_step} as soon as {node.name} lets go, or restart {node.name}"
             )
     return None
 
 
-def _overdue(draft: Draft, group: Group) -> float:
+def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
     """When a node that gives the group up has had its time; a stop in order comes first."""
     if group.phase is Phase.BLOCKED:
-        return draft.now
+        return builder.now
     if group.phase is Phase.FAILING_OVER:
-        return draft.begun(group.seen.phase_since) + STILL
-    return draft.begun(group.seen.epoch_since) + group.stop_timeout + STILL
+        return builder.wait_start(group.seen.phase_since) + RELEASE_GRACE_SECONDS
+    return builder.wait_start(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
 
 
-def _stays_blocked(draft: Draft, name: str) -> Verdict:
+def _keep_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """A new leader has to hear the holder, or to call it lost: until then its last reports are not said to be true."""
-    group = draft.groups[name]
+    group = builder.groups[name]
     holder = group.assignment.node
-    unheard = holder in draft.nodes and draft.condition(holder) is NOT_HEARD
+    is_unseen = holder in builder.nodes and builder.condition(holder) is NOT_SEEN_YET
     return (
         (group.phase, group.record.reason)
-        if group.phase is Phase.BLOCKED and unheard and not draft.moved(name)
+        if group.phase is Phase.BLOCKED and is_unseen and not builder.has_moved(name)
         else None
     )

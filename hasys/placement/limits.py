@@ -6,44 +6,46 @@ leader counts them from the beginning of its authority: it may wait longer than 
 
 from __future__ import annotations
 
-from hasys.model.timing import show
-from hasys.model.view import Group, View
+from hasys.model.timing import format_seconds
+from hasys.model.view import ClusterView, Group
 
 
-def free_at(group: Group, view: View) -> float | None:
+def limit_expiry(group: Group, view: ClusterView) -> float | None:
     """When a group that reached its limit may fail over by itself again; None: it did not reach it."""
     if group.limit is None or len(group.record.failovers) < group.limit.failovers:
         return None
-    return _when(group, max(group.record.failovers), view) + group.limit.quiet
+    return _failover_time(group, max(group.record.failovers), view) + group.limit.quiet
 
 
-def reached(group: Group, view: View) -> bool:
+def is_reached(group: Group, view: ClusterView) -> bool:
     """No more failovers for now."""
-    until = free_at(group, view)
+    until = limit_expiry(group, view)
     return until is not None and view.now < until
 
 
-def counted(group: Group, view: View) -> tuple[int, ...]:
+def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
     """Epochs of the failovers that count, now that the group has just failed over."""
     if group.limit is None:
         return ()
-    until = free_at(group, view)
+    until = limit_expiry(group, view)
     if until is not None and view.now >= until:
         return (group.assignment.epoch,)  # the quiet time ended that chain
-    recent = (e for e in group.record.failovers if _when(group, e, view) > view.now - group.limit.within)
+    recent = (
+        epoch for epoch in group.record.failovers if _failover_time(group, epoch, view) > view.now - group.limit.within
+    )
     return (*recent, group.assignment.epoch)
 
 
-def hint(group: Group) -> str:
+def explain_limit(group: Group) -> str:
     """Why it does not move, and what ends that."""
     assert group.limit is not None, "only a limit can be reached"
-    times = len(group.record.failovers)
+    count = len(group.record.failovers)
     return (
-        f"{times} failover{'s' if times > 1 else ''} within {show(group.limit.within)}, its limit:"
-        f" it waits for an operator, or {show(group.limit.quiet)} from the last one"
+        f"{count} failover{'s' if count > 1 else ''} within {format_seconds(group.limit.within)}, its limit:"
+        f" it waits for an operator, or {format_seconds(group.limit.quiet)} from the last one"
     )
 
 
-def _when(group: Group, epoch: int, view: View) -> float:
+def _failover_time(group: Group, epoch: int, view: ClusterView) -> float:
     """When the group failed over to this epoch, as far as this leader knows."""
     return group.seen.failovers.get(epoch, view.leader_since)

@@ -4,81 +4,88 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.networks import Fault
+from hasys.model.networks import FaultLevel
 from hasys.model.records import NodeState
 from hasys.model.view import Group
 from hasys.placement import moves, networks, reboots
-from hasys.placement.conditions import NO_AGENT, NOT_HEARD, in_contact, lost_at
-from hasys.placement.draft import Draft
+from hasys.placement.conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
+from hasys.placement.draft import DecisionBuilder
 
-_EVENTS = {
+_STATE_EVENTS = {
     NodeState.READY: "NodeReady",
     NodeState.NOT_READY: "NodeNotReady",
     NodeState.LOST: "NodeLost",
 }
 
 
-def look(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Record a change of the node's state; end a fence-confirm or an orderly shutdown when the node is back."""
-    node = draft.nodes[name]
+    node = builder.nodes[name]
     before, seen = node.record, node.seen
-    here = in_contact(node, draft.view)
-    if before.fence_confirmed and here:
-        draft.node(name, replace(before, fence_confirmed=False, fence_boot_id=""))
-        draft.node_event(name, "FenceCleared")
-    if before.shutdown_boot_id and here and seen.boot_id != before.shutdown_boot_id:
-        draft.node(name, replace(draft.nodes[name].record, shutdown_boot_id=""))
-        draft.node_event(name, "NodeUndrained", cause="it was started again")
+    is_reachable = is_in_contact(node, builder.view)
+    if before.fence_confirmed and is_reachable:
+        builder.set_node(name, replace(before, fence_confirmed=False, fence_boot_id=""))
+        builder.add_node_event(name, "FenceCleared")
+    if before.shutdown_boot_id and is_reachable and seen.boot_id != before.shutdown_boot_id:
+        builder.set_node(name, replace(builder.nodes[name].record, shutdown_boot_id=""))
+        builder.add_node_event(name, "NodeUndrained", cause="it was started again")
     if seen.cut is not None and seen.cut != before.cut:
-        _note_networks(draft, name, seen.cut)
-    if here and (seen.watchdog, seen.stays_up) != (before.watchdog, before.stays_up):
-        draft.node(name, replace(draft.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up))
-    if here and seen.agent_alive:
-        _interfaces(draft, name)
-    reboots.look(draft, name)
-    how = draft.condition(name)
+        _record_network_paths(builder, name, seen.cut)
+    if is_reachable and (seen.watchdog, seen.stays_up) != (before.watchdog, before.stays_up):
+        builder.set_node(name, replace(builder.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up))
+    if is_reachable and seen.agent_alive:
+        _record_interfaces(builder, name)
+    reboots.reconcile(builder, name)
+    condition = builder.condition(name)
     if node.runs_groups:
-        draft.look_at(lost_at(draft.nodes[name], draft.view))
-    if how.state is before.state or how is NOT_HEARD:
+        builder.check_deadline(lost_at(builder.nodes[name], builder.view))
+    if condition.state is before.state or condition is NOT_SEEN_YET:
         return
-    draft.node(name, replace(draft.nodes[name].record, state=how.state, message=how.why))
-    if how is NO_AGENT and before.state is not NodeState.READY:
+    builder.set_node(name, replace(builder.nodes[name].record, state=condition.state, message=condition.reason))
+    if condition is NO_AGENT and before.state is not NodeState.READY:
         return  # on its way up: its guard starts before its agent
-    if how.lost and before.shutdown_boot_id and all(_handed_over(name, group) for group in draft.groups.values()):
-        draft.node_event(name, "NodeStopped")
-    elif how.state in _EVENTS:
-        draft.node_event(name, _EVENTS[how.state], cause=how.why)
+    if (
+        condition.is_lost
+        and before.shutdown_boot_id
+        and all(_has_handed_over(name, group) for group in builder.groups.values())
+    ):
+        builder.add_node_event(name, "NodeStopped")
+    elif condition.state in _STATE_EVENTS:
+        builder.add_node_event(name, _STATE_EVENTS[condition.state], cause=condition.reason)
 
 
-def _handed_over(name: str, group: Group) -> bool:
+def _has_handed_over(name: str, group: Group) -> bool:
     """The node is out of the group, or reported everything stopped: a new leader was not told of its release."""
-    a = group.assignment
-    out = name != a.previous_node or name not in group.seen.may_hold
-    return name != a.node and (out or not moves.unstopped(group))
+    assignment = group.assignment
+    is_out = name != assignment.previous_node or name not in group.seen.may_hold
+    return name != assignment.node and (is_out or not moves.unstopped_resources(group))
 
 
-def _note_networks(draft: Draft, name: str, cut: tuple[str, ...]) -> None:
+def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:
     """One network to the node went or came back, while another carries what both have to say; or some packets did."""
-    record = draft.nodes[name].record
-    draft.node(name, replace(record, cut=cut))
-    for address in (a for a in cut if a not in record.cut):
-        draft.node_event(name, "PacketsLost" if " " in address else "NetworkLost", address=address)
-    for address in (a for a in record.cut if a not in cut):
-        draft.node_event(name, "PacketsPass" if " " in address else "NetworkBack", address=address)
+    record = builder.nodes[name].record
+    builder.set_node(name, replace(record, cut=cut))
+    for address in (path for path in cut if path not in record.cut):
+        builder.add_node_event(name, "PacketsLost" if " " in address else "NetworkLost", address=address)
+    for address in (path for path in record.cut if path not in cut):
+        builder.add_node_event(name, "PacketsPass" if " " in address else "NetworkBack", address=address)
 
 
-def _interfaces(draft: Draft, name: str) -> None:
+def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
     """Record what the node lost and what it has back for good: a bouncing link is lost until it is steady."""
-    record = draft.nodes[name].record
+    record = builder.nodes[name].record
     before = record.networks
-    found = {t.interface: t for t in networks.troubles(name, draft.view)}
-    now = {i: before.get(i, "") if t.fault is Fault.UNSTEADY else t.text for i, t in sorted(found.items())}
-    now = {interface: text for interface, text in now.items() if text}
-    if now == before:
+    faults = {fault.interface: fault for fault in networks.node_faults(name, builder.view)}
+    current = {
+        interface: before.get(interface, "") if fault.fault is FaultLevel.UNSTEADY else fault.text
+        for interface, fault in sorted(faults.items())
+    }
+    current = {interface: text for interface, text in current.items() if text}
+    if current == before:
         return
-    draft.node(name, replace(record, networks=now))
-    for interface, text in now.items():
+    builder.set_node(name, replace(record, networks=current))
+    for interface, text in current.items():
         if before.get(interface) != text:
-            draft.node_event(name, "InterfaceLost", cause=text)
-    for interface in before.keys() - now.keys():
-        draft.node_event(name, "InterfaceBack", interface=interface)
+            builder.add_node_event(name, "InterfaceLost", cause=text)
+    for interface in before.keys() - current.keys():
+        builder.add_node_event(name, "InterfaceBack", interface=interface)

@@ -5,75 +5,90 @@ from __future__ import annotations
 from hasys.model.view import Group, OperationType, Resource, ResourceState
 from hasys.placement import networks
 from hasys.placement.conditions import lost_at
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 
-DISKS = ("SharedDisk", "ReplicatedVolume")
-_IN_ORDER = (OperationType.SWITCHOVER, OperationType.STOP)
-CUT_OFF_STOP = 2.0
+DISK_KINDS = ("SharedDisk", "ReplicatedVolume")
+_GRACEFUL_OPERATIONS = (OperationType.SWITCHOVER, OperationType.STOP)
+CUT_OFF_STOP_SECONDS = 2.0
 """Seconds that an orderly stop may take where nobody is served meanwhile: then it is fenced there."""
 
 
-def finish(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """A planned move waits for its old node only so long: then that group is fenced there, and the blocker named."""
-    group = draft.groups[name]
-    a = group.assignment
-    if not group.moving:
-        previous = draft.nodes.get(a.previous_node)
-        confirmed = previous is not None and previous.seen.released.get(name, 0) >= a.previous_epoch
-        if previous_is_out(group) and not a.revoked and not confirmed and not group.deleting:
+    group = builder.groups[name]
+    assignment = group.assignment
+    if not group.is_moving:
+        previous = builder.nodes.get(assignment.previous_node)
+        is_released = previous is not None and previous.seen.released.get(name, 0) >= assignment.previous_epoch
+        if is_previous_holder_out(group) and not assignment.revoked and not is_released and not group.deleting:
             # its grant ended without a release: the new node need not wait for one
-            draft.assign(name, a.let_go(group.seen.may_hold))
+            builder.assign(name, assignment.drop_released(group.seen.may_hold))
         return
-    previous = draft.nodes.get(a.previous_node)
-    cut_off = networks.severe(group, a.previous_node, draft.view) is not None
-    overdue = draft.begun(group.seen.epoch_since) + (
-        min(group.stop_timeout, CUT_OFF_STOP) if cut_off else group.stop_timeout
+    previous = builder.nodes.get(assignment.previous_node)
+    is_cut_off = networks.severe_fault(group, assignment.previous_node, builder.view) is not None
+    deadline = builder.wait_start(group.seen.epoch_since) + (
+        min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
     )
-    if previous is None or draft.condition(a.previous_node).lost:
-        cause = f"{a.previous_node} was lost meanwhile"
-    elif draft.now >= overdue:
-        cause = f"the stop time passed; {blocker(group)}"
+    if previous is None or builder.condition(assignment.previous_node).is_lost:
+        cause = f"{assignment.previous_node} was lost meanwhile"
+    elif builder.now >= deadline:
+        cause = f"the stop time passed; {describe_blocker(group)}"
     else:
-        draft.look_at(overdue)
-        draft.look_at(lost_at(previous, draft.view))
+        builder.check_deadline(deadline)
+        builder.check_deadline(lost_at(previous, builder.view))
         return
-    if stays := _cannot_leave(draft, group):
-        draft.assign(name, a.turned_back(f"{a.previous_node} goes on with it: {stays}"))
-        draft.group_event(name, "MoveTurnedBack", node=a.previous_node, cause=stays)
+    if blocker := _explain_rollback(builder, group):
+        builder.assign(name, assignment.turn_back(f"{assignment.previous_node} goes on with it: {blocker}"))
+        builder.add_group_event(name, "MoveTurnedBack", node=assignment.previous_node, cause=blocker)
         return
-    draft.assign(name, a.revoke_previous())
-    draft.group_event(name, "StopOverdue", node=a.previous_node, cause=cause)
+    builder.assign(name, assignment.revoke_previous())
+    builder.add_group_event(name, "StopOverdue", node=assignment.previous_node, cause=cause)
 
 
-def _cannot_leave(draft: Draft, group: Group) -> str:
+def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
     """An operator moved or stopped what served, and nothing is left but a disk that does not go: it had better go on
     where it is than be cut off there. What else moves a group has a reason why it must not stay. Empty: it is taken by
     force."""
-    a = group.assignment
-    left = unstopped(group)
-    asked = any(op.name == a.operation and op.type in _IN_ORDER for op in draft.view.operations)
-    failed = group.record.failures.get(a.previous_node)
-    if not asked or not draft.condition(a.previous_node).ready or (failed and failed.epoch == a.previous_epoch):
+    assignment = group.assignment
+    remaining = unstopped_resources(group)
+    is_requested = any(
+        op.name == assignment.operation and op.type in _GRACEFUL_OPERATIONS for op in builder.view.operations
+    )
+    failure = group.record.failures.get(assignment.previous_node)
+    if (
+        not is_requested
+        or not builder.condition(assignment.previous_node).is_ready
+        or (failure and failure.epoch == assignment.previous_epoch)
+    ):
         return ""
-    if not left or any(r.kind not in DISKS for r in left):
+    if not remaining or any(resource.kind not in DISK_KINDS for resource in remaining):
         return ""
-    return "; ".join(r.message or f"{r.name} does not stop" for r in left)
+    return "; ".join(resource.message or f"{resource.name} does not stop" for resource in remaining)
 
 
-def previous_is_out(group: Group) -> bool:
+def is_previous_holder_out(group: Group) -> bool:
     """The recorded previous holder is proven not to hold the group any more."""
-    a = group.assignment
-    return bool(a.previous_node) and (a.previous_node == a.node or a.previous_node not in group.seen.may_hold)
+    assignment = group.assignment
+    return bool(assignment.previous_node) and (
+        assignment.previous_node == assignment.node or assignment.previous_node not in group.seen.may_hold
+    )
 
 
-def blocker(group: Group) -> str:
+def describe_blocker(group: Group) -> str:
     """What the previous holder had not stopped, in words."""
-    left = [f"{r.name} is {r.state.value}" + (f": {r.message}" if r.message else "") for r in unstopped(group)]
-    return "blocked by " + "; ".join(left) if left else f"{group.assignment.previous_node} reports nothing"
+    remaining = [
+        f"{resource.name} is {resource.state.value}" + (f": {resource.message}" if resource.message else "")
+        for resource in unstopped_resources(group)
+    ]
+    return "blocked by " + "; ".join(remaining) if remaining else f"{group.assignment.previous_node} reports nothing"
 
 
-def unstopped(group: Group) -> list[Resource]:
+def unstopped_resources(group: Group) -> list[Resource]:
     """What the previous holder had not stopped, as last reported."""
-    a = group.assignment
-    holder = (a.previous_node, a.previous_epoch)
-    return [r for r in group.resources if (r.node, r.epoch) == holder and r.state is not ResourceState.STOPPED]
+    assignment = group.assignment
+    holder = (assignment.previous_node, assignment.previous_epoch)
+    return [
+        resource
+        for resource in group.resources
+        if (resource.node, resource.epoch) == holder and resource.state is not ResourceState.STOPPED
+    ]

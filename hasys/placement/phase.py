@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hasys.model.records import Phase, boot_mark
-from hasys.model.view import Group, Resource, ResourceState, View
+from hasys.model.records import Phase, boot_hash
+from hasys.model.view import ClusterView, Group, Resource, ResourceState
 
-Verdict = tuple[Phase, str] | None
+PhaseOverride = tuple[Phase, str] | None
 """Phase and reason that something open gives a group; None: nothing is open."""
 
 
@@ -15,53 +15,68 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
     What a decision leaves open (waiting for a node, an operator, a retry) overrides it:
     see ``outcomes.py`` and ``holders.py``.
     """
-    a = group.assignment
-    waiting_for = a.previous_node if a.previous_node != a.node and a.previous_node in group.seen.may_hold else ""
-    if not a.node:
-        return (Phase.STOPPING, f"{waiting_for} stops it") if waiting_for else (Phase.STOPPED, a.cause)
-    if waiting_for and not _serves(group):
-        if a.revoked:
-            return Phase.FAILING_OVER, a.cause
-        return Phase.STOPPING, f"{waiting_for} stops it, then {a.node} starts it"
-    return _by_resources(group, moved=moved)
+    assignment = group.assignment
+    waiting_for = (
+        assignment.previous_node
+        if assignment.previous_node != assignment.node and assignment.previous_node in group.seen.may_hold
+        else ""
+    )
+    if not assignment.node:
+        return (Phase.STOPPING, f"{waiting_for} stops it") if waiting_for else (Phase.STOPPED, assignment.cause)
+    if waiting_for and not _has_running_resource(group):
+        if assignment.revoked:
+            return Phase.FAILING_OVER, assignment.cause
+        return Phase.STOPPING, f"{waiting_for} stops it, then {assignment.node} starts it"
+    return _phase_from_resources(group, moved=moved)
 
 
-def is_outdated(group: Group, view: View) -> bool:
+def has_stale_reports(group: Group, view: ClusterView) -> bool:
     """Was its node started again since it said how the group is? Then nothing of that is so any more."""
     node = view.nodes.get(group.assignment.node)
-    now = boot_mark(node.seen.boot_id) if node is not None else 0
+    current_boot = boot_hash(node.seen.boot_id) if node is not None else 0
     # A new leader that has not heard the node yet must not undo an earlier leader's finding that it was restarted.
-    can_tell = bool(now) or group.phase is Phase.STARTING
-    return can_tell and any(group.current(r) and r.boot not in (0, now) for r in group.resources)
+    can_tell = bool(current_boot) or group.phase is Phase.STARTING
+    return can_tell and any(
+        group.is_current(resource) and resource.boot not in (0, current_boot) for resource in group.resources
+    )
 
 
-def _serves(group: Group) -> bool:
+def _has_running_resource(group: Group) -> bool:
     """Some resource runs at the present epoch: the previous holder's end, though unconfirmed, has passed."""
-    return any(group.current(r) and r.state is ResourceState.RUNNING for r in group.resources)
+    return any(group.is_current(resource) and resource.state is ResourceState.RUNNING for resource in group.resources)
 
 
-def _by_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
-    a = group.assignment
+def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
+    assignment = group.assignment
     before = Phase.STARTING if moved else group.phase
-    resources = [r for r in group.resources if not r.deleting]
-    waiting = [r for r in resources if not (group.current(r) and r.state is ResourceState.RUNNING)]
+    resources = [resource for resource in group.resources if not resource.deleting]
+    waiting = [
+        resource
+        for resource in resources
+        if not (group.is_current(resource) and resource.state is ResourceState.RUNNING)
+    ]
     if not waiting:
         return Phase.RUNNING, ""
-    failed = [r for r in waiting if group.current(r) and r.state is ResourceState.FAILED]
-    if any(r.vital for r in failed):
-        return Phase.FAILED, _name(failed)
+    failed = [resource for resource in waiting if group.is_current(resource) and resource.state is ResourceState.FAILED]
+    if any(resource.essential for resource in failed):
+        return Phase.FAILED, _describe_resources(failed)
     if len(failed) == len(waiting):
-        return Phase.DEGRADED, _name(failed)
-    reported = [r for r in waiting if group.current(r)]
-    if reported and not any(group.current(r) and r.state is not ResourceState.STOPPED for r in resources):
+        return Phase.DEGRADED, _describe_resources(failed)
+    reported = [resource for resource in waiting if group.is_current(resource)]
+    if reported and not any(
+        group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in resources
+    ):
         before = Phase.STARTING  # its node was started again, and has not begun
     if before in (Phase.RUNNING, Phase.DEGRADED) and reported:
-        return Phase.DEGRADED, _name(reported)
+        return Phase.DEGRADED, _describe_resources(reported)
     if before is Phase.RUNNING:
         return Phase.RUNNING, ""  # a resource was added and is not reported yet: the others serve
-    took_over = a.revoked and a.previous_node not in ("", a.node)
-    return (Phase.FAILING_OVER, a.cause) if took_over else (Phase.STARTING, f"{a.node} starts it")
+    took_over = assignment.revoked and assignment.previous_node not in ("", assignment.node)
+    return (Phase.FAILING_OVER, assignment.cause) if took_over else (Phase.STARTING, f"{assignment.node} starts it")
 
 
-def _name(resources: list[Resource]) -> str:
-    return "; ".join(f"{r.name} is {r.state.value}" + (f": {r.message}" if r.message else "") for r in resources)
+def _describe_resources(resources: list[Resource]) -> str:
+    return "; ".join(
+        f"{resource.name} is {resource.state.value}" + (f": {resource.message}" if resource.message else "")
+        for resource in resources
+    )

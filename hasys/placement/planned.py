@@ -12,60 +12,64 @@ from dataclasses import replace
 
 from hasys.model.view import Operation, OperationType
 from hasys.placement import choice
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 
-LATE = 600.0
+MAX_DELAY_SECONDS = 600.0
 """Seconds after which a move is not made any more: nobody led meanwhile, or the clock was set forward."""
 
 
-def come(draft: Draft, time: float) -> bool:
+def check_wall_deadline(builder: DecisionBuilder, deadline: float) -> bool:
     """Is it this late by the wall? If not, decide again then at the latest."""
-    return draft.look_at(draft.now + time - draft.view.wall)
+    return builder.check_deadline(builder.now + deadline - builder.view.wall_time)
 
 
-def waits(draft: Draft, op: Operation) -> bool:
+def is_scheduled_later(builder: DecisionBuilder, op: Operation) -> bool:
     """Is its time still to come? Not for a group that is gone."""
-    return bool(op.at) and op.group in draft.groups and not come(draft, op.at)
+    return bool(op.at) and op.group in builder.groups and not check_wall_deadline(builder, op.at)
 
 
-def missed(draft: Draft, op: Operation) -> str:
+def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
     """Why it is not done now that its time has come; empty: it is."""
-    late = draft.view.wall - op.at
-    if not op.at or late <= LATE:
+    delay = builder.view.wall_time - op.at
+    if not op.at or delay <= MAX_DELAY_SECONDS:
         return op.denied
-    return f"its time was {late / 60:.0f} min ago, and nobody led then or the clock was set: ask for it again"
+    return f"its time was {delay / 60:.0f} min ago, and nobody led then or the clock was set: ask for it again"
 
 
-def cancel(draft: Draft, op: Operation) -> str:
+def cancel(builder: DecisionBuilder, op: Operation) -> str:
     """What has begun is ended by another order, but for a restart: the nodes whose turn has not come are spared."""
-    target = next((one for one in draft.view.operations if one.name == op.cancels), None)
+    target = next((other for other in builder.view.operations if other.name == op.cancels), None)
     if target is None:
         return f"{op.cancels} has ended already"
-    if target.type is not OperationType.RESTART and (target.record.running or not waits(draft, target)):
+    if target.type is not OperationType.RESTART and (
+        target.record.is_running or not is_scheduled_later(builder, target)
+    ):
         return f"{op.cancels} has begun already"
-    draft.finish(target, False, f"cancelled by {op.actor}" + (f": {done}" if (done := target.record.message) else ""))
-    message = f"{op.cancels} goes no further" if target.record.running else f"{op.cancels} will not be done"
-    draft.finish(op, True, message)
+    builder.finish_operation(
+        target, False, f"cancelled by {op.actor}" + (f": {progress}" if (progress := target.record.message) else "")
+    )
+    message = f"{op.cancels} goes no further" if target.record.is_running else f"{op.cancels} will not be done"
+    builder.finish_operation(op, True, message)
     return ""
 
 
-def end_pause(draft: Draft, name: str) -> None:
+def resume_if_due(builder: DecisionBuilder, name: str) -> None:
     """As an operator's resume, at the time that he said."""
-    record = draft.groups[name].record
-    if record.paused and record.paused_until and come(draft, record.paused_until):
-        draft.group(name, replace(record, paused=False, paused_until=0, failovers=()))
-        draft.group_event(name, "GroupResumed", cause="the time of its pause is over")
+    record = builder.groups[name].record
+    if record.paused and record.paused_until and check_wall_deadline(builder, record.paused_until):
+        builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
+        builder.add_group_event(name, "GroupResumed", cause="the time of its pause is over")
 
 
-def end_stop(draft: Draft, name: str) -> None:
+def start_if_due(builder: DecisionBuilder, name: str) -> None:
     """As an operator's start, at the time that he said; sooner, he has started it himself."""
-    group = draft.groups[name]
-    if not group.record.starts_at or group.moving:
+    group = builder.groups[name]
+    if not group.record.starts_at or group.is_moving:
         return
-    if group.assignment.stopped and not come(draft, group.record.starts_at):
+    if group.assignment.stopped and not check_wall_deadline(builder, group.record.starts_at):
         return
     stopped = group.assignment.stopped
-    draft.group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))
-    target = choice.best(group, draft.view) if stopped else ""
+    builder.set_group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))
+    target = choice.select_node(group, builder.view) if stopped else ""
     if target:
-        draft.move(name, target, "the time for which it was stopped is over", "GroupAssigned")
+        builder.move(name, target, "the time for which it was stopped is over", "GroupAssigned")

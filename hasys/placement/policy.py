@@ -10,9 +10,9 @@ import math
 from enum import StrEnum
 
 from hasys.model.findings import MonitorAction
-from hasys.model.networks import SEVERE
+from hasys.model.networks import SEVERE_LEVEL
 from hasys.model.records import NodeState, Phase
-from hasys.model.view import Group, ResourceState, View
+from hasys.model.view import ClusterView, Group, ResourceState
 from hasys.placement import choice, limits, networks
 from hasys.placement.conditions import condition_of
 
@@ -65,7 +65,7 @@ class Outcome(StrEnum):
     BLOCK = "waits for the operator"
 
 
-BEGINS = 5.0
+IDLE_TIMEOUT_SECONDS = 5.0
 """Seconds in which a node that is not well may still begin what was given to it."""
 
 S, O = Situation, Outcome  # noqa: E741
@@ -89,27 +89,27 @@ _ROWS: dict[Situation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
     S.UNFIT: (O.EVADE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
     S.SERVING: (O.STAY, O.STAY, O.STAY, O.STAY),
 }
-TABLE: dict[tuple[Situation, Policy], Outcome] = {
+ROLE_TABLE: dict[tuple[Situation, Policy], Outcome] = {
     (situation, policy): outcome
     for situation, outcomes in _ROWS.items()
     for policy, outcome in zip(Policy, outcomes, strict=True)
 }
 """Complete: every situation under every policy."""
 
-FAULTS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_DISK, S.IDLE, S.FAILED, S.UNFIT})
+FAULT_SITUATIONS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_DISK, S.IDLE, S.FAILED, S.UNFIT})
 """A move to another node for one of these is a failover: it counts for the group's limit."""
 
 
-def policy_of(group: Group, view: View) -> Policy:
+def policy_of(group: Group, view: ClusterView) -> Policy:
     """A pause is stronger than the group's failover mode, and that than its limit."""
     if group.record.paused:
         return Policy.PAUSED
     if group.manual:
         return Policy.MANUAL
-    return Policy.LIMITED if limits.reached(group, view) else Policy.AUTO
+    return Policy.LIMITED if limits.is_reached(group, view) else Policy.AUTO
 
 
-def situation_of(group: Group, view: View) -> tuple[Situation, str]:
+def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
     """The situation and what was seen, for the cause in the history."""
     holder = group.assignment.node
     if group.deleting:
@@ -119,57 +119,60 @@ def situation_of(group: Group, view: View) -> tuple[Situation, str]:
     node = view.nodes.get(holder)
     if node is None:
         return Situation.LEAVING, f"{holder} is not a member"
-    how = condition_of(node, view)
-    if how.lost:
-        return Situation.LOST, f"{holder} is lost: {how.why}"
+    condition = condition_of(node, view)
+    if condition.is_lost:
+        return Situation.LOST, f"{holder} is lost: {condition.reason}"
     if node.seen.released.get(group.name, 0) >= group.assignment.epoch:
         return Situation.GAVE_UP, f"the guard of {holder} fenced it" + (
             f": {node.seen.message}" if node.seen.message else ""
         )
     if group.candidate(holder) is None:
         return Situation.LEAVING, f"{holder} is no longer one of its nodes"
-    if node.leaving:
+    if node.is_leaving:
         return Situation.LEAVING, f"{holder} is drained" if node.record.drained else f"{holder} shuts down"
-    trouble = networks.to_leave(group, view)
-    if trouble is not None and view.now >= networks.settled(group, trouble, view):
-        able = choice.able(group, view, without=[holder])
-        if networks.better(group, trouble, able, view):
-            situation = Situation.CUT_OFF if trouble.fault >= SEVERE else Situation.NO_GATEWAY
-            return situation, f"{holder}: {trouble.text}"
-    if node.seen.disk_failed and choice.able(group, view, without=[holder]):
+    fault = networks.holder_fault(group, view)
+    if fault is not None and view.now >= networks.settled_at(group, fault, view):
+        eligible = choice.eligible_nodes(group, view, without=[holder])
+        if networks.find_better_nodes(group, fault, eligible, view):
+            situation = Situation.CUT_OFF if fault.fault >= SEVERE_LEVEL else Situation.NO_GATEWAY
+            return situation, f"{holder}: {fault.text}"
+    if node.seen.disk_failed and choice.eligible_nodes(group, view, without=[holder]):
         return Situation.NO_DISK, f"{holder}: {node.seen.message or 'its disk takes no writes'}"
-    if view.now >= idle_at(group, view) and choice.able(group, view, without=[holder]):
-        return Situation.IDLE, f"{holder} does not begin it: {how.why or 'its store does not answer'}"
-    failure = failed(group)
+    if view.now >= idle_deadline(group, view) and choice.eligible_nodes(group, view, without=[holder]):
+        return Situation.IDLE, f"{holder} does not begin it: {condition.reason or 'its store does not answer'}"
+    failure = describe_failures(group)
     if failure:
         return Situation.FAILED, failure
-    halted = group.unfit(holder, MonitorAction.STOP)
+    halted = group.monitor_failures(holder, MonitorAction.STOP)
     if halted:
         return Situation.HALTED, halted
-    unfit = group.unfit(holder)
+    unfit = group.monitor_failures(holder)
     if unfit:
         return Situation.UNFIT, unfit
     return Situation.SERVING, ""
 
 
-def idle_at(group: Group, view: View) -> float:
+def idle_deadline(group: Group, view: ClusterView) -> float:
     """When the group's node has had its time to begin; infinite: it hears of what it is to do, or did something."""
     node = view.nodes.get(group.assignment.node)
-    begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(map(group.current, group.resources))
-    if node is None or begun or group.moving:
+    has_begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(map(group.is_current, group.resources))
+    if node is None or has_begun or group.is_moving:
         return math.inf
     state = condition_of(node, view).state
     if state is not NodeState.NOT_READY and (node.seen.connected or state is not NodeState.READY):
         return math.inf
     since = (view.leader_since, group.seen.epoch_since, node.seen.state_since, node.seen.connected_since)
-    return max(moment for moment in since if moment is not None) + BEGINS
+    return max(moment for moment in since if moment is not None) + IDLE_TIMEOUT_SECONDS
 
 
-def failed(group: Group) -> str:
+def describe_failures(group: Group) -> str:
     """Vital resources that failed at the present epoch and attempt, with what they said; empty: none."""
     parts = [
-        f"{r.name} failed on {r.node}" + (f": {r.message}" if r.message else "")
-        for r in group.resources
-        if r.vital and not r.deleting and r.state is ResourceState.FAILED and group.current(r)
+        f"{resource.name} failed on {resource.node}" + (f": {resource.message}" if resource.message else "")
+        for resource in group.resources
+        if resource.essential
+        and not resource.deleting
+        and resource.state is ResourceState.FAILED
+        and group.is_current(resource)
     ]
     return "; ".join(parts)

@@ -5,47 +5,49 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.records import Assignment, Reboot
-from hasys.placement.conditions import in_contact
-from hasys.placement.draft import Draft
+from hasys.placement.conditions import is_in_contact
+from hasys.placement.draft import DecisionBuilder
 
 
-def want(draft: Draft, name: str, left: Assignment) -> None:
+def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:
     """The group has failed over from the node of this assignment."""
-    node = draft.nodes.get(left.node)
-    if draft.groups[name].reboots and node is not None and node.seen.last_boot:
-        cause = draft.groups[name].assignment.cause
-        reboot = Reboot(node.seen.last_boot, name, left.epoch, cause)
-        draft.node(left.node, replace(node.record, reboot=reboot))
+    node = builder.nodes.get(previous.node)
+    if builder.groups[name].reboots and node is not None and node.seen.last_boot:
+        cause = builder.groups[name].assignment.cause
+        reboot = Reboot(node.seen.last_boot, name, previous.epoch, cause)
+        builder.set_node(previous.node, replace(node.record, reboot=reboot))
 
 
-def look(draft: Draft, name: str) -> None:
+def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Ask the node to reboot when its release of the group is confirmed, or does not come because something cannot let
     go, which a reboot ends; a node that has other groups keeps running."""
-    node = draft.nodes[name]
-    wanted = node.record.reboot
-    if wanted is None or not in_contact(node, draft.view):
+    node = builder.nodes[name]
+    pending = node.record.reboot
+    if pending is None or not is_in_contact(node, builder.view):
         return
-    if node.seen.boot_id != wanted.boot_id:
-        draft.node(name, replace(node.record, reboot=None))
+    if node.seen.boot_id != pending.boot_id:
+        builder.set_node(name, replace(node.record, reboot=None))
         return
-    if wanted.due or not (node.seen.released.get(wanted.group, 0) >= wanted.epoch or _stuck(draft, name, wanted.group)):
+    if pending.due or not (
+        node.seen.released.get(pending.group, 0) >= pending.epoch or _is_release_overdue(builder, name, pending.group)
+    ):
         return
     others = sorted(
-        g.name
-        for g in draft.groups.values()
-        if g.assignment.node == name or (name in g.seen.may_hold and g.name != wanted.group)
+        group.name
+        for group in builder.groups.values()
+        if group.assignment.node == name or (name in group.seen.may_hold and group.name != pending.group)
     )
     if others:
-        draft.node(name, replace(node.record, reboot=None))
-        draft.node_event(name, "NodeNotRebooted", cause=f"it has {', '.join(others)}")
+        builder.set_node(name, replace(node.record, reboot=None))
+        builder.add_node_event(name, "NodeNotRebooted", cause=f"it has {', '.join(others)}")
     else:
-        draft.node(name, replace(node.record, reboot=replace(wanted, due=True)))
-        draft.node_event(name, "NodeRebooting", cause=f"{wanted.group} failed over: {wanted.cause}")
+        builder.set_node(name, replace(node.record, reboot=replace(pending, due=True)))
+        builder.add_node_event(name, "NodeRebooting", cause=f"{pending.group} failed over: {pending.cause}")
 
 
-def _stuck(draft: Draft, node: str, name: str) -> bool:
+def _is_release_overdue(builder: DecisionBuilder, node: str, name: str) -> bool:
     """It has had its stop time, and still says that something of the group is there."""
-    group = draft.groups.get(name)
-    if group is None or name not in draft.nodes[node].seen.in_use:
+    group = builder.groups.get(name)
+    if group is None or name not in builder.nodes[node].seen.in_use:
         return False
-    return draft.look_at(draft.begun(group.seen.epoch_since) + group.stop_timeout)
+    return builder.check_deadline(builder.wait_start(group.seen.epoch_since) + group.stop_timeout)

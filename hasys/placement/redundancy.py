@@ -11,46 +11,59 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.records import Phase
-from hasys.model.view import Group, Node, Role, View
+from hasys.model.view import ClusterView, Group, Node, Role
 from hasys.placement import choice, directories, relays
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 
-STEADY = 5.0
+STABLE_SECONDS = 5.0
 """Seconds without a change before the alert, and before its end is told."""
 
 
-def why_alone(group: Group, view: View) -> str:
+def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Why the loss of the group's node would not be survived; empty: it would."""
-    if group.oath_holder:
-        return f"{group.oath_holder} may serve it"  # which node does is decided in a moment
+    if group.override_holder:
+        return f"{group.override_holder} may serve it"  # which node does is decided in a moment
     holder = group.assignment.node
     if not holder:
         return "no node has it"
-    needed = holder in view.nodes and view.nodes[holder].seen.needed and not view.taking_over
+    is_needed_for_quorum = holder in view.nodes and view.nodes[holder].seen.needed and not view.two_node_takeover
     if group.farm:
-        return relays.why_alone(group, view) or (no_majority(holder, view) if needed else "")
+        return relays.explain_not_redundant(group, view) or (
+            describe_quorum_loss(holder, view) if is_needed_for_quorum else ""
+        )
     spare = [  # asked in each decision: the first good one will do
-        c.node for c in group.candidates if c.node != holder and not choice.waits(c.node, group, view)
+        candidate.node
+        for candidate in group.candidates
+        if candidate.node != holder and not choice.explain_manual_only(candidate.node, group, view)
     ]
-    if not needed and any(
-        not group.unfit(n) and not choice.why_not(n, group, view) and not _hindered(n, group, view) for n in spare
+    if not is_needed_for_quorum and any(
+        not group.monitor_failures(node)
+        and not choice.find_obstacle(node, group, view)
+        and not _find_takeover_obstacle(node, group, view)
+        for node in spare
     ):
         return ""
-    others = choice.able(group, view, without=[holder])
+    others = choice.eligible_nodes(group, view, without=[holder])
     if not others:
-        return choice.obstacles(group, view, without=[holder])
-    if needed:
-        return no_majority(holder, view)
-    return "; ".join(f"{node}: {group.unfit(node) or _hindered(node, group, view)}" for node in others)
+        return choice.describe_obstacles(group, view, without=[holder])
+    if is_needed_for_quorum:
+        return describe_quorum_loss(holder, view)
+    return "; ".join(
+        f"{node}: {group.monitor_failures(node) or _find_takeover_obstacle(node, group, view)}" for node in others
+    )
 
 
-def no_majority(node: str, view: View) -> str:
+def describe_quorum_loss(node: str, view: ClusterView) -> str:
     """What the loss of a node means that is needed for a majority."""
-    away = [name for name, info in sorted(voters(view).items()) if not info.seen.connected and name != node]
-    return f"without {node} there would be no majority" + (f": {', '.join(away)} not reached" if away else "")
+    unreachable = [
+        name for name, info in sorted(voting_members(view).items()) if not info.seen.connected and name != node
+    ]
+    return f"without {node} there would be no majority" + (
+        f": {', '.join(unreachable)} not reached" if unreachable else ""
+    )
 
 
-def _hindered(node: str, group: Group, view: View) -> str:
+def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """What keeps a node that is Ready from taking over in time, or at all; of two nodes, what keeps it from doing so by
     itself, in its guard's words: the arbiter's disk, say."""
     info = view.nodes.get(node)
@@ -58,50 +71,54 @@ def _hindered(node: str, group: Group, view: View) -> str:
         return ""
     if not info.seen.follows:
         return "its agent has not heard yet that it is back"
-    if directories.follows_writer(node, group, view):  # enough for a planned move, but not for a failover
-        return directories.why_incomplete(node, group, view)
-    return choice.unable(node, group, view) or (info.seen.message if view.taking_over else "")
+    if directories.can_receive_final_batch(node, group, view):  # enough for a planned move, but not for a failover
+        return directories.explain_incomplete(node, group, view)
+    return choice.find_preflight_problem(node, group, view) or (info.seen.message if view.two_node_takeover else "")
 
 
-def voters(view: View) -> dict[str, Node]:
+def voting_members(view: ClusterView) -> dict[str, Node]:
     """The members that decide by majority."""
     return {name: info for name, info in view.nodes.items() if info.role is not Role.OBSERVER and not info.copies}
 
 
-def look(draft: Draft) -> None:
+def reconcile(builder: DecisionBuilder) -> None:
     """Tell of each group that serves when it has lost its redundancy, and when it has it back."""
-    if draft.view.by_tokens:
+    if builder.view.by_tokens:
         return
-    changed = {
-        name: max(draft.begun(n.seen.state_since), draft.begun(n.seen.connected_since))
-        for name, n in draft.nodes.items()
+    changed_at = {
+        name: max(builder.wait_start(node.seen.state_since), builder.wait_start(node.seen.connected_since))
+        for name, node in builder.nodes.items()
     }
-    of_voters = max((changed[name] for name in voters(draft.view)), default=draft.now)
-    for name, group in list(draft.groups.items()):
-        if len(group.candidates) < 2 or group.phase not in (Phase.RUNNING, Phase.DEGRADED) or group.moving:
+    voters_changed_at = max((changed_at[name] for name in voting_members(builder.view)), default=builder.now)
+    for name, group in list(builder.groups.items()):
+        if len(group.candidates) < 2 or group.phase not in (Phase.RUNNING, Phase.DEGRADED) or group.is_moving:
             continue
-        nodes = (changed[c.node] for c in group.candidates if c.node in changed)
-        seen = (group.seen.epoch_since, group.seen.phase_since, *(f.since for f in group.findings))
-        if draft.look_at(max(of_voters, *nodes, *(draft.begun(since) for since in seen)) + STEADY):
-            _tell(draft, name)
+        node_times = (changed_at[candidate.node] for candidate in group.candidates if candidate.node in changed_at)
+        group_times = (group.seen.epoch_since, group.seen.phase_since, *(finding.since for finding in group.findings))
+        if builder.check_deadline(
+            max(voters_changed_at, *node_times, *(builder.wait_start(since) for since in group_times)) + STABLE_SECONDS
+        ):
+            _update_alert(builder, name)
 
 
-def _others(draft: Draft, group: Group) -> list[Node]:
+def _standby_nodes(builder: DecisionBuilder, group: Group) -> list[Node]:
     """The group's nodes but the one that has it."""
-    names = (c.node for c in group.candidates if c.node != group.assignment.node)
-    return [draft.nodes[name] for name in names if name in draft.nodes]
+    names = (candidate.node for candidate in group.candidates if candidate.node != group.assignment.node)
+    return [builder.nodes[name] for name in names if name in builder.nodes]
 
 
-def _tell(draft: Draft, name: str) -> None:
-    group = draft.groups[name]
-    why = why_alone(group, draft.view)
-    if bool(why) is bool(group.record.alone):
+def _update_alert(builder: DecisionBuilder, name: str) -> None:
+    group = builder.groups[name]
+    reason = explain_not_redundant(group, builder.view)
+    if bool(reason) is bool(group.record.alone):
         return
-    if not why and any(draft.condition(n.name).ready and not n.seen.told for n in _others(draft, group)):
+    if not reason and any(
+        builder.condition(node.name).is_ready and not node.seen.told for node in _standby_nodes(builder, group)
+    ):
         return  # a new leader hears within seconds what they lack
     holder = group.assignment.node
-    draft.group(name, replace(group.record, alone=why))
-    if why:
-        draft.group_event(name, "RedundancyLost", node=holder, cause=why)
+    builder.set_group(name, replace(group.record, alone=reason))
+    if reason:
+        builder.add_group_event(name, "RedundancyLost", node=holder, cause=reason)
     else:
-        draft.group_event(name, "RedundancyBack", node=holder)
+        builder.add_group_event(name, "RedundancyBack", node=holder)

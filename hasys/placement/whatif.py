@@ -6,176 +6,203 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from hasys.model.networks import Fault, Trouble
+from hasys.model.networks import FaultLevel, InterfaceFault
 from hasys.model.records import OperationRecord, OperationState, Phase
-from hasys.model.view import Group, Node, Operation, OperationType, View
+from hasys.model.view import ClusterView, Group, Node, Operation, OperationType
 from hasys.placement import choice, destinations
-from hasys.placement import needs as needed
-from hasys.placement.conditions import condition_of, first_look
-from hasys.placement.decide import look
-from hasys.placement.decision import Write
-from hasys.placement.draft import Draft
-from hasys.placement.outcomes import hint
+from hasys.placement import needs as dependencies
+from hasys.placement.conditions import condition_of, discovery_deadline
+from hasys.placement.decide import evaluate
+from hasys.placement.decision import RecordWrite
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.outcomes import explain_policy
 from hasys.placement.policy import Policy, policy_of
-from hasys.placement.redundancy import no_majority, voters, why_alone
+from hasys.placement.redundancy import describe_quorum_loss, explain_not_redundant, voting_members
 
 
 @dataclass(frozen=True, slots=True)
-class Fate:
+class Prediction:
     """What would become of a group."""
 
-    before: str
+    current_node: str
     """The node that has it now; empty: nobody, or one that is lost already."""
     node: str
     """That would have it; empty: nobody would serve."""
     reason: str = ""
     """Why nobody would, or why it would wait or stay."""
-    alone: str = ""
+    redundancy_problem: str = ""
     """Why the loss of its node would not be survived then; empty: it would."""
-    in_order: bool = False
+    is_graceful: bool = False
     """It would stop on its node before it starts elsewhere."""
 
 
-def known_at(view: View) -> float:
+def reliable_at(view: ClusterView) -> float:
     """When a new leader has heard everybody who can be heard; before that it calls nobody lost."""
-    return max(first_look(view), view.silent_since + view.timing.suspicion)
+    return max(discovery_deadline(view), view.silent_since + view.timing.suspicion_timeout)
 
 
-def asked(operation: Operation, view: View) -> tuple[OperationRecord, Mapping[str, Fate]]:
+def predict_operation(operation: Operation, view: ClusterView) -> tuple[OperationRecord, Mapping[str, Prediction]]:
     """How far the operation would be after the leader's next look, and the groups that it would change; also its own,
     and what could not leave the node that it empties."""
     if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
-        prepared = destinations.once_prepared(view.groups[operation.group], operation.node, view)
+        prepared = destinations.assume_prepared(view.groups[operation.group], operation.node, view)
         view = replace(view, groups={**view.groups, operation.group: prepared})
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # a new leader would only begin it later
-    draft = look(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
-    steps = (step for change in draft.decision().changes for step in change.steps if isinstance(step, Write))
+    builder = evaluate(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
+    steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))
     records = {step.name: step.record for step in steps if isinstance(step.record, OperationRecord)}
-    left = operation.node if operation.node in draft.nodes and draft.nodes[operation.node].leaving else ""
-    fates = {}
-    for name, group in draft.groups.items():
+    leaving_node = (
+        operation.node if operation.node in builder.nodes and builder.nodes[operation.node].is_leaving else ""
+    )
+    predictions = {}
+    for name, group in builder.groups.items():
         before = view.groups[name].assignment.node
-        if name == operation.group or group.assignment.node != before or (left and before == left):
-            fates[name] = _fate(_holder(view.groups[name], view), group, draft)
+        if name == operation.group or group.assignment.node != before or (leaving_node and before == leaving_node):
+            predictions[name] = _predict_group(_live_holder(view.groups[name], view), group, builder)
     record = records.get(operation.name, operation.record)
     if operation.type is OperationType.STOP and not record.message:
-        record = replace(record, message=needed.left_alone(operation.group, view.groups))
-    return record, fates
+        record = replace(record, message=dependencies.warn_about_dependents(operation.group, view.groups))
+    return record, predictions
 
 
-def needs(operation: Operation, view: View) -> str:
+def find_required_flag(operation: Operation, view: ClusterView) -> str:
     """What a refused forced move would need besides, as the operation's field is called; empty: that helps nothing."""
-    if operation.type is not OperationType.FAILOVER or (operation.accept_loss and operation.accept_mixture):
+    if operation.type is not OperationType.FAILOVER or (operation.accept_loss and operation.accept_inconsistent):
         return ""
-    record, _ = asked(replace(operation, accept_loss=True, accept_mixture=True), view)
+    record, _ = predict_operation(replace(operation, accept_loss=True, accept_inconsistent=True), view)
     if record.state is OperationState.FAILED:
         return ""
     return "acceptMixture" if operation.accept_loss else "acceptLoss"
 
 
-def lost(name: str, view: View) -> Mapping[str, Fate]:
+def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
     """The groups that would move, stop, or be without another node, if this one fell silent for good."""
-    after = _without(name, view)
+    after = _view_without(name, view)
     if view.nodes[name].seen.needed:
-        fates = {group.name: _undecided(group, name, view, after) for group in view.groups.values()}
+        predictions = {group.name: _predict_without_quorum(group, name, view, after) for group in view.groups.values()}
     else:
-        draft = look(after)
-        fates = {name: _fate(_holder(view.groups[name], view), group, draft) for name, group in draft.groups.items()}
-    return {name: fate for name, fate in fates.items() if _suffers(view.groups[name], fate, view)}
+        builder = evaluate(after)
+        predictions = {
+            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
+            for name, group in builder.groups.items()
+        }
+    return {
+        name: prediction
+        for name, prediction in predictions.items()
+        if _is_affected(view.groups[name], prediction, view)
+    }
 
 
-def site_lost(node: str, view: View) -> Mapping[str, Fate]:
+def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
     """The same if everybody at the site of this node fell silent for good."""
     site = view.nodes[node].site
-    gone, after = [name for name, one in view.nodes.items() if one.site == site], view
-    for name in gone:
-        after = _without(name, after)
-    deciding = voters(after)
-    if 2 * sum(one.seen.connected for one in deciding.values()) > len(deciding):
-        draft = look(after)
-        fates = {name: _fate(_holder(view.groups[name], view), group, draft) for name, group in draft.groups.items()}
+    site_nodes, after = [name for name, member in view.nodes.items() if member.site == site], view
+    for name in site_nodes:
+        after = _view_without(name, after)
+    voters = voting_members(after)
+    if 2 * sum(member.seen.connected for member in voters.values()) > len(voters):
+        builder = evaluate(after)
+        predictions = {
+            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
+            for name, group in builder.groups.items()
+        }
     else:
-        fates = {name: _waits_for_a_word(group, view, after) for name, group in view.groups.items()}
-    return {name: fate for name, fate in fates.items() if _suffers(view.groups[name], fate, view)}
+        predictions = {name: _predict_manual_recovery(group, view, after) for name, group in view.groups.items()}
+    return {
+        name: prediction
+        for name, prediction in predictions.items()
+        if _is_affected(view.groups[name], prediction, view)
+    }
 
 
-def _waits_for_a_word(group: Group, view: View, after: View) -> Fate:
+def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView) -> Prediction:
     """The sites that are left do not decide by themselves."""
-    left = [
-        one.node
-        for one in group.candidates
-        if one.node in after.nodes and not condition_of(after.nodes[one.node], after).lost
+    survivors = [
+        candidate.node
+        for candidate in group.candidates
+        if candidate.node in after.nodes and not condition_of(after.nodes[candidate.node], after).is_lost
     ]
-    able = [name for name in left if after.nodes[name].copies]
+    recoverable = [name for name in survivors if after.nodes[name].copies]
     reason = (
-        f"an operator can let it start there: 'hasys site recover' on {able[0]}"
-        if able
+        f"an operator can let it start there: 'hasys site recover' on {recoverable[0]}"
+        if recoverable
         else "no node elsewhere may run it"
     )
-    return Fate(_holder(group, view), "", reason)
+    return Prediction(_live_holder(group, view), "", reason)
 
 
-def unplugged(place: tuple[str, str], view: View) -> Mapping[str, Fate]:
+def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, Prediction]:
     """The same if an interface of a node lost its link, while the node is still reached: (node, interface)."""
-    name, interface = place
+    name, interface = link
     node = view.nodes[name]
-    others = (trouble for trouble in node.seen.networks if trouble.interface != interface)
-    networks = (*others, Trouble(interface, Fault.LINK, f"interface {interface} has no carrier"))
-    without = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))
-    draft = look(replace(view, nodes={**view.nodes, name: without}))
-    fates = {group: _fate(_holder(view.groups[group], view), after, draft) for group, after in draft.groups.items()}
-    return {group: fate for group, fate in fates.items() if _suffers(view.groups[group], fate, view)}
+    others = (fault for fault in node.seen.networks if fault.interface != interface)
+    networks = (*others, InterfaceFault(interface, FaultLevel.LINK, f"interface {interface} has no carrier"))
+    unplugged = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))
+    builder = evaluate(replace(view, nodes={**view.nodes, name: unplugged}))
+    predictions = {
+        group: _predict_group(_live_holder(view.groups[group], view), after, builder)
+        for group, after in builder.groups.items()
+    }
+    return {
+        group: prediction
+        for group, prediction in predictions.items()
+        if _is_affected(view.groups[group], prediction, view)
+    }
 
 
-def _suffers(group: Group, fate: Fate, view: View) -> bool:
+def _is_affected(group: Group, prediction: Prediction, view: ClusterView) -> bool:
     """Is it worse off than now, or elsewhere?"""
-    worse = fate.reason and fate.reason != group.record.reason
-    return bool(fate.before) and bool(fate.node != fate.before or worse or (fate.alone and not why_alone(group, view)))
+    has_new_reason = prediction.reason and prediction.reason != group.record.reason
+    return bool(prediction.current_node) and bool(
+        prediction.node != prediction.current_node
+        or has_new_reason
+        or (prediction.redundancy_problem and not explain_not_redundant(group, view))
+    )
 
 
-def _holder(group: Group, view: View) -> str:
+def _live_holder(group: Group, view: ClusterView) -> str:
     """The node that has the group, as far as it is there."""
     node = view.nodes.get(group.assignment.node)
-    return node.name if node is not None and not condition_of(node, view).lost else ""
+    return node.name if node is not None and not condition_of(node, view).is_lost else ""
 
 
-def _fate(before: str, group: Group, draft: Draft) -> Fate:
+def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) -> Prediction:
     """Of a group as the leader would decide."""
-    node, waits = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
-    if node not in draft.nodes or draft.condition(node).lost:
-        return Fate(before, "", group.record.reason if waits or node else group.assignment.cause)
-    lacking = draft.nodes[node].seen.unable.get(group.name, "") if node != before else ""
-    reason = group.record.reason if waits else lacking
-    if draft.nodes[node].leaving:
-        reason = f"no other node can take it: {choice.obstacles(group, draft.view, without=[node])}"
-    return Fate(before, node, reason, why_alone(group, draft.view), group.moving)
+    node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
+    if node not in builder.nodes or builder.condition(node).is_lost:
+        return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
+    problem = builder.nodes[node].seen.unable.get(group.name, "") if node != current_node else ""
+    reason = group.record.reason if is_impaired else problem
+    if builder.nodes[node].is_leaving:
+        reason = f"no other node can take it: {choice.describe_obstacles(group, builder.view, without=[node])}"
+    return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving)
 
 
-def _undecided(group: Group, gone: str, view: View, after: View) -> Fate:
+def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, after: ClusterView) -> Prediction:
     """Without a majority nobody decides: every node stops what it has; of two nodes each keeps it, and by their policy
     takes over what the other one had."""
-    holder = _holder(group, view)
-    if holder != gone and view.by_tokens:
-        return Fate(holder, holder, alone=why_alone(group, after))
-    if not view.taking_over:
-        return Fate(holder, "", no_majority(gone, view))
+    holder = _live_holder(group, view)
+    if holder != lost_node and view.by_tokens:
+        return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
+    if not view.two_node_takeover:
+        return Prediction(holder, "", describe_quorum_loss(lost_node, view))
     if policy_of(group, view) in (Policy.MANUAL, Policy.PAUSED):
-        return Fate(holder, "", hint(group, view))
-    why = why_alone(group, view)
-    node = "" if why else choice.best(group, view, without=[gone]) or ""
-    return Fate(holder, node, why, choice.obstacles(group, after, without=[node]) if node else "")
+        return Prediction(holder, "", explain_policy(group, view))
+    reason = explain_not_redundant(group, view)
+    node = "" if reason else choice.select_node(group, view, without=[lost_node]) or ""
+    return Prediction(holder, node, reason, choice.describe_obstacles(group, after, without=[node]) if node else "")
 
 
-def _without(name: str, view: View) -> View:
+def _view_without(name: str, view: ClusterView) -> ClusterView:
     """The picture once the node has been silent for long enough to count as lost."""
-    gone = view.nodes[name]
-    silent = replace(gone, seen=replace(gone.seen, heard=None, confirmed=None, connected=False))
-    after = replace(view, nodes={**view.nodes, name: silent})
-    deciding = voters(after)
-    there = sum(node.seen.connected for node in deciding.values())
+    lost_node = view.nodes[name]
+    unreachable = replace(lost_node, seen=replace(lost_node.seen, heard=None, confirmed=None, connected=False))
+    after = replace(view, nodes={**view.nodes, name: unreachable})
+    voters = voting_members(after)
+    connected = sum(node.seen.connected for node in voters.values())
 
-    def needed(node: Node) -> Node:
-        alone = node.name in deciding and node.seen.connected and 2 * (there - 1) <= len(deciding)
-        return replace(node, seen=replace(node.seen, needed=alone or node.seen.needed))
+    def mark_needed(node: Node) -> Node:
+        is_critical = node.name in voters and node.seen.connected and 2 * (connected - 1) <= len(voters)
+        return replace(node, seen=replace(node.seen, needed=is_critical or node.seen.needed))
 
-    return replace(after, nodes={other: needed(node) for other, node in after.nodes.items()})
+    return replace(after, nodes={other: mark_needed(node) for other, node in after.nodes.items()})

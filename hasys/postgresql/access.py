@@ -6,66 +6,68 @@ from collections.abc import Iterable
 
 import anyio
 
-from hasys.postgresql.here import Here
+from hasys.postgresql.here import ReplicaContext
 from hasys.postgresql.port import Peer
-from hasys.postgresql.settings import DATABASE, ROLE, is_of, verifier
-from hasys.postgresql.sql import ANSWER, Unanswered
+from hasys.postgresql.settings import DATABASE, ROLE, matches_password, scram_verifier
+from hasys.postgresql.sql import QUERY_TIMEOUT_SECONDS, QueryFailed
 
-_KEPT = """
+_ROLE_QUERY = """
 select coalesce(rolpassword, '') as password,
   rolsuper and rolcanlogin and rolreplication and rolconnlimit = -1
     and coalesce(rolvaliduntil, 'infinity') = 'infinity' as may_come
 from pg_authid where rolname = $1
 """
-LOOK = 0.01
+RETRY_SECONDS = 0.01
 """Seconds between two attempts: the server reads its files when it has time."""
-NO_RIGHT = ("42501", "28")
+ACCESS_DENIED_SQLSTATES = ("42501", "28")
 """Codes of PostgreSQL for a role that was made an ordinary one, or may not come in, or is gone."""
-_OPEN = {
+_DATABASE_REPAIRS = {
     None: f"create database {DATABASE} template template0",  # template1 has sessions of ours
     False: f"alter database {DATABASE} with allow_connections true",
 }
 """What to do where the database that hasys asks in was dropped, or lets nobody in."""
-_MAKE = 60.0
+_CREATE_TIMEOUT_SECONDS = 60.0
 """Seconds that a new database may take."""
-_RIGHTS = "login superuser replication connection limit -1 valid until 'infinity'"
+_ROLE_ATTRIBUTES = "login superuser replication connection limit -1 valid until 'infinity'"
 
 
-async def get_in(here: Here, hosts: Iterable[str]) -> None:
+async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
     """People tidy up roles that they do not know, and a copy hears of it when it replays that: see that this server
-    answers us, as its first superuser where our own role may not ask. :func:`let_in` puts that right on a primary.
-    ``hosts``: of the other copies. Raises ``Unanswered``."""
-    server, until = here.server, anyio.current_time() + ANSWER
+    answers us, as its first superuser where our own role may not ask. :func:`repair_access` puts that right on a primary.
+    ``hosts``: of the other copies. Raises ``QueryFailed``."""
+    server, deadline = context.server, anyio.current_time() + QUERY_TIMEOUT_SECONDS
     while True:
         try:
-            return await server.introduce()
-        except Unanswered as e:
-            if not e.code.startswith(NO_RIGHT):
+            return await server.verify_sessions()
+        except QueryFailed as e:
+            if not e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                 raise
-            if anyio.current_time() > until:
-                server.speak_as(ROLE)
-                raise Unanswered(f"role {ROLE} must be a superuser: {e}", e.code) from None
+            if anyio.current_time() > deadline:
+                server.switch_role(ROLE)
+                raise QueryFailed(f"role {ROLE} must be a superuser: {e}", e.sqlstate) from None
         if server.role == ROLE:
-            await here.cluster.threads.run(here.settings.admit, hosts, here.cluster.user)
-            server.speak_as(here.cluster.user)
-        server.tell()
-        await anyio.sleep(LOOK)
+            await context.cluster.threads.run(context.settings.write_access_rules, hosts, context.cluster.user)
+            server.switch_role(context.cluster.user)
+        server.reload()
+        await anyio.sleep(RETRY_SECONDS)
 
 
-async def let_in(here: Here, peers: Iterable[Peer]) -> None:
+async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:
     """Of a primary. Nodes join a group, other tools rewrite pg_hba.conf, people tidy up, and the data may come from
-    before the group got its password. Raises ``Unanswered``."""
-    server, hosts = here.server, [peer.host for peer in peers]
-    await get_in(here, hosts)
-    kept = await server.session.ask(_KEPT, ROLE)
-    if not kept:
-        await server.session.ask(f"create role {ROLE}")
-    if not (kept and kept[0]["may_come"] and is_of(kept[0]["password"], here.password)):
-        await server.session.ask(f"alter role {ROLE} {_RIGHTS} password '{verifier(here.password)}'")
-    found = await server.session.ask("select datallowconn from pg_database where datname = $1", DATABASE)
-    if repair := _OPEN.get(found[0][0] if found else None):
-        await server.session.ask(repair, within=_MAKE)
+    before the group got its password. Raises ``QueryFailed``."""
+    server, hosts = context.server, [peer.host for peer in peers]
+    await ensure_login(context, hosts)
+    roles = await server.session.query(_ROLE_QUERY, ROLE)
+    if not roles:
+        await server.session.query(f"create role {ROLE}")
+    if not (roles and roles[0]["may_come"] and matches_password(roles[0]["password"], context.password)):
+        await server.session.query(
+            f"alter role {ROLE} {_ROLE_ATTRIBUTES} password '{scram_verifier(context.password)}'"
+        )
+    databases = await server.session.query("select datallowconn from pg_database where datname = $1", DATABASE)
+    if repair := _DATABASE_REPAIRS.get(databases[0][0] if databases else None):
+        await server.session.query(repair, timeout=_CREATE_TIMEOUT_SECONDS)
     if repair or server.role != ROLE:
-        server.speak_as(ROLE)
-    if await here.cluster.threads.run(here.settings.admit, hosts):
-        server.tell()
+        server.switch_role(ROLE)
+    if await context.cluster.threads.run(context.settings.write_access_rules, hosts):
+        server.reload()

@@ -13,19 +13,19 @@ from pathlib import Path
 import anyio
 
 from hasys.postgresql import disk, divergence
-from hasys.postgresql.cluster import Cluster, ask_setting, read_setting
-from hasys.postgresql.here import Here
-from hasys.postgresql.ownfiles import write
-from hasys.postgresql.port import State
-from hasys.postgresql.source import Source
+from hasys.postgresql.cluster import PostgresCluster, read_setting, start_setting_query
+from hasys.postgresql.here import ReplicaContext
+from hasys.postgresql.ownfiles import write_file
+from hasys.postgresql.port import ReplicaState
+from hasys.postgresql.source import Upstream
 
-COMMAND_TIMEOUT = 30.0
+COMMAND_TIMEOUT_SECONDS = 30.0
 """Seconds that ``archive_command`` may take for one file."""
-TOTAL_TIMEOUT = 300.0
+TOTAL_TIMEOUT_SECONDS = 300.0
 """Seconds for which archiving may delay the return of the replica."""
 MAX_FAILURES = 3
 """One failure does not stop the rest, because a command may refuse the file that it was copying at the crash."""
-_FIRST_WITH_LIBRARY = 15
+_ARCHIVE_LIBRARY_VERSION = 15
 _INSTRUCTIONS = """\
 These WAL files were not in the archive when this server stopped being the primary, and hasys could not archive them.
 Until they are there, a restore from an earlier base backup stops at the first of them.
@@ -33,99 +33,107 @@ Run your archive_command for each file in wal/, or take a new base backup. Then 
 """
 
 
-async def catch_up(here: Here, source: Source) -> None:
+async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
     """Archive the pending files of a stopped former primary, and quarantine those that cannot be archived.
 
     Raises ``Permanent`` if they do not fit into the quarantine.
     """
-    threads = here.cluster.threads
-    names = await threads.run(pending, here.cluster, source)
-    command = await threads.run(_command, here.cluster) if names else None
+    threads = context.cluster.threads
+    names = await threads.run(pending_files, context.cluster, upstream)
+    command = await threads.run(_archive_command, context.cluster) if names else None
     if command is None:
         return
-    here.become(State.STARTING, "archives the WAL that it wrote as the primary")
-    left, failures = list(names), 0
-    deadline = anyio.current_time() + TOTAL_TIMEOUT
+    context.set_state(ReplicaState.STARTING, "archives the WAL that it wrote as the primary")
+    remaining, failures = list(names), 0
+    deadline = anyio.current_time() + TOTAL_TIMEOUT_SECONDS
     for name in names if command else ():
         started = anyio.current_time()
-        argv = ("-c", 'cd "$1" && exec /bin/sh -c "$2"', "hasys-archive", str(here.cluster.data), expand(command, name))
-        if await here.server.use("/bin/sh", *argv, within=COMMAND_TIMEOUT):
+        argv = (
+            "-c",
+            'cd "$1" && exec /bin/sh -c "$2"',
+            "hasys-archive",
+            str(context.cluster.data),
+            expand_placeholders(command, name),
+        )
+        if await context.server.run_tool("/bin/sh", *argv, timeout=COMMAND_TIMEOUT_SECONDS):
             failures += 1
         else:
-            await threads.run(_mark_done, here.cluster, [name])
-            left.remove(name)
+            await threads.run(_mark_done, context.cluster, [name])
+            remaining.remove(name)
         now = anyio.current_time()
-        if failures >= MAX_FAILURES or now >= min(deadline, started + COMMAND_TIMEOUT):
+        if failures >= MAX_FAILURES or now >= min(deadline, started + COMMAND_TIMEOUT_SECONDS):
             break
-    if left:
+    if remaining:
         reason = "the WAL archive lacks these files, and a restore stops there until you archive them"
-        await threads.run(here.safekeeper.keep_wal, reason, left, _INSTRUCTIONS)
-        await threads.run(_mark_done, here.cluster, left)
+        await threads.run(context.quarantine_writer.save_wal, reason, remaining, _INSTRUCTIONS)
+        await threads.run(_mark_done, context.cluster, remaining)
 
 
-def pending(cluster: Cluster, source: Source) -> list[str]:
+def pending_files(cluster: PostgresCluster, upstream: Upstream) -> list[str]:
     """Return the unarchived files that belong to the history of the source, the history files first.
 
     Diverged WAL is left out. In the archive it could lead a restore onto the abandoned timeline. The segment in which
     a timeline ended is not needed either, because the next timeline begins with a copy of it.
     """
-    control, note = disk.control(cluster), disk.remark(cluster)
-    if control is None or control.system != source.system or not _status(cluster).is_dir():
+    control, marker = disk.read_control(cluster), disk.read_marker(cluster)
+    if control is None or control.system_id != upstream.system_id or not _status_dir(cluster).is_dir():
         return []
-    own = divergence.own_history(cluster, control, note, source) or []
-    theirs = divergence.history(source.forks, source.line)
+    local_history = divergence.local_history(cluster, control, marker, upstream) or []
+    upstream_history = divergence.history_spans(upstream.forks, upstream.timeline)
     ends = {}
-    for mine, other in zip(own, theirs, strict=False):
-        if (mine.timeline, mine.start) != (other.timeline, other.start) or other.end is None:
+    for local, remote in zip(local_history, upstream_history, strict=False):
+        if (local.timeline, local.start) != (remote.timeline, remote.start) or remote.end is None:
             break
-        ends[mine.timeline] = min(other.end, mine.end or other.end)
-    ready = {file.stem for file in _status(cluster).glob("*.ready")}
-    names = [file.name for timeline, file in sorted(disk.lines(cluster).items()) if timeline in ends]
-    for segment in divergence.segments(cluster, source.segment):
+        ends[local.timeline] = min(remote.end, local.end or remote.end)
+    ready = {file.stem for file in _status_dir(cluster).glob("*.ready")}
+    names = [file.name for timeline, file in sorted(disk.history_files(cluster).items()) if timeline in ends]
+    for segment in divergence.list_segments(cluster, upstream.segment_size):
         if segment.end <= ends.get(segment.timeline, 0):
             names += [segment.name, *sorted(name for name in ready if re.fullmatch(rf"{segment.name}.+backup", name))]
             # A crash can come between the last write to a segment and the creation of its status file.
-            if segment.end > control.checkpoint and not (_status(cluster) / f"{segment.name}.done").exists():
-                later = divergence.Span(segment.timeline, segment.end)
-                if divergence.segments_of(cluster, later, source.segment):  # Otherwise it is partial or recycled.
+            if segment.end > control.checkpoint and not (_status_dir(cluster) / f"{segment.name}.done").exists():
+                later = divergence.WalSpan(segment.timeline, segment.end)
+                if divergence.segments_in_span(
+                    cluster, later, upstream.segment_size
+                ):  # Otherwise it is partial or recycled.
                     ready.add(segment.name)
     return [name for name in names if name in ready]
 
 
-def expand(command: str, name: str) -> str:
+def expand_placeholders(command: str, name: str) -> str:
     """Fill in the placeholders of ``archive_command`` as PostgreSQL does."""
     values = {"%p": f"pg_wal/{name}", "%f": name, "%%": "%"}
     return re.sub("%[pf%]", lambda match: values[match[0]], command)
 
 
-def forget_inherited(cluster: Cluster) -> None:
+def mark_inherited_done(cluster: PostgresCluster) -> None:
     """Mark the files as archived that ``pg_rewind`` copied from the queue of the primary, which archives them itself.
 
     After a promotion this replica would archive them again, and a command that refuses to overwrite would fail forever.
     """
-    ready = [file.stem for file in _status(cluster).glob("*.ready")]
-    if ready and _setting(cluster, "archive_mode") != "always":
+    ready = [file.stem for file in _status_dir(cluster).glob("*.ready")]
+    if ready and _get_setting(cluster, "archive_mode") != "always":
         _mark_done(cluster, ready)
 
 
-def _command(cluster: Cluster) -> str | None:
+def _archive_command(cluster: PostgresCluster) -> str | None:
     """Return ``archive_command``, an empty string if only the server can archive, or None if archiving is off."""
-    if _setting(cluster, "archive_mode") == "off":
+    if _get_setting(cluster, "archive_mode") == "off":
         return None
-    if cluster.version >= _FIRST_WITH_LIBRARY and _setting(cluster, "archive_library"):
+    if cluster.version >= _ARCHIVE_LIBRARY_VERSION and _get_setting(cluster, "archive_library"):
         return ""
-    return _setting(cluster, "archive_command")
+    return _get_setting(cluster, "archive_command")
 
 
-def _setting(cluster: Cluster, name: str) -> str:
-    return read_setting(cluster.config.parent, ask_setting(cluster, name))
+def _get_setting(cluster: PostgresCluster, name: str) -> str:
+    return read_setting(cluster.config.parent, start_setting_query(cluster, name))
 
 
-def _mark_done(cluster: Cluster, names: Sequence[str]) -> None:
+def _mark_done(cluster: PostgresCluster, names: Sequence[str]) -> None:
     for name in names:
-        write(_status(cluster) / f"{name}.done", "", cluster.user)
-        (_status(cluster) / f"{name}.ready").unlink(missing_ok=True)
+        write_file(_status_dir(cluster) / f"{name}.done", "", cluster.user)
+        (_status_dir(cluster) / f"{name}.ready").unlink(missing_ok=True)
 
 
-def _status(cluster: Cluster) -> Path:
+def _status_dir(cluster: PostgresCluster) -> Path:
     return cluster.data / "pg_wal/archive_status"

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.model.copies import Change, Copies
+from hasys.model.copies import Change, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
-from hasys.postgresql.port import Book
+from hasys.postgresql.port import ReplicaRecordStore
 
-PAUSE = 0.1
+RETRY_SECONDS = 0.1
 """Seconds before the store is asked again."""
 
 
-async def answered(book: Book, change: Change) -> Copies:
+async def apply_with_retry(store: ReplicaRecordStore, change: Change) -> ReplicaRecord:
     """Ask until the store answers: each change may be asked for twice. Raises ``Refused`` when a rule says no.
 
     A refusal because the record is newer than what this node knew is none: our own change, whose answer was lost, may
     have made it so. Then the next request is on the newer record, and the lost one can never come into force.
     """
     while True:
-        known = book.record.generation
+        generation = store.record.generation
         try:
-            return await book.change(change)
+            return await store.apply(change)
         except Refused:
-            if book.record.generation == known:
+            if store.record.generation == generation:
                 raise
         except HasysError:
-            await anyio.sleep(PAUSE)
+            await anyio.sleep(RETRY_SECONDS)

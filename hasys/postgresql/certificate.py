@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-YEARS = 30
+VALIDITY_YEARS = 30
 """Nobody looks at its end: who connects checks the password, which is bound to this very key."""
 
 
@@ -18,15 +18,15 @@ def main() -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hasys")])
     now = datetime.datetime.now(datetime.UTC)
-    made = (
+    certificate = (
         x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(days=2))
-        .not_valid_after(now + datetime.timedelta(days=365 * YEARS))
+        .not_valid_after(now + datetime.timedelta(days=365 * VALIDITY_YEARS))
         .sign(key, hashes.SHA256())
     )
-    plain = serialization.NoEncryption()
-    private = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, plain)
-    sys.stdout.write((private + made.public_bytes(serialization.Encoding.PEM)).decode())
+    no_encryption = serialization.NoEncryption()
+    key_pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, no_encryption)
+    sys.stdout.write((key_pem + certificate.public_bytes(serialization.Encoding.PEM)).decode())
 
 
 if __name__ == "__main__":

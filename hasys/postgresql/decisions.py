@@ -6,69 +6,73 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.copies import Copies
-from hasys.postgresql.disk import Control, Note, Remark
-from hasys.postgresql.source import Source
+from hasys.model.copies import ReplicaRecord
+from hasys.postgresql.disk import ControlData, MarkerKind, ReplicaMarker
+from hasys.postgresql.source import Upstream
 
-LOSS = 1.0
+STALL_TIMEOUT_SECONDS = 1.0
 """Seconds that a commit waits for a partner which confirms nothing, before that is dropped."""
-NEAR = 1.0
+MAX_LAG_SECONDS = 1.0
 """A copy that has what the primary had written so many seconds ago may become partner."""
 
 
-class Way(StrEnum):
+class RejoinMethod(StrEnum):
     """How a copy that is down comes to follow."""
 
     FOLLOW = "follow"
     WAIT = "wait"
     """The primary has not written its new line into its control file, which ``pg_rewind`` reads."""
     REWIND = "rewind"
-    COPY = "copy"
+    CLONE = "copy"
 
 
-def way(disk: Control | None, note: Remark, source: Source) -> Way:
+def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, upstream: Upstream) -> RejoinMethod:
     """How the copy with these data comes to follow this source, of the same cluster."""
-    if disk is None or note.note in (Note.COPYING, Note.REWINDING):
-        return Way.COPY
-    if was_opened_without_hasys(disk, note):
-        return Way.COPY  # somebody promoted it without hasys: the number of its line may be used twice
-    rewind = Way.REWIND if source.settled == source.line else Way.WAIT
-    if note.note is Note.PRIMARY:
-        fork = source.forks.get(disk.line)
-        in_order = disk.in_order and fork is not None and disk.checkpoint < fork
-        return Way.FOLLOW if in_order else rewind
-    return Way.FOLLOW if follows(disk.reached_line or disk.line, disk.reached, source) else rewind
+    if control is None or marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):
+        return RejoinMethod.CLONE
+    if was_opened_without_hasys(control, marker):
+        return RejoinMethod.CLONE  # somebody promoted it without hasys: the number of its line may be used twice
+    rewind = RejoinMethod.REWIND if upstream.checkpoint_timeline == upstream.timeline else RejoinMethod.WAIT
+    if marker.note is MarkerKind.PRIMARY:
+        fork = upstream.forks.get(control.timeline)
+        stopped_before_fork = control.is_clean_shutdown and fork is not None and control.checkpoint < fork
+        return RejoinMethod.FOLLOW if stopped_before_fork else rewind
+    return (
+        RejoinMethod.FOLLOW
+        if is_ancestor(control.min_recovery_timeline or control.timeline, control.min_recovery_lsn, upstream)
+        else rewind
+    )
 
 
-def was_opened_without_hasys(disk: Control, note: Remark) -> bool:
+def was_opened_without_hasys(control: ControlData, marker: ReplicaMarker) -> bool:
     """Return whether this data was last written by a primary that hasys did not promote."""
-    return disk.was_open and (note.note is not Note.PRIMARY or disk.line > note.line)
+    return control.was_primary and (marker.note is not MarkerKind.PRIMARY or control.timeline > marker.line)
 
 
-def follows(line: int, reached: int, source: Source) -> bool:
+def is_ancestor(timeline: int, position: int, upstream: Upstream) -> bool:
     """Is what a standby has a part of what the source has?"""
-    return line == source.line or reached <= source.forks.get(line, -1)
+    return timeline == upstream.timeline or position <= upstream.forks.get(timeline, -1)
 
 
-def log_is_gone(reached: int, source: Source) -> bool:
+def is_wal_removed(position: int, upstream: Upstream) -> bool:
     """Has the source removed the log that a standby needs next? The file in which a line was left is read under the
     name of the next line."""
-    later = sorted((fork, line) for line, fork in source.forks.items() if reached < fork)
-    if not reached or not later:
-        return 0 < reached < source.oldest
-    fork, line = later[0]
-    if reached // source.segment == fork // source.segment:
-        line = later[1][1] if len(later) > 1 else source.line
-    return line not in source.kept
+    later = sorted((fork, timeline) for timeline, fork in upstream.forks.items() if position < fork)
+    if not position or not later:
+        return 0 < position < upstream.oldest_lsn
+    fork, timeline = later[0]
+    if position // upstream.segment_size == fork // upstream.segment_size:
+        timeline = later[1][1] if len(later) > 1 else upstream.timeline
+    return timeline not in upstream.retained_timelines
 
 
-def may_touch(node: str, record: Copies, source: Source) -> bool:
+def can_modify_data(node: str, record: ReplicaRecord, upstream: Upstream) -> bool:
     """May the files of this copy be changed? Never those of one that may take over, or is about to become partner."""
-    return node not in (record.partner, record.primary) and f'"{node}"' not in source.names
+    return node not in (record.partner, record.primary) and f'"{node}"' not in upstream.standby_names
 
 
 @dataclass(frozen=True, slots=True)
-class Standby:
+class StandbyInfo:
     """A row of pg_stat_replication."""
 
     name: str
@@ -78,49 +82,59 @@ class Standby:
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class WalSample:
     """How far the log was at a time."""
 
     at: float
     position: int
 
 
-def candidates(
-    standbys: Sequence[Standby], written: Sequence[Written], now: float, nodes: Sequence[str], far: Collection[str] = ()
+def sync_candidates(
+    standbys: Sequence[StandbyInfo],
+    samples: Sequence[WalSample],
+    now: float,
+    nodes: Sequence[str],
+    remote: Collection[str] = (),
 ) -> list[str]:
-    """Which copies may become partner, the nearest first, those at another site last. ``written``: from old to new."""
-    old = [one.position for one in written if one.at <= now - NEAR] or [one.position for one in written[:1]]
-    near = [one for one in standbys if one.streams and one.name in nodes and old and one.flushed >= old[-1]]
-    return list(dict.fromkeys(one.name for one in sorted(near, key=lambda one: (one.name in far, -one.flushed))))
+    """Which copies may become partner, the nearest first, those at another site last. ``samples``: from old to new."""
+    targets = [item.position for item in samples if item.at <= now - MAX_LAG_SECONDS] or [
+        item.position for item in samples[:1]
+    ]
+    caught_up = [
+        item for item in standbys if item.streams and item.name in nodes and targets and item.flushed >= targets[-1]
+    ]
+    return list(
+        dict.fromkeys(item.name for item in sorted(caught_up, key=lambda item: (item.name in remote, -item.flushed)))
+    )
 
 
-def all_read(standbys: Sequence[Standby], partner: str) -> bool:
+def have_senders_reloaded(standbys: Sequence[StandbyInfo], sync_standby: str) -> bool:
     """Has every sender read that commits wait for this one alone? Empty: for none."""
-    return all((one.priority == 1) == (one.name == partner) for one in standbys) and (
-        not partner or any(one.name == partner for one in standbys)
+    return all((standby.priority == 1) == (standby.name == sync_standby) for standby in standbys) and (
+        not sync_standby or any(standby.name == sync_standby for standby in standbys)
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Silence:
+class AckStall:
     """Since when commits wait for a partner that confirms nothing new."""
 
     since: float
     flushed: int
 
-    def lasts(self, now: float) -> bool:
-        return now - self.since >= LOSS
+    def has_timed_out(self, now: float) -> bool:
+        return now - self.since >= STALL_TIMEOUT_SECONDS
 
 
-def silence(before: Silence | None, waiting: bool, flushed: int, now: float) -> Silence | None:
+def track_stall(previous: AckStall | None, waiting: bool, flushed: int, now: float) -> AckStall | None:
     """None: it confirms, or nobody waits."""
     if not waiting:
         return None
-    return before if before is not None and before.flushed == flushed else Silence(now, flushed)
+    return previous if previous is not None and previous.flushed == flushed else AckStall(now, flushed)
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class CommitSample:
     """At a primary with a partner."""
 
     waiting: frozenset[int]
@@ -129,9 +143,9 @@ class Look:
     """What the partner had confirmed, a moment later."""
 
 
-def gave_up(looks: Sequence[Look]) -> frozenset[int]:
+def unacknowledged_commits(samples: Sequence[CommitSample]) -> frozenset[int]:
     """Processes whose commits ended though the partner confirmed nothing from the first of three looks to the last:
     clients see them, and a takeover would lose them."""
-    if len(looks) < 3 or looks[0].flushed != looks[-1].flushed:
+    if len(samples) < 3 or samples[0].flushed != samples[-1].flushed:
         return frozenset()
-    return looks[-2].waiting - looks[-1].waiting
+    return samples[-2].waiting - samples[-1].waiting

@@ -15,82 +15,82 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
-from hasys.files import sync_names
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.ownfiles import write, write_copy
-from hasys.resources.port import Permanent
+from hasys.files import sync_directory
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.ownfiles import copy_file, write_file
+from hasys.resources.port import PermanentError
 
-UNUSED = "not used here"
+PLACEHOLDER_REASON = "not used here"
 """The reason in a history file that only takes a number."""
 FIRST_USER_OID = 16384
 """Every object that is created after ``initdb`` has at least this OID."""
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
-def position(text: str) -> int:
+def parse_lsn(text: str) -> int:
     """``0/3000060`` in bytes."""
     high, _, low = text.partition("/")
     return int(high, 16) << 32 | int(low, 16)
 
 
-def said(position: int) -> str:
+def format_lsn(position: int) -> str:
     """As PostgreSQL writes it."""
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
 @dataclass(frozen=True, slots=True)
-class Control:
+class ControlData:
     """What ``pg_controldata`` says."""
 
-    system: str
+    system_id: str
     state: str
-    line: int
+    timeline: int
     checkpoint: int
     """Where the last one begins."""
-    reached: int
+    min_recovery_lsn: int
     """A standby must replay so far before it can be read, so it has been there; 0: it is no standby."""
-    reached_line: int
+    min_recovery_timeline: int
 
     @property
-    def was_open(self) -> bool:
+    def was_primary(self) -> bool:
         """It was a primary when it ran last."""
         return self.state in ("in production", "shut down", "shutting down", "in crash recovery")
 
     @property
-    def in_order(self) -> bool:
+    def is_clean_shutdown(self) -> bool:
         """It was stopped as a primary and wrote everything."""
         return self.state == "shut down"
 
 
-def facts(cluster: Cluster) -> dict[str, str]:
+def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
     """All that ``pg_controldata`` says; nothing if there are no data, or they cannot be read."""
-    asked = subprocess.run(
+    result = subprocess.run(
         [cluster.program("pg_controldata"), "-D", cluster.data],
         capture_output=True,
         text=True,
         timeout=30,
         env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
     )
-    return {key: value.strip() for key, _, value in (line.partition(":") for line in asked.stdout.splitlines())}
+    return {key: value.strip() for key, _, value in (line.partition(":") for line in result.stdout.splitlines())}
 
 
-def control(cluster: Cluster) -> Control | None:
+def read_control(cluster: PostgresCluster) -> ControlData | None:
     """None: there are no data, or they cannot be read."""
-    found = facts(cluster)
+    fields = read_control_fields(cluster)
     try:
-        return Control(
-            system=found["Database system identifier"],
-            state=found["Database cluster state"],
-            line=int(found["Latest checkpoint's TimeLineID"]),
-            checkpoint=position(found["Latest checkpoint location"]),
-            reached=position(found["Minimum recovery ending location"]),
-            reached_line=int(found["Min recovery ending loc's timeline"]),
+        return ControlData(
+            system_id=fields["Database system identifier"],
+            state=fields["Database cluster state"],
+            timeline=int(fields["Latest checkpoint's TimeLineID"]),
+            checkpoint=parse_lsn(fields["Latest checkpoint location"]),
+            min_recovery_lsn=parse_lsn(fields["Minimum recovery ending location"]),
+            min_recovery_timeline=int(fields["Min recovery ending loc's timeline"]),
         )
     except (KeyError, ValueError):
         return None
 
 
-class Note(StrEnum):
+class MarkerKind(StrEnum):
     """What a copy is when it is not simply a standby."""
 
     NONE = ""
@@ -102,10 +102,10 @@ class Note(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Remark:
+class ReplicaMarker:
     """The note beside the data; it survives a power cut, and goes when the copy streams."""
 
-    note: Note = Note.NONE
+    note: MarkerKind = MarkerKind.NONE
     line: int = 0
     """Of a primary: that it was opened on."""
     spaces: tuple[str, ...] = ()
@@ -116,88 +116,90 @@ class Remark:
     """Identifies the state of the data that is already in the quarantine."""
 
 
-def remark(cluster: Cluster) -> Remark:
-    """Raises ``Permanent`` for a note that cannot be read: what it forbids is not known."""
-    file = _file(cluster)
+def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
+    """Raises ``PermanentError`` for a note that cannot be read: what it forbids is not known."""
+    file = _marker_path(cluster)
     try:
-        found = json.loads(file.read_bytes())
-        spaces, wal, preserved = tuple(found.get("spaces", ())), found.get("wal", ""), found.get("preserved", "")
-        return Remark(Note(found["note"]), int(found["line"]), spaces, str(wal), str(preserved))
+        stored = json.loads(file.read_bytes())
+        spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
+        return ReplicaMarker(MarkerKind(stored["note"]), int(stored["line"]), spaces, str(wal), str(preserved))
     except FileNotFoundError:
-        return Remark()
+        return ReplicaMarker()
     except (OSError, ValueError, KeyError, TypeError) as e:
-        raise Permanent(f"{file} cannot be read ({e}): remove it to have this copy made anew") from None
+        raise PermanentError(f"{file} cannot be read ({e}): remove it to have this copy made anew") from None
 
 
-def mark(cluster: Cluster, note: Note, line: int = 0, spaces: Iterable[str] = ()) -> None:
+def set_marker(cluster: PostgresCluster, kind: MarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()) -> None:
     """On disk when it returns."""
-    write_remark(cluster, Remark(note, line, tuple(spaces)))
+    write_marker(cluster, ReplicaMarker(kind, timeline, tuple(tablespaces)))
 
 
-def write_remark(cluster: Cluster, content: Remark) -> None:
+def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
     """Replace the note durably. An empty note has no file."""
-    if content == Remark():
-        _file(cluster).unlink(missing_ok=True)
-        sync_names(_file(cluster).parent)
+    if marker == ReplicaMarker():
+        _marker_path(cluster).unlink(missing_ok=True)
+        sync_directory(_marker_path(cluster).parent)
     else:
-        write(_file(cluster), json.dumps(asdict(content)) + "\n", cluster.user)
+        write_file(_marker_path(cluster), json.dumps(asdict(marker)) + "\n", cluster.user)
 
 
-def _file(cluster: Cluster) -> Path:
+def _marker_path(cluster: PostgresCluster) -> Path:
     return cluster.data.with_name(f"{cluster.data.name}.hasys")
 
 
-def stay_standby(cluster: Cluster) -> None:
+def write_standby_signal(cluster: PostgresCluster) -> None:
     """Whoever starts this directory next gets a standby."""
-    write(cluster.data / "standby.signal", "", cluster.user)
+    write_file(cluster.data / "standby.signal", "", cluster.user)
 
 
-def may_open(cluster: Cluster) -> None:
+def remove_signal_files(cluster: PostgresCluster) -> None:
     """``pg_rewind`` recovers it alone, which a standby cannot."""
     for name in ("standby.signal", "recovery.signal"):
         (cluster.data / name).unlink(missing_ok=True)
 
 
-def drop_slots(cluster: Cluster) -> None:
+def drop_slots(cluster: PostgresCluster) -> None:
     """A former primary follows without them, as after a rewind: who uses them is with the new one."""
     for slot in (cluster.data / "pg_replslot").iterdir():
         shutil.rmtree(slot)
 
 
-def lines(cluster: Cluster) -> dict[int, Path]:
+def history_files(cluster: PostgresCluster) -> dict[int, Path]:
     """The history files that are here."""
-    found = (_HISTORY.fullmatch(name) for name in os.listdir(cluster.data / "pg_wal"))
-    return {int(match[1], 16): cluster.data / "pg_wal" / match[0] for match in found if match}
+    matches = (_HISTORY.fullmatch(name) for name in os.listdir(cluster.data / "pg_wal"))
+    return {int(match[1], 16): cluster.data / "pg_wal" / match[0] for match in matches if match}
 
 
-def forks(history: str) -> dict[int, int]:
+def parse_history(history: str) -> dict[int, int]:
     """A history file: each earlier line and where it was left."""
     rows = (line.split("\t") for line in history.splitlines() if line.strip() and not line.startswith("#"))
-    return {int(row[0]): position(row[1]) for row in rows if len(row) > 1}
+    return {int(row[0]): parse_lsn(row[1]) for row in rows if len(row) > 1}
 
 
-def take_numbers(cluster: Cluster, after: int, below: int) -> None:
+def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
     """PostgreSQL gives a new line the first number that has no history: see that this is ``below``."""
-    known = lines(cluster)
-    for number in range(after + 1, below):
-        if number not in known:
-            write(cluster.data / "pg_wal" / f"{number:08X}.history", f"1\t0/0\t{UNUSED}\n", cluster.user)
+    existing = history_files(cluster)
+    for timeline in range(after + 1, below):
+        if timeline not in existing:
+            write_file(
+                cluster.data / "pg_wal" / f"{timeline:08X}.history", f"1\t0/0\t{PLACEHOLDER_REASON}\n", cluster.user
+            )
 
 
-def forget_unused(cluster: Cluster) -> None:
+def remove_placeholders(cluster: PostgresCluster) -> None:
     """A standby takes the newest history that it has: that must not be one which only takes a number."""
-    for _, file in sorted(lines(cluster).items(), reverse=True):
-        if UNUSED not in file.read_text("utf-8", "replace"):
+    for _, file in sorted(history_files(cluster).items(), reverse=True):
+        if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace"):
             break
         file.unlink()
 
 
-def keep_left(cluster: Cluster) -> None:
+def restore_partial_segments(cluster: PostgresCluster) -> None:
     """PostgreSQL with an archive renames the file in which a line was left. A standby that was away for two changes of
     lines in one file still asks for it: let it have a copy. The archive, which takes the renamed one, does not get it.
     """
     for partial in (cluster.data / "pg_wal").glob("*.partial"):
-        whole = partial.with_suffix("")
-        if not whole.exists():
-            write(partial.with_name("archive_status") / f"{whole.name}.done", "", cluster.user)
-            write_copy(partial, whole, cluster.user)
+        segment = partial.with_suffix("")
+        if not segment.exists():
+            write_file(partial.with_name("archive_status") / f"{segment.name}.done", "", cluster.user)
+            copy_file(partial, segment, cluster.user)

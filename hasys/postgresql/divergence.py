@@ -13,11 +13,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.copies import Copies
+from hasys.model.copies import ReplicaRecord
 from hasys.postgresql import disk
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.disk import Control, Note, Remark
-from hasys.postgresql.source import Source
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.disk import ControlData, MarkerKind, ReplicaMarker
+from hasys.postgresql.source import Upstream
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
@@ -25,7 +25,7 @@ _END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could no
 """pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
 
 
-class Keep(StrEnum):
+class Preserve(StrEnum):
     """The part of a replica that goes to the quarantine before the replica is rewound or cloned."""
 
     NOTHING = "nothing"
@@ -36,7 +36,7 @@ class Keep(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class WalSpan:
     """A range of WAL on one timeline."""
 
     timeline: int
@@ -46,7 +46,7 @@ class Span:
 
 
 @dataclass(frozen=True, slots=True)
-class Segment:
+class WalSegment:
     """A WAL segment file."""
 
     name: str
@@ -55,36 +55,36 @@ class Segment:
     end: int
 
 
-def history(forks: Mapping[int, int], timeline: int) -> list[Span]:
+def history_spans(forks: Mapping[int, int], timeline: int) -> list[WalSpan]:
     """Return the spans that lead to ``timeline``. ``forks`` has the position at which each ancestor ended."""
     spans, start = [], 0
     for ancestor, end in sorted(forks.items()):
         if ancestor < timeline:
-            spans.append(Span(ancestor, start, end))
+            spans.append(WalSpan(ancestor, start, end))
             start = end
-    return [*spans, Span(timeline, start)]
+    return [*spans, WalSpan(timeline, start)]
 
 
-def diverged(own: Sequence[Span], source: Sequence[Span]) -> list[Span]:
-    """Return the parts of the history ``own`` that are not in the history ``source``."""
-    for index, mine in enumerate(own):
-        theirs = source[index]
-        if (mine.timeline, mine.start) != (theirs.timeline, theirs.start):
-            return list(own[index:])
-        if theirs.end is not None and (mine.end is None or mine.end > theirs.end):
-            return [Span(mine.timeline, theirs.end, mine.end), *own[index + 1 :]]
-        if mine.end != theirs.end:
-            return list(own[index + 1 :])
+def diverged_spans(local: Sequence[WalSpan], upstream: Sequence[WalSpan]) -> list[WalSpan]:
+    """Return the parts of the history ``local`` that are not in the history ``upstream``."""
+    for index, ours in enumerate(local):
+        theirs = upstream[index]
+        if (ours.timeline, ours.start) != (theirs.timeline, theirs.start):
+            return list(local[index:])
+        if theirs.end is not None and (ours.end is None or ours.end > theirs.end):
+            return [WalSpan(ours.timeline, theirs.end, ours.end), *local[index + 1 :]]
+        if ours.end != theirs.end:
+            return list(local[index + 1 :])
     return []
 
 
-def reuses_timeline(own: Sequence[Span], source: Sequence[Span]) -> bool:
+def reuses_timeline(local: Sequence[WalSpan], upstream: Sequence[WalSpan]) -> bool:
     """Return whether the two histories give the same number to different timelines. Such a replica must be cloned."""
-    starts = {span.timeline: span.start for span in source}
-    return any(starts.get(span.timeline, span.start) != span.start for span in own)
+    starts = {span.timeline: span.start for span in upstream}
+    return any(starts.get(span.timeline, span.start) != span.start for span in local)
 
 
-def was_synchronous_failover(spans: Sequence[Span], record: Copies, source: Source) -> bool:
+def was_synchronous_failover(spans: Sequence[WalSpan], record: ReplicaRecord, upstream: Upstream) -> bool:
     """Return whether the replica that ended the diverged timeline had every synchronously acknowledged commit.
 
     The store allows only such a replica to take over, unless an operator forces a failover or another site takes over.
@@ -94,10 +94,10 @@ def was_synchronous_failover(spans: Sequence[Span], record: Copies, source: Sour
     if len(spans) > 1:  # A later timeline had a primary of its own, which may have acknowledged commits.
         return False
     first = spans[0].timeline
-    return first > record.given_up and first in source.forks and first + 1 in (*source.forks, source.line)
+    return first > record.given_up and first in upstream.forks and first + 1 in (*upstream.forks, upstream.timeline)
 
 
-def what_to_keep(commits: int | None, *, synchronous: bool, max_sessions: int) -> Keep:
+def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessions: int) -> Preserve:
     """Decide what to keep of a replica whose diverged WAL has this many commits; None stands for an unknown number.
 
     ``synchronous`` means that the failover was synchronous and that no stored setting turns ``synchronous_commit``
@@ -106,41 +106,45 @@ def what_to_keep(commits: int | None, *, synchronous: bool, max_sessions: int) -
     that some were acknowledged.
     """
     if commits == 0:
-        return Keep.NOTHING
-    return Keep.WAL if synchronous and (commits is None or commits <= max_sessions) else Keep.EVERYTHING
+        return Preserve.NOTHING
+    return Preserve.WAL if synchronous and (commits is None or commits <= max_sessions) else Preserve.EVERYTHING
 
 
-def own_history(cluster: Cluster, control: Control, note: Remark, source: Source) -> list[Span] | None:
+def local_history(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream
+) -> list[WalSpan] | None:
     """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
-    files = {timeline: file.read_text("utf-8", "replace") for timeline, file in disk.lines(cluster).items()}
-    forks = {timeline: disk.forks(text) for timeline, text in files.items() if disk.UNUSED not in text}
-    head = max(control.line, control.reached_line)
-    if note.note is Note.PRIMARY and note.line in forks:
-        head = max(head, note.line)
+    files = {timeline: file.read_text("utf-8", "replace") for timeline, file in disk.history_files(cluster).items()}
+    forks = {
+        timeline: disk.parse_history(text) for timeline, text in files.items() if disk.PLACEHOLDER_REASON not in text
+    }
+    head = max(control.timeline, control.min_recovery_timeline)
+    if marker.note is MarkerKind.PRIMARY and marker.line in forks:
+        head = max(head, marker.line)
     # The control file names a new timeline only some time after a standby has received WAL on it.
-    replayed = max(control.reached, control.checkpoint)
-    for timeline in sorted({segment.timeline for segment in segments(cluster, source.segment)}):
-        if not control.was_open and forks.get(timeline, {}).get(head, -1) >= replayed:
+    replayed = max(control.min_recovery_lsn, control.checkpoint)
+    for timeline in sorted({segment.timeline for segment in list_segments(cluster, upstream.segment_size)}):
+        if not control.was_primary and forks.get(timeline, {}).get(head, -1) >= replayed:
             head = timeline
     if head in forks or head == 1:
-        return history(forks.get(head, {}), head)
-    return history(source.forks, head) if head in (*source.forks, source.line) else None
+        return history_spans(forks.get(head, {}), head)
+    return history_spans(upstream.forks, head) if head in (*upstream.forks, upstream.timeline) else None
 
 
-def segments(cluster: Cluster, size: int) -> list[Segment]:
-    """Return the segment files in ``pg_wal``, ordered by name. ``size`` is the size of a segment in bytes."""
-    found = []
+def list_segments(cluster: PostgresCluster, segment_size: int) -> list[WalSegment]:
+    """Return the segment files in ``pg_wal``, ordered by name. ``segment_size`` is the size of a segment in bytes."""
+    segments = []
     for match in filter(None, map(_SEGMENT.fullmatch, sorted(os.listdir(cluster.data / "pg_wal")))):
-        start = (int(match[2], 16) << 32) + int(match[3], 16) * size
-        found.append(Segment(match[0], int(match[1], 16), start, start + size))
-    return found
+        start = (int(match[2], 16) << 32) + int(match[3], 16) * segment_size
+        segments.append(WalSegment(match[0], int(match[1], 16), start, start + segment_size))
+    return segments
 
 
-def segments_of(cluster: Cluster, span: Span, size: int) -> list[Segment]:
+def segments_in_span(cluster: PostgresCluster, span: WalSpan, segment_size: int) -> list[WalSegment]:
     """Return the segment files that hold WAL of ``span``, without those that are only preallocated."""
     return [
         segment
-        for segment in segments(cluster, size)
+        for segment in list_segments(cluster, segment_size)
         if segment.timeline == span.timeline
         and segment.end > span.start
         and (span.end is None or segment.start < span.end)
@@ -148,32 +152,34 @@ def segments_of(cluster: Cluster, span: Span, size: int) -> list[Segment]:
     ]
 
 
-def _is_written(cluster: Cluster, segment: Segment) -> bool:
+def _is_written(cluster: PostgresCluster, segment: WalSegment) -> bool:
     """Return whether the first page header has the address of the segment. A recycled file has an older one."""
     with (cluster.data / "pg_wal" / segment.name).open("rb") as file:
         address = file.read(16)[8:]  # xlp_pageaddr
     return segment.start in (int.from_bytes(address, "little"), int.from_bytes(address, "big"))
 
 
-def count_commits(cluster: Cluster, control: Control, spans: Iterable[Span], size: int) -> int | None:
+def count_commits(
+    cluster: PostgresCluster, control: ControlData, spans: Iterable[WalSpan], segment_size: int
+) -> int | None:
     """Return the number of user commits in these spans, or None if they cannot all be read."""
     total = 0
     for span in spans:
-        if (count := _count_span(cluster, control, span, size)) is None:
+        if (count := _count_span(cluster, control, span, segment_size)) is None:
             return None
         total += count
     return total
 
 
-def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> int | None:
-    present = segments_of(cluster, span, size)
+def _count_span(cluster: PostgresCluster, control: ControlData, span: WalSpan, segment_size: int) -> int | None:
+    present = segments_in_span(cluster, span, segment_size)
     if span.end is not None and span.end <= span.start:
         return 0
     if not present or present[0].start > span.start:
         # PostgreSQL removes only WAL that precedes a checkpoint. Without one, no WAL was ever written here.
-        return 0 if not present and max(control.checkpoint + 1, control.reached) <= span.start else None
-    argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-s", disk.said(span.start)]
-    argv += ["-e", disk.said(span.end)] if span.end is not None else []
+        return 0 if not present and max(control.checkpoint + 1, control.min_recovery_lsn) <= span.start else None
+    argv = [cluster.program("pg_waldump"), "-p", str(cluster.data / "pg_wal"), "-s", disk.format_lsn(span.start)]
+    argv += ["-e", disk.format_lsn(span.end)] if span.end is not None else []
     argv += [present[0].name, present[-1].name]  # otherwise it may read the segment size from a preallocated file
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         try:
@@ -184,7 +190,7 @@ def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> in
             return None
         with dump:
             assert dump.stdout is not None
-            count = commits_in(dump.stdout)
+            count = count_waldump_commits(dump.stdout)
         errors.seek(0)
         end = _END_OF_WAL.search(errors.read())
     if span.end is not None:
@@ -192,20 +198,20 @@ def _count_span(cluster: Cluster, control: Control, span: Span, size: int) -> in
     if dump.returncode == 0:
         last_read = present[-1].end
     elif end is not None:
-        last_read = disk.position(end[1]) if end[1] else span.start - 1
+        last_read = disk.parse_lsn(end[1]) if end[1] else span.start - 1
     else:
         return None
     # pg_waldump reports a damaged record like the end of the WAL. It must have got at least to the last checkpoint.
     return count if last_read >= control.checkpoint else None
 
 
-def commits_in(records: Iterable[str]) -> int:
+def count_waldump_commits(records: Iterable[str]) -> int:
     """Count commits and prepared transactions in the output of ``pg_waldump``, without those of hasys itself."""
-    own, count = set(), 0
+    internal, count = set(), 0
     for record in filter(None, map(_RECORD.match, records)):
         manager, transaction, text = record.groups()
         if manager == "LogicalMessage" and 'prefix "hasys"' in text:
-            own.add(transaction)
-        elif manager == "Transaction" and text.startswith(("COMMIT", "PREPARE")) and transaction not in own:
+            internal.add(transaction)
+        elif manager == "Transaction" and text.startswith(("COMMIT", "PREPARE")) and transaction not in internal:
             count += 1
     return count

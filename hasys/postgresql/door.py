@@ -4,27 +4,27 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.sql import QueryFailed, Session
 
-LOOK = 10.0
+CHECK_SECONDS = 10.0
 """Seconds between two looks."""
-SHUT = 45.0
+FAILURE_TIMEOUT_SECONDS = 45.0
 """Seconds in which every attempt fails before the server is of no use: a busy one may let clients wait for long."""
 
 
-async def shut(cluster: Cluster) -> str:
+async def wait_until_unreachable(cluster: PostgresCluster) -> str:
     """Returns when nobody was let in for so long: why. One that has no room, or refuses us alone, serves others."""
-    since: float | None = None
+    failing_since: float | None = None
     while True:
-        session, begun = Session(cluster), anyio.current_time()
+        session, started_at = Session(cluster), anyio.current_time()
         try:
-            await session.ask("select", within=SHUT)
-            since = None
-        except Unanswered as e:
-            since = None if e.serves else begun if since is None else since
-            if since is not None and anyio.current_time() >= since + SHUT:
-                return f"nobody could connect for {SHUT:g} s: {e}"
+            await session.query("select", timeout=FAILURE_TIMEOUT_SECONDS)
+            failing_since = None
+        except QueryFailed as e:
+            failing_since = None if e.may_serve_others else started_at if failing_since is None else failing_since
+            if failing_since is not None and anyio.current_time() >= failing_since + FAILURE_TIMEOUT_SECONDS:
+                return f"nobody could connect for {FAILURE_TIMEOUT_SECONDS:g} s: {e}"
         finally:
             session.close()
-        await anyio.sleep(LOOK if since is None else LOOK / 10)
+        await anyio.sleep(CHECK_SECONDS if failing_since is None else CHECK_SECONDS / 10)

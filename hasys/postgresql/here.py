@@ -5,38 +5,38 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.port import Standing, State
-from hasys.postgresql.safekeeping import Safekeeper
-from hasys.postgresql.server import Server
-from hasys.postgresql.settings import Settings
-from hasys.postgresql.writes import Writes
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.port import ReplicaState, ReplicaStatus
+from hasys.postgresql.safekeeping import QuarantineWriter
+from hasys.postgresql.server import PostgresServer
+from hasys.postgresql.settings import ManagedConfig
+from hasys.postgresql.writes import WriteProbe
 
 
 @dataclass
-class Here:
+class ReplicaContext:
     """One copy on this node."""
 
-    cluster: Cluster
+    cluster: PostgresCluster
     node: str
     password: str
-    server: Server
-    settings: Settings
-    writes: Writes
-    safekeeper: Safekeeper
-    told: Callable[[], None]
-    record: Callable[[str, str], None]
+    server: PostgresServer
+    settings: ManagedConfig
+    write_probe: WriteProbe
+    quarantine_writer: QuarantineWriter
+    on_change: Callable[[], None]
+    record_event: Callable[[str, str], None]
     """An event: its reason, and the cause in one line."""
-    standing: Standing = field(default_factory=Standing)
+    status: ReplicaStatus = field(default_factory=ReplicaStatus)
 
-    def become(self, state: State, message: str = "", **figures: object) -> None:
+    def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Figures that are not named stay, but for those of another state."""
-        before = self.standing
-        base = before if before.state is state else Standing(line=before.line, position=before.position)
-        self.standing = base.with_(state=state, message=message, **figures)
-        if _said(before) != _said(self.standing):
-            self.told()
+        previous = self.status
+        base = previous if previous.state is state else ReplicaStatus(line=previous.line, position=previous.position)
+        self.status = base.with_(state=state, message=message, **fields)
+        if _reported_fields(previous) != _reported_fields(self.status):
+            self.on_change()
 
 
-def _said(standing: Standing) -> tuple[object, ...]:
-    return standing.state, standing.message, standing.line, standing.partner
+def _reported_fields(status: ReplicaStatus) -> tuple[object, ...]:
+    return status.state, status.message, status.line, status.partner

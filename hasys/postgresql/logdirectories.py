@@ -15,12 +15,12 @@ import secrets
 import shutil
 from pathlib import Path
 
-from hasys.files import sync_names
+from hasys.files import sync_directory
 from hasys.quarantine import copy_tree, disk_usage
 
 log = logging.getLogger(__name__)
 
-_USUAL = ("log", "pg_log")
+_DEFAULT_NAMES = ("log", "pg_log")
 _TOP_LEVEL = re.compile(r"^(?!pg_|base\b|global\b)(\w[\w-]*)(?:/|$)")
 """The first component of a relative path, unless it is one of PostgreSQL's own directories."""
 
@@ -28,8 +28,8 @@ _TOP_LEVEL = re.compile(r"^(?!pg_|base\b|global\b)(\w[\w-]*)(?:/|$)")
 def save(data: Path, configured: str) -> None:
     """Move the log directories, or the links to them, out of the data directory. ``configured`` is log_directory."""
     restore(data)
-    saved = _directory(data)
-    for name in {*_USUAL, *_TOP_LEVEL.findall(configured)}:
+    saved = _saved_dir(data)
+    for name in {*_DEFAULT_NAMES, *_TOP_LEVEL.findall(configured)}:
         if os.path.lexists(data / name) and not os.path.ismount(data / name) and not saved.is_symlink():
             try:
                 saved.mkdir(mode=0o700, exist_ok=True)
@@ -40,7 +40,7 @@ def save(data: Path, configured: str) -> None:
 
 def restore(data: Path) -> None:
     """Put the saved directories back, in place of those that came from the primary."""
-    saved = _directory(data)
+    saved = _saved_dir(data)
     if saved.is_symlink() or not saved.is_dir() or not data.is_dir():
         return
     for path in saved.iterdir():
@@ -55,7 +55,7 @@ def restore(data: Path) -> None:
     shutil.rmtree(saved)
 
 
-def _directory(data: Path) -> Path:
+def _saved_dir(data: Path) -> Path:
     return data.with_name(f"{data.name}.hasys-logs")
 
 
@@ -70,9 +70,9 @@ def _move(source: Path, target: Path) -> None:
             raise OSError(errno.ENOSPC, f"{target.parent} has too little free space") from None
         copy_tree(source, target)
         moved = source.rename(source.with_name(f"{source.name}.moved"))
-        sync_names(source.parent)
+        sync_directory(source.parent)
         _remove(moved)
-    sync_names(target.parent)
+    sync_directory(target.parent)
 
 
 def _remove(path: Path) -> None:

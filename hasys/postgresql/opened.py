@@ -7,17 +7,17 @@ from pathlib import Path
 import anyio
 
 from hasys.postgresql import disk
-from hasys.postgresql.cluster import Cluster, find
-from hasys.postgresql.ownfiles import write
-from hasys.postgresql.server import Server
-from hasys.postgresql.settings import Settings
-from hasys.postgresql.threads import Threads
-from hasys.resources.service import Ending, Home, Service
+from hasys.postgresql.cluster import PostgresCluster, find_cluster
+from hasys.postgresql.ownfiles import write_file
+from hasys.postgresql.server import PostgresServer
+from hasys.postgresql.settings import ManagedConfig
+from hasys.postgresql.threads import DiskThreadPool
+from hasys.resources.service import Service, ServiceExit, ServicePaths
 
-STOP = 60.0
-_SETTINGS = Path("/run/hasys-postgresql")
+STOP_TIMEOUT_SECONDS = 60.0
+_CONFIG_DIR = Path("/run/hasys-postgresql")
 """The server's user must get there."""
-_ALONE = {
+_STANDALONE_SETTINGS = {
     "restore_command": "/bin/false",  # all there is lies in the clone
     "recovery_target_timeline": "latest",
     "recovery_min_apply_delay": "0",
@@ -34,42 +34,44 @@ _ALONE = {
 """Beats every file."""
 
 
-class Opened(Service):
+class DrillClone(Service):
     """``name``: as the manifest calls the cluster."""
 
-    inherits = False
+    inherits_environment = False
 
-    def __init__(self, home: Home, name: str) -> None:
-        super().__init__(home)
+    def __init__(self, paths: ServicePaths, name: str) -> None:
+        super().__init__(paths)
         self._name = name
-        self._server: Server | None = None
+        self._server: PostgresServer | None = None
 
     async def adopt(self) -> bool:
         return False
 
     async def start(self) -> None:
         if self._server is None:
-            cluster = await Threads().run(find, self._name)
-            settings = Settings(cluster, _SETTINGS / f"{self.home.place.group}-{self.home.place.name}.conf")
-            await cluster.threads.run(settings.begin)
-            await cluster.threads.run(_prepare, cluster)
-            self._server = Server(cluster, self.home, settings.first, lambda cause: None)
-        self.since = anyio.current_time()
-        await self._server.start(_ALONE)
-        await self._server.ready()
+            cluster = await DiskThreadPool().run(find_cluster, self._name)
+            settings = ManagedConfig(
+                cluster, _CONFIG_DIR / f"{self.paths.instance.group}-{self.paths.instance.name}.conf"
+            )
+            await cluster.threads.run(settings.write_main_file)
+            await cluster.threads.run(_prepare_recovery, cluster)
+            self._server = PostgresServer(cluster, self.paths, settings.main_file, lambda cause: None)
+        self.started_at = anyio.current_time()
+        await self._server.start(_STANDALONE_SETTINGS)
+        await self._server.wait_until_ready()
 
-    async def ended(self) -> Ending:
+    async def wait_for_exit(self) -> ServiceExit:
         assert self._server is not None, "nothing was started"
-        return await self._server.ended()
+        return await self._server.wait_for_exit()
 
-    async def ask_to_stop(self) -> str:
+    async def stop_gracefully(self) -> str:
         if self._server is not None:
-            await self._server.stop(STOP)
+            await self._server.stop(STOP_TIMEOUT_SECONDS)
         return ""
 
 
-def _prepare(cluster: Cluster) -> None:
+def _prepare_recovery(cluster: PostgresCluster) -> None:
     """It recovers by itself and is open then."""
-    disk.may_open(cluster)
-    disk.forget_unused(cluster)
-    write(cluster.data / "recovery.signal", "", cluster.user, durable=False)
+    disk.remove_signal_files(cluster)
+    disk.remove_placeholders(cluster)
+    write_file(cluster.data / "recovery.signal", "", cluster.user, durable=False)

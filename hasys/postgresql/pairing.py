@@ -14,229 +14,266 @@ import anyio
 
 from hasys.model.copies import Pair
 from hasys.model.errors import Refused
-from hasys.postgresql.access import NO_RIGHT, let_in
-from hasys.postgresql.asking import answered
-from hasys.postgresql.decisions import NEAR, Look, Silence, Written, candidates, gave_up, silence
-from hasys.postgresql.here import Here
-from hasys.postgresql.names import Names, View
-from hasys.postgresql.overridden import come_last
-from hasys.postgresql.port import Book, Peer, State
-from hasys.postgresql.settings import CLOSED
+from hasys.postgresql.access import ACCESS_DENIED_SQLSTATES, repair_access
+from hasys.postgresql.asking import apply_with_retry
+from hasys.postgresql.decisions import (
+    MAX_LAG_SECONDS,
+    AckStall,
+    CommitSample,
+    WalSample,
+    sync_candidates,
+    track_stall,
+    unacknowledged_commits,
+)
+from hasys.postgresql.here import ReplicaContext
+from hasys.postgresql.names import PrimarySnapshot, SyncStandbyNames
+from hasys.postgresql.overridden import restore_precedence
+from hasys.postgresql.port import Peer, ReplicaRecordStore, ReplicaState
+from hasys.postgresql.settings import BLOCK_COMMITS
 from hasys.postgresql.slots import SlotTracker
-from hasys.postgresql.source import LEAVES
-from hasys.postgresql.sql import Unanswered
-from hasys.postgresql.typos import pass_typos
+from hasys.postgresql.source import RELEASE_REQUEST_PREFIX
+from hasys.postgresql.sql import QueryFailed
+from hasys.postgresql.typos import bypass_config_errors
 
-LOOK = 0.2
+POLL_SECONDS = 0.2
 """Seconds between two looks."""
-CLOSING, TAKING = 3.0, 2.0
+BLOCK_TIMEOUT_SECONDS, CATCH_UP_TIMEOUT_SECONDS = 3.0, 2.0
 """Seconds that commits may wait for a join: until one is seen waiting, and until the new partner has everything."""
-AGAIN, SELDOM = 2.0, 30.0
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 2.0, 30.0
 """Seconds after a join that did not succeed, or a partner that was left out; twice as many after each, up to so many,
 until all went well for that long: commits wait a moment for each."""
-FLOOR = 60.0
+POSITION_UPDATE_SECONDS = 60.0
 """Seconds after which the store hears again how far every copy is that may take over."""
 
-PATIENCE = 30.0
+RECONNECT_TIMEOUT_SECONDS = 30.0
 """Seconds in which a busy server must answer again."""
-LET_IN = 10.0
+ACCESS_CHECK_SECONDS = 10.0
 """Seconds between two looks whether the other copies may come in."""
-SLOT_INTERVAL = 1.0
+SLOT_CHECK_SECONDS = 1.0
 """Seconds between two checks of the replication slots."""
 
 
-class Pairing:
+class SyncReplication:
     """Of a primary that is open, for as long as it runs."""
 
-    def __init__(self, here: Here, book: Book, names: Names, peers: Callable[[], Sequence[Peer]], alone: bool) -> None:
-        """``alone``: it goes on when no other copy is in reach."""
-        self._here, self._book, self._names, self._peers, self._alone = here, book, names, peers, alone
-        self._no_partner = "" if alone else CLOSED
-        self.partner = ""
-        self._written: deque[Written] = deque()
-        self._silence: Silence | None = None
-        self._looks: deque[Look] = deque(maxlen=3)
-        self._earlier: frozenset[int] = frozenset()
+    def __init__(
+        self,
+        context: ReplicaContext,
+        store: ReplicaRecordStore,
+        sync_names: SyncStandbyNames,
+        peers: Callable[[], Sequence[Peer]],
+        allow_alone: bool,
+    ) -> None:
+        """``allow_alone``: it goes on when no other copy is in reach."""
+        self._context, self._store, self._sync_names, self._peers, self._allow_alone = (
+            context,
+            store,
+            sync_names,
+            peers,
+            allow_alone,
+        )
+        self._no_standby_value = "" if allow_alone else BLOCK_COMMITS
+        self.standby = ""
+        self._wal_samples: deque[WalSample] = deque()
+        self._stall: AckStall | None = None
+        self._commit_samples: deque[CommitSample] = deque(maxlen=3)
+        self._waiting_at_join: frozenset[int] = frozenset()
         """Who waited already when the partner joined: it had their commits, and lets them go at its next word."""
-        self._not_before, self._pause = 0.0, AGAIN
-        self._floor_at = anyio.current_time()
+        self._retry_at, self._backoff = 0.0, MIN_BACKOFF_SECONDS
+        self._recorded_at = anyio.current_time()
         self._superseded = ""
-        self._let_in_at = 0.0
-        self._typo = ""
+        self._next_access_check = 0.0
+        self._config_error = ""
         """In the user's settings."""
-        self._slots, self._slots_at = SlotTracker(here.server.session, here.record), 0.0
+        self._slots, self._next_slot_check = SlotTracker(context.server.session, context.record_event), 0.0
 
-    async def keep(self) -> None:
-        """Until cancelled. Raises ``Unanswered`` when the server does not answer."""
+    async def run(self) -> None:
+        """Until cancelled. Raises ``QueryFailed`` when the server does not answer."""
         while True:
             try:
-                await self._keep()
-            except Unanswered:
-                await self._ask_anew()
+                await self._reconcile_forever()
+            except QueryFailed:
+                await self._reconnect()
 
-    async def _ask_anew(self) -> None:
+    async def _reconnect(self) -> None:
         """Somebody may have ended all sessions, and taken their places: that is no reason to end the server."""
-        until = anyio.current_time() + PATIENCE
+        deadline = anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
         while True:
             try:
                 return await self.resume()
-            except Unanswered as e:
-                if not self._here.server.runs() or (anyio.current_time() > until and not e.serves):
+            except QueryFailed as e:
+                if not self._context.server.is_running() or (
+                    anyio.current_time() > deadline and not e.may_serve_others
+                ):
                     raise
-                self._here.become(self._here.standing.state, str(e))
-                if e.code.startswith(NO_RIGHT):
-                    with suppress(Unanswered):
-                        await let_in(self._here, self._peers())
-            await anyio.sleep(LOOK)
+                self._context.set_state(self._context.status.state, str(e))
+                if e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
+                    with suppress(QueryFailed):
+                        await repair_access(self._context, self._peers())
+            await anyio.sleep(POLL_SECONDS)
 
-    async def _keep(self) -> None:
+    async def _reconcile_forever(self) -> None:
         while True:
-            if anyio.current_time() >= self._let_in_at:
-                self._let_in_at = anyio.current_time() + LET_IN
-                await let_in(self._here, self._peers())
-                self._typo = await pass_typos(self._here.server, self._here.settings)
-            view = await self._names.view()
-            if await self._deviates(view):
-                if self.partner or anyio.current_time() >= self._not_before:  # else it was in vain a moment ago
-                    await self._put_right(view)
+            if anyio.current_time() >= self._next_access_check:
+                self._next_access_check = anyio.current_time() + ACCESS_CHECK_SECONDS
+                await repair_access(self._context, self._peers())
+                self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
+            snapshot = await self._sync_names.snapshot()
+            if await self._has_drifted(snapshot):
+                if self.standby or anyio.current_time() >= self._retry_at:  # else it was in vain a moment ago
+                    await self._repair_drift(snapshot)
             elif not self._superseded:
-                await self._look(view, anyio.current_time())
-            if anyio.current_time() >= self._slots_at and not self._superseded:
-                self._slots_at = anyio.current_time() + SLOT_INTERVAL
-                with suppress(Unanswered):  # the next view shows whether the server has failed
-                    await self._slots.reconcile(self._here.standing.line)
-            self._show(view)
-            await anyio.sleep(LOOK)
+                await self._update_standby(snapshot, anyio.current_time())
+            if anyio.current_time() >= self._next_slot_check and not self._superseded:
+                self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
+                with suppress(QueryFailed):  # the next view shows whether the server has failed
+                    await self._slots.reconcile(self._context.status.line)
+            self._report(snapshot)
+            await anyio.sleep(POLL_SECONDS)
 
     async def resume(self) -> None:
         """Go on from what an earlier agent left, whose last request to the store may still be under way."""
-        view = await self._names.view()
-        self.partner, self._earlier = self._book.record.partner, view.waiting
-        self._names.value = view.names
-        if not view.foreign and view.names != (f'"{self.partner}"' if self.partner else self._no_partner):
-            await self._part("another agent had begun to change the partner", ())
+        snapshot = await self._sync_names.snapshot()
+        self.standby, self._waiting_at_join = self._store.record.partner, snapshot.waiting
+        self._sync_names.value = snapshot.standby_names
+        if not snapshot.is_overridden and snapshot.standby_names != (
+            f'"{self.standby}"' if self.standby else self._no_standby_value
+        ):
+            await self._drop_standby("another agent had begun to change the partner", ())
 
-    async def _look(self, view: View, now: float) -> None:
-        self._written.append(Written(now, view.durable))
-        while len(self._written) > 2 and self._written[1].at <= now - NEAR:
-            self._written.popleft()
+    async def _update_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
+        self._wal_samples.append(WalSample(now, snapshot.flush_lsn))
+        while len(self._wal_samples) > 2 and self._wal_samples[1].at <= now - MAX_LAG_SECONDS:
+            self._wal_samples.popleft()
         peers = self._peers()
-        nodes, far = [peer.name for peer in peers], {peer.name for peer in peers if peer.far}
-        near = candidates(view.standbys, tuple(self._written), now, nodes, far)
-        destination = next((peer.name for peer in peers if peer.destination), "")
-        near.sort(key=lambda name: name != destination)
-        if self.partner:
-            self._tell_who_gave_up(view)
-            self._silence = silence(self._silence, bool(view.waiting), view.flushed(self.partner), now)
-            others = [name for name in near if name != self.partner]
-            if f"{LEAVES}{self.partner}" in view.asking:
-                await self._part("its copy must be made anew", others)
-            elif self.partner not in nodes:
-                await self._part("its node has left the group", others)
-            elif destination in others and now >= self._not_before:
-                await self._part(f"a planned move goes to {destination}", others)
-            elif self.partner in far and self.partner != destination and others and others[0] not in far:
-                await self._part(f"{others[0]} is back, at the site of the primary", others)
-            elif self._silence is not None and self._silence.lasts(now) and (others or self._alone):
-                await self._part("commits wait, and it confirms nothing", others)
-            elif now > self._floor_at + FLOOR:
-                await self._renew_floor()
-        elif near and now >= self._not_before:
-            await self._join(near[0])
+        nodes, remote = [peer.name for peer in peers], {peer.name for peer in peers if peer.is_remote}
+        eligible = sync_candidates(snapshot.standbys, tuple(self._wal_samples), now, nodes, remote)
+        destination = next((peer.name for peer in peers if peer.is_destination), "")
+        eligible.sort(key=lambda name: name != destination)
+        if self.standby:
+            self._report_unacknowledged(snapshot)
+            self._stall = track_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
+            candidates = [name for name in eligible if name != self.standby]
+            if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
+                await self._drop_standby("its copy must be made anew", candidates)
+            elif self.standby not in nodes:
+                await self._drop_standby("its node has left the group", candidates)
+            elif destination in candidates and now >= self._retry_at:
+                await self._drop_standby(f"a planned move goes to {destination}", candidates)
+            elif self.standby in remote and self.standby != destination and candidates and candidates[0] not in remote:
+                await self._drop_standby(f"{candidates[0]} is back, at the site of the primary", candidates)
+            elif self._stall is not None and self._stall.has_timed_out(now) and (candidates or self._allow_alone):
+                await self._drop_standby("commits wait, and it confirms nothing", candidates)
+            elif now > self._recorded_at + POSITION_UPDATE_SECONDS:
+                await self._record_position()
+        elif eligible and now >= self._retry_at:
+            await self._add_standby(eligible[0])
 
-    async def _renew_floor(self) -> None:
+    async def _record_position(self) -> None:
         position = 0
-        with anyio.move_on_after(TAKING):
-            position = await self._names.reached(self.partner)
+        with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
+            position = await self._sync_names.wait_for_flush(self.standby)
         if position:
-            await self._ask(Pair(self.partner, position))
+            await self._update_record(Pair(self.standby, position))
 
-    def _tell_who_gave_up(self, view: View) -> None:
-        self._looks.append(Look(view.waiting, view.flushed(self.partner)))
-        if count := len(gave_up(self._looks) - self._earlier):
-            cause = f"{count} that {self.partner} had not confirmed: a query was cancelled, or its session ended"
-            self._here.record("CommitUnconfirmed", cause)
-        self._earlier &= view.waiting
+    def _report_unacknowledged(self, snapshot: PrimarySnapshot) -> None:
+        self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.flushed(self.standby)))
+        if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
+            cause = f"{count} that {self.standby} had not confirmed: a query was cancelled, or its session ended"
+            self._context.record_event("CommitUnconfirmed", cause)
+        self._waiting_at_join &= snapshot.waiting
 
-    async def _join(self, node: str) -> None:
+    async def _add_standby(self, node: str) -> None:
         """From alone: no commit may be confirmed by one copy any more when the store hears of two."""
-        if not (await self._names.close(CLOSING) and await self._take(node)):
-            await self._without()
+        if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_to(node)):
+            await self._continue_without_standby()
 
-    async def _take(self, node: str) -> bool:
+    async def _switch_to(self, node: str) -> bool:
         """Commits wait already, for nobody or for an earlier partner that the store has forgotten."""
-        position = await self._names.give(node, TAKING)
+        position = await self._sync_names.require_standby(node, CATCH_UP_TIMEOUT_SECONDS)
         if position is None:
             return False
         # From here on only the store's answer ends the need for this partner: the request may come into force late.
-        if await self._ask(Pair(node, position)):
-            self.partner, self._silence = node, None
-            self._looks.clear()
-            self._earlier = (await self._names.view()).waiting
-            self._here.record("PartnerJoined", f"{node} has every confirmed commit, and may take over")
+        if await self._update_record(Pair(node, position)):
+            self.standby, self._stall = node, None
+            self._commit_samples.clear()
+            self._waiting_at_join = (await self._sync_names.snapshot()).waiting
+            self._context.record_event("PartnerJoined", f"{node} has every confirmed commit, and may take over")
         return True
 
-    async def _part(self, why: str, others: Sequence[str]) -> None:
+    async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
         """The store first: nothing is confirmed without a partner that may still be given the group."""
-        if not await self._ask(Pair("", await self._names.nudge())):
+        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
             return
-        left, self.partner, self._silence = self.partner, "", None
-        if left:
-            self._here.record("PartnerDropped", f"{left} may not take over any more: {why}")
-        if not (others and await self._take(others[0])):
-            await self._without()
+        dropped, self.standby, self._stall = self.standby, "", None
+        if dropped:
+            self._context.record_event("PartnerDropped", f"{dropped} may not take over any more: {cause}")
+        if not (candidates and await self._switch_to(candidates[0])):
+            await self._continue_without_standby()
 
-    async def _without(self) -> None:
+    async def _continue_without_standby(self) -> None:
         now = anyio.current_time()
-        self._pause = AGAIN if now > self._not_before + SELDOM else min(2 * self._pause, SELDOM)
-        self._not_before = now + self._pause
-        if self._alone:
-            await self._names.open()
+        self._backoff = (
+            MIN_BACKOFF_SECONDS
+            if now > self._retry_at + MAX_BACKOFF_SECONDS
+            else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
+        )
+        self._retry_at = now + self._backoff
+        if self._allow_alone:
+            await self._sync_names.disable()
         else:
-            await self._names.put(self._no_partner)
+            await self._sync_names.set_value(self._no_standby_value)
 
-    async def _ask(self, change: Pair) -> bool:
+    async def _update_record(self, change: Pair) -> bool:
         """False: this node does not lead any more, and changes nothing from now on."""
         try:
-            await answered(self._book, change)
+            await apply_with_retry(self._store, change)
         except Refused as e:
             self._superseded = str(e)
             return False
-        self._floor_at = anyio.current_time()
+        self._recorded_at = anyio.current_time()
         return True
 
-    async def _deviates(self, view: View) -> bool:
+    async def _has_drifted(self, snapshot: PrimarySnapshot) -> bool:
         """Did somebody else change what commits wait for? The server may merely not have read it yet."""
         for _ in range(3):
-            if view.safe and not view.foreign and view.names == self._names.value:
+            if (
+                snapshot.is_crash_safe
+                and not snapshot.is_overridden
+                and snapshot.standby_names == self._sync_names.value
+            ):
                 return False
-            self._here.server.tell()
-            await anyio.sleep(LOOK / 2)
-            view = await self._names.view()
+            self._context.server.reload()
+            await anyio.sleep(POLL_SECONDS / 2)
+            snapshot = await self._sync_names.snapshot()
         return True
 
-    async def _put_right(self, view: View) -> None:
+    async def _repair_drift(self, snapshot: PrimarySnapshot) -> None:
         """The store first: what was confirmed since is perhaps on this copy alone."""
-        if not await self._ask(Pair("", await self._names.nudge())):
+        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
             return
-        left, self.partner, self._silence = self.partner, "", None
-        cause = f"synchronous_standby_names was {view.names!r}" if view.safe else "fsync or full_page_writes was off"
-        self._here.record("PartnerDropped", f"{left or 'nobody'} may not take over any more: {cause}")
-        await come_last(self._here.server, self._here.settings)
-        await self._without()
+        dropped, self.standby, self._stall = self.standby, "", None
+        cause = (
+            f"synchronous_standby_names was {snapshot.standby_names!r}"
+            if snapshot.is_crash_safe
+            else "fsync or full_page_writes was off"
+        )
+        self._context.record_event("PartnerDropped", f"{dropped or 'nobody'} may not take over any more: {cause}")
+        await restore_precedence(self._context.server, self._context.settings)
+        await self._continue_without_standby()
 
-    def _show(self, view: View) -> None:
-        message, state = self._superseded or self._here.writes.trouble, State.PRIMARY
-        if not message and self._silence is not None and self._silence.lasts(anyio.current_time()):
-            message = f"commits wait for {self.partner}, which confirms nothing"
-        if self._typo:
-            message = f"{message}; {self._typo}" if message else self._typo
-        if not message and self._here.server.outdated():
+    def _report(self, snapshot: PrimarySnapshot) -> None:
+        message, state = self._superseded or self._context.write_probe.error, ReplicaState.PRIMARY
+        if not message and self._stall is not None and self._stall.has_timed_out(anyio.current_time()):
+            message = f"commits wait for {self.standby}, which confirms nothing"
+        if self._config_error:
+            message = f"{message}; {self._config_error}" if message else self._config_error
+        if not message and self._context.server.is_outdated():
             message = "PostgreSQL was updated: a switchover ends what runs of the old one"
-        if not message and view.keeps:
+        if not message and snapshot.is_archive_failing:
             message = "archive_command fails: the log grows until the disk is full; PostgreSQL's own log says why"
         if self._slots.warning:
             message = f"{message}; {self._slots.warning}" if message else self._slots.warning
-        if not self.partner and not self._alone:
-            message, state = "commits wait until another copy has joined", State.PROMOTING
-        self._here.become(state, message, partner=self.partner, position=view.durable)
+        if not self.standby and not self._allow_alone:
+            message, state = "commits wait until another copy has joined", ReplicaState.PROMOTING
+        self._context.set_state(state, message, partner=self.standby, position=snapshot.flush_lsn)

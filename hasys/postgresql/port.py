@@ -6,15 +6,15 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Protocol
 
-from hasys.model.copies import Change, Copies
+from hasys.model.copies import Change, ReplicaRecord
 
 
-class Book(Protocol):
+class ReplicaRecordStore(Protocol):
     """The store's record of the copies, as one run of the group sees it."""
 
     @property
-    def record(self) -> Copies:
-        """The newest that this node knows; may be old. Once :meth:`change` was answered, by a refusal too, it is at
+    def record(self) -> ReplicaRecord:
+        """The newest that this node knows; may be old. Once :meth:`apply` was answered, by a refusal too, it is at
         least as new as that answer."""
         ...
 
@@ -23,7 +23,7 @@ class Book(Protocol):
         """Of this run of the group."""
         ...
 
-    async def change(self, change: Change) -> Copies:
+    async def apply(self, change: Change) -> ReplicaRecord:
         """Ask for a change, on the generation of :attr:`record`. Raises ``Refused``: the store said no. Any other
         ``HasysError``: no answer, so it may yet happen; whoever asks again until there is an answer knows."""
         ...
@@ -36,13 +36,13 @@ class Peer:
     name: str
     host: str
     """Its address, where its copy listens at the same port as here; several have commas between them."""
-    far: bool = False
+    is_remote: bool = False
     """At another site, where the group goes by an operator's word alone: the partner only if there is no other."""
-    destination: bool = False
+    is_destination: bool = False
     """A planned move is about to go to this node, so its replica becomes the synchronous standby."""
 
 
-class State(StrEnum):
+class ReplicaState(StrEnum):
     """Of a node's copy."""
 
     STOPPED = "Stopped"
@@ -57,7 +57,7 @@ class State(StrEnum):
     """It recovers, or looks for the primary; its position and the rest tell how far it is."""
     FOLLOWING = "Following"
     """It streams, and may not take over."""
-    IN_STEP = "InStep"
+    IN_SYNC = "InStep"
     """It is the partner: has everything that was confirmed, and may take over."""
     PROMOTING = "Promoting"
     """On its way to be the primary: confirms nothing yet."""
@@ -68,11 +68,11 @@ class State(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
-    """How a copy is. ``told`` of :class:`hasys.postgresql.copy.Copy` is called when the first four differ; the figures
+class ReplicaStatus:
+    """How a copy is. ``told`` of :class:`hasys.postgresql.copy.PostgresReplica` is called when the first four differ; the figures
     are renewed each second, and are there to be read."""
 
-    state: State = State.STOPPED
+    state: ReplicaState = ReplicaState.STOPPED
     message: str = ""
     """One line for people: why it is so, or what is being waited for."""
     line: int = 0
@@ -94,5 +94,5 @@ class Standing:
     size: int = 0
     """Bytes that it will have."""
 
-    def with_(self, **changes: object) -> Standing:
+    def with_(self, **changes: object) -> ReplicaStatus:
         return replace(self, **changes)  # type: ignore[arg-type]

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hasys.model.copies import Copies
+from hasys.model.copies import ReplicaRecord
 from hasys.postgresql import disk, divergence, localfiles, room
-from hasys.postgresql.cluster import Cluster, ask_setting, read_setting
+from hasys.postgresql.cluster import PostgresCluster, read_setting, start_setting_query
 from hasys.postgresql.decisions import was_opened_without_hasys
-from hasys.postgresql.disk import FIRST_USER_OID, Control, Note, Remark
-from hasys.postgresql.divergence import Keep, Span
-from hasys.postgresql.safekeeping import Safekeeper
-from hasys.postgresql.source import Source
+from hasys.postgresql.disk import FIRST_USER_OID, ControlData, MarkerKind, ReplicaMarker
+from hasys.postgresql.divergence import Preserve, WalSpan
+from hasys.postgresql.safekeeping import QuarantineWriter
+from hasys.postgresql.source import Upstream
 
 _SERVER_FILES = re.compile(
     r"pg_[a-z_]+|PG_VERSION|base|global|log|postmaster\.(pid|opts)|(standby|recovery)\.signal|backup_manifest"
@@ -43,94 +43,105 @@ To read the rows, restore a base backup from before the failover on another serv
 class Verdict:
     """The result of comparing a replica with its primary."""
 
-    keep: Keep
+    keep: Preserve
     reason: str = ""
-    spans: Sequence[Span] = ()
+    spans: Sequence[WalSpan] = ()
     """The WAL that the primary lacks, if it is known."""
     commits: int | None = None
     """The number of user commits in ``spans``, if it is known."""
 
 
 def preserve(
-    keeper: Safekeeper, record: Copies, source: Source, primary: str, *, is_new: bool, rewrites: bool
+    writer: QuarantineWriter, record: ReplicaRecord, upstream: Upstream, primary: str, *, is_new: bool, rewrites: bool
 ) -> Verdict:
     """Quarantine what the node ``primary`` may lack. Raises ``Permanent`` if there is no space for it.
 
     ``is_new`` means that hasys has not managed this data under the present record. ``rewrites`` is false if the replica
     will simply start streaming; even then, PostgreSQL drops diverged WAL that it has received but not replayed.
     """
-    cluster = keeper.cluster
-    control, note = disk.control(cluster), disk.remark(cluster)
-    if note.note in (Note.COPYING, Note.REWINDING):  # this function ran before the note was written
-        return Verdict(Keep.NOTHING)
-    verdict = _judge_origin(cluster, control, note, source, primary, is_new=is_new)
+    cluster = writer.cluster
+    control, marker = disk.read_control(cluster), disk.read_marker(cluster)
+    if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):  # this function ran before the note was written
+        return Verdict(Preserve.NOTHING)
+    verdict = _judge_origin(cluster, control, marker, upstream, primary, is_new=is_new)
     if verdict is None:
         assert control is not None
-        verdict = _judge_wal(cluster, control, note, record, source, primary, is_new=is_new, rewrites=rewrites)
-    strays = _stray_files(cluster, source) if rewrites and verdict.keep is not Keep.EVERYTHING else []
+        verdict = _judge_wal(cluster, control, marker, record, upstream, primary, is_new=is_new, rewrites=rewrites)
+    strays = _stray_files(cluster, upstream) if rewrites and verdict.keep is not Preserve.EVERYTHING else []
     # A later step can fail and be retried for days. The note prevents another entry for the same data each time.
-    key = _key(cluster, verdict, strays)
-    if (verdict.keep is Keep.NOTHING and not strays) or note.preserved == key:
+    key = _state_key(cluster, verdict, strays)
+    if (verdict.keep is Preserve.NOTHING and not strays) or marker.preserved == key:
         return verdict
-    if verdict.keep is Keep.EVERYTHING:
-        keeper.keep_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
-    elif verdict.keep is Keep.WAL:
-        _keep_wal(keeper, verdict, source)
+    if verdict.keep is Preserve.EVERYTHING:
+        writer.save_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
+    elif verdict.keep is Preserve.WAL:
+        _preserve_wal(writer, verdict, upstream)
     if strays:
-        keeper.keep_files(f"its data directory had files that {primary} does not have", strays)
-    disk.write_remark(cluster, replace(note, preserved=key))
+        writer.save_files(f"its data directory had files that {primary} does not have", strays)
+    disk.write_marker(cluster, replace(marker, preserved=key))
     return verdict
 
 
-def needs_clone(cluster: Cluster, control: Control, note: Remark, source: Source) -> bool:
+def needs_clone(cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream) -> bool:
     """Return whether this replica and the source use one timeline number for different WAL."""
-    own = divergence.own_history(cluster, control, note, source)
-    wrote_same_timeline = note.note is Note.PRIMARY and note.line == source.line
+    local = divergence.local_history(cluster, control, marker, upstream)
+    wrote_same_timeline = marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline
     return wrote_same_timeline or (
-        own is not None and divergence.reuses_timeline(own, divergence.history(source.forks, source.line))
+        local is not None
+        and divergence.reuses_timeline(local, divergence.history_spans(upstream.forks, upstream.timeline))
     )
 
 
 def _judge_origin(
-    cluster: Cluster, control: Control | None, note: Remark, source: Source, primary: str, *, is_new: bool
+    cluster: PostgresCluster,
+    control: ControlData | None,
+    marker: ReplicaMarker,
+    upstream: Upstream,
+    primary: str,
+    *,
+    is_new: bool,
 ) -> Verdict | None:
     """Judge data whose timelines cannot be compared with those of the source. Return None for all other data."""
     if control is None or not (cluster.data / "pg_wal").is_dir():
-        keep = Keep.EVERYTHING if _has_files(cluster) else Keep.NOTHING
+        keep = Preserve.EVERYTHING if _has_files(cluster) else Preserve.NOTHING
         return Verdict(keep, "its control file or its WAL could not be read")
-    if control.system != source.system or (control.was_open and is_new):
-        is_pristine = control.in_order and int(disk.facts(cluster)["Latest checkpoint's NextOID"]) <= FIRST_USER_OID
-        return Verdict(Keep.NOTHING if is_pristine else Keep.EVERYTHING, f"it was not a replica of {primary}")
-    if was_opened_without_hasys(control, note):
-        return Verdict(Keep.EVERYTHING, "it was opened for writing without hasys")
-    if note.note is Note.PRIMARY and note.line == source.line:
-        return Verdict(Keep.EVERYTHING, f"its timeline diverged from that of {primary}")
+    if control.system_id != upstream.system_id or (control.was_primary and is_new):
+        is_pristine = (
+            control.is_clean_shutdown
+            and int(disk.read_control_fields(cluster)["Latest checkpoint's NextOID"]) <= FIRST_USER_OID
+        )
+        return Verdict(Preserve.NOTHING if is_pristine else Preserve.EVERYTHING, f"it was not a replica of {primary}")
+    if was_opened_without_hasys(control, marker):
+        return Verdict(Preserve.EVERYTHING, "it was opened for writing without hasys")
+    if marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline:
+        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
     return None
 
 
 def _judge_wal(
-    cluster: Cluster, control: Control, note: Remark, record: Copies, source: Source, primary: str,
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, record: ReplicaRecord, upstream: Upstream, primary: str,
     *, is_new: bool, rewrites: bool,
 ) -> Verdict:  # fmt: skip
-    own = divergence.own_history(cluster, control, note, source)
-    if own is None:
-        return Verdict(Keep.EVERYTHING, f"its timeline diverged from that of {primary}")
-    spans = divergence.diverged(own, divergence.history(source.forks, source.line))
-    if not spans or (control.in_order and control.checkpoint < spans[0].start):
-        return Verdict(Keep.NOTHING)
+    local = divergence.local_history(cluster, control, marker, upstream)
+    if local is None:
+        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
+    spans = divergence.diverged_spans(local, divergence.history_spans(upstream.forks, upstream.timeline))
+    if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
+        return Verdict(Preserve.NOTHING)
     synchronous = (
         not is_new
-        and divergence.was_synchronous_failover(spans, record, source)
-        and not source.has_asynchronous_commits
-        and read_setting(cluster.config.parent, ask_setting(cluster, "synchronous_commit")) not in ("off", "local")
+        and divergence.was_synchronous_failover(spans, record, upstream)
+        and not upstream.has_asynchronous_commits
+        and read_setting(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
+        not in ("off", "local")
     )
     if synchronous and not rewrites:  # an asynchronous standby; the former primary keeps these records
-        return Verdict(Keep.NOTHING)
-    commits = divergence.count_commits(cluster, control, spans, source.segment)
-    limits = room.needed(cluster)
+        return Verdict(Preserve.NOTHING)
+    commits = divergence.count_commits(cluster, control, spans, upstream.segment_size)
+    limits = room.required_limits(cluster)
     sessions = limits.get("max_connections", 0) + limits.get("max_worker_processes", 0)
-    keep = divergence.what_to_keep(commits, synchronous=synchronous, max_sessions=sessions)
-    if keep is Keep.WAL:
+    keep = divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=sessions)
+    if keep is Preserve.WAL:
         reason = f"the end of its WAL had not reached {primary} at the failover"
     elif commits is None:
         reason = f"its timeline diverged from that of {primary}"
@@ -139,15 +150,19 @@ def _judge_wal(
     return Verdict(keep, reason, spans, commits)
 
 
-def _keep_wal(keeper: Safekeeper, verdict: Verdict, source: Source) -> None:
-    cluster, first, head = keeper.cluster, verdict.spans[0], verdict.spans[-1].timeline
-    names = [found.name for span in verdict.spans for found in divergence.segments_of(cluster, span, source.segment)]
-    names += [file.name for timeline, file in disk.lines(cluster).items() if timeline == head]
-    text = _WAL_INSTRUCTIONS.format(timeline=first.timeline, start=disk.said(first.start), head=head)
-    keeper.keep_wal(verdict.reason, names, text)
+def _preserve_wal(writer: QuarantineWriter, verdict: Verdict, upstream: Upstream) -> None:
+    cluster, first, head = writer.cluster, verdict.spans[0], verdict.spans[-1].timeline
+    names = [
+        segment.name
+        for span in verdict.spans
+        for segment in divergence.segments_in_span(cluster, span, upstream.segment_size)
+    ]
+    names += [file.name for timeline, file in disk.history_files(cluster).items() if timeline == head]
+    text = _WAL_INSTRUCTIONS.format(timeline=first.timeline, start=disk.format_lsn(first.start), head=head)
+    writer.save_wal(verdict.reason, names, text)
 
 
-def _key(cluster: Cluster, verdict: Verdict, strays: Sequence[Path]) -> str:
+def _state_key(cluster: PostgresCluster, verdict: Verdict, strays: Sequence[Path]) -> str:
     """Identify the data that a verdict is about. Any start of a server changes the time of its data directory."""
     if verdict.spans:
         state = f"timeline {verdict.spans[-1].timeline}"
@@ -156,20 +171,20 @@ def _key(cluster: Cluster, verdict: Verdict, strays: Sequence[Path]) -> str:
     return " ".join([verdict.keep, state, *(file.name for file in strays)])
 
 
-def _has_files(cluster: Cluster) -> bool:
+def _has_files(cluster: PostgresCluster) -> bool:
     """Return whether the data directory has any file besides the settings of this node."""
-    settings = set(localfiles.paths(cluster))
+    settings = set(localfiles.config_files(cluster))
     walk = os.walk(cluster.data)
     return any(Path(directory, name) not in settings for directory, _, names in walk for name in names)
 
 
-def _stray_files(cluster: Cluster, source: Source) -> list[Path]:
+def _stray_files(cluster: PostgresCluster, upstream: Upstream) -> list[Path]:
     """Return what a user has left in the data directory of this node alone. A rewind or a clone would remove it."""
-    settings = {cluster.data / path.relative_to(cluster.data).parts[0] for path in localfiles.paths(cluster)}
+    settings = {cluster.data / path.relative_to(cluster.data).parts[0] for path in localfiles.config_files(cluster)}
     return [
         path
         for path in sorted(cluster.data.glob("*"))
-        if path.name not in source.files
+        if path.name not in upstream.files
         and not _SERVER_FILES.fullmatch(path.name)
         and path not in settings
         and not (path.is_dir() and not any(path.iterdir()))

@@ -8,37 +8,37 @@ from datetime import UTC, datetime
 from anyio import to_thread
 
 from hasys.postgresql import disk
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.sql import QueryFailed, Session
 
-_LAST_REPLAYED = """
+_LAST_REPLAYED_QUERY = """
 select floor(extract(epoch from greatest(pg_last_xact_replay_timestamp(), checkpoint_time)))::bigint
 from pg_control_checkpoint()
 """
 
 
-def is_usable(cluster: Cluster, system: str) -> bool:
+def is_usable(cluster: PostgresCluster, system_id: str) -> bool:
     """Tell whether the data directory holds a consistent replica of the cluster with this system identifier."""
-    control = disk.control(cluster)
-    half_made = disk.remark(cluster).note in (disk.Note.COPYING, disk.Note.REWINDING)
-    return control is not None and control.system == system and not half_made
+    control = disk.read_control(cluster)
+    is_inconsistent = disk.read_marker(cluster).note in (disk.MarkerKind.COPYING, disk.MarkerKind.REWINDING)
+    return control is not None and control.system_id == system_id and not is_inconsistent
 
 
-async def recovery_point(cluster: Cluster) -> int:
+async def recovery_point(cluster: PostgresCluster) -> int:
     """Return the time in seconds since 1970, by the primary's clock, or 0 if it cannot be determined.
 
     The result is a lower bound. A server that is down or still starting is judged by its last restartpoint.
     """
     session = Session(cluster)
     try:
-        return int(await session.one(_LAST_REPLAYED))
-    except Unanswered:
+        return int(await session.query_value(_LAST_REPLAYED_QUERY))
+    except QueryFailed:
         return await to_thread.run_sync(_last_restartpoint, cluster)
     finally:
         session.close()
 
 
-def _last_restartpoint(cluster: Cluster) -> int:
+def _last_restartpoint(cluster: PostgresCluster) -> int:
     # pg_controldata prints local time without a zone.
     environment = {"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"}
     argv = [cluster.program("pg_controldata"), "-D", str(cluster.data)]

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-MINIMUM = 1 << 30
+MIN_KEEP_BYTES = 1 << 30
 """Bytes that are retained for absent replicas even if that exceeds a tenth of the file system."""
 
 
@@ -32,17 +32,20 @@ def measure(data: Path) -> WalSpace:
     return WalSpace(usage.total, usage.free + used)
 
 
-def defaults(space: WalSpace) -> dict[str, str]:
+def default_settings(space: WalSpace) -> dict[str, str]:
     """Return the retention settings for that file system.
 
     pg_wal peaks at wal_keep_size plus the WAL between two checkpoints, which is about half of max_wal_size. With a
     quarter of the usable space for the former, any disk that has room for max_wal_size has room for the sum.
     """
-    keep = min(max(space.total // 10, MINIMUM), space.usable // 4)
-    return {"wal_keep_size": _megabytes(keep), "max_slot_wal_keep_size": _megabytes(space.usable * 3 // 4)}
+    keep = min(max(space.total // 10, MIN_KEEP_BYTES), space.usable // 4)
+    return {
+        "wal_keep_size": _format_megabytes(keep),
+        "max_slot_wal_keep_size": _format_megabytes(space.usable * 3 // 4),
+    }
 
 
-def _megabytes(size: int) -> str:
+def _format_megabytes(size: int) -> str:
     """Round down to four significant bits, so that small changes of the free space cause no reload."""
     count = min(size >> 20, (1 << 31) - 1)
     shift = max(0, count.bit_length() - 4)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import subprocess
 
-from hasys.postgresql.cluster import Cluster, ask_setting, read_setting
-from hasys.postgresql.disk import facts
+from hasys.postgresql.cluster import PostgresCluster, read_setting, start_setting_query
+from hasys.postgresql.disk import read_control_fields
 
-_KEPT = {
+_CONTROL_FIELDS = {
     "max_connections": "max_connections setting",
     "max_worker_processes": "max_worker_processes setting",
     "max_wal_senders": "max_wal_senders setting",
@@ -17,15 +17,15 @@ _KEPT = {
 """Settings, and their names in the control data."""
 
 
-def needed(cluster: Cluster) -> dict[str, int]:
+def required_limits(cluster: PostgresCluster) -> dict[str, int]:
     """What the primary had, as far as this copy has heard; nothing if that cannot be read."""
-    found = facts(cluster)
-    return {name: int(found[key]) for name, key in _KEPT.items() if found.get(key, "").isdigit()}
+    fields = read_control_fields(cluster)
+    return {name: int(fields[key]) for name, key in _CONTROL_FIELDS.items() if fields.get(key, "").isdigit()}
 
 
-def wanting(cluster: Cluster) -> dict[str, str]:
+def insufficient_limits(cluster: PostgresCluster) -> dict[str, str]:
     """The settings that are too small on this node, and what they must be. Raises ``Permanent``."""
-    least = needed(cluster)
-    asked: dict[str, subprocess.Popen[str]] = {name: ask_setting(cluster, name) for name in least}
-    own = {name: int(read_setting(cluster.config.parent, asking)) for name, asking in asked.items()}
-    return {name: str(value) for name, value in least.items() if own[name] < value}
+    required = required_limits(cluster)
+    queries: dict[str, subprocess.Popen[str]] = {name: start_setting_query(cluster, name) for name in required}
+    configured = {name: int(read_setting(cluster.config.parent, query)) for name, query in queries.items()}
+    return {name: str(value) for name, value in required.items() if configured[name] < value}

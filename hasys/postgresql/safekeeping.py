@@ -1,6 +1,6 @@
 """Write the data of a stopped replica to the quarantine of this node.
 
-Entries lie in ``<data directory>.quarantine``. Every method blocks, and raises ``Permanent`` if the data does not fit.
+Entries lie in ``<data directory>.quarantine``. Every method blocks, and raises ``PermanentError`` if the data does not fit.
 """
 
 from __future__ import annotations
@@ -11,57 +11,57 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.postgresql import places, standalone
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.ownfiles import write
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.ownfiles import write_file
 from hasys.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
-from hasys.resources.port import Permanent
+from hasys.resources.port import PermanentError
 
 
 @dataclass(frozen=True, slots=True)
-class Safekeeper:
+class QuarantineWriter:
     """The quarantine, as one replica uses it."""
 
     quarantine: Quarantine
-    cluster: Cluster
+    cluster: PostgresCluster
     group: str
     resource: str
 
-    def keep_cluster(self, reason: str, timeline: int | None = None) -> None:
+    def save_cluster(self, reason: str, timeline: int | None = None) -> None:
         """Keep a copy of the whole cluster that can be started."""
-        with self._entry(self.cluster.data, reason, standalone.required_space(self.cluster)) as location:
+        with self._new_entry(self.cluster.data, reason, standalone.required_space(self.cluster)) as location:
             standalone.create(self.cluster, location, timeline)
 
-    def keep_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
+    def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
         """Keep copies of these files of ``pg_wal``, with ``instructions`` as their README."""
         wal = self.cluster.data / "pg_wal"
-        with self._entry(wal, reason, sum(disk_usage(wal / name) for name in names)) as location:
-            places.give(location / "wal", self.cluster.user)
+        with self._new_entry(wal, reason, sum(disk_usage(wal / name) for name in names)) as location:
+            places.ensure_private_dir(location / "wal", self.cluster.user)
             for name in names:
                 copy_tree(wal / name, location / "wal" / name)
-            write(location / "README", instructions, self.cluster.user, 0o644)
+            write_file(location / "README", instructions, self.cluster.user, 0o644)
 
-    def keep_files(self, reason: str, files: Sequence[Path]) -> None:
+    def save_files(self, reason: str, files: Sequence[Path]) -> None:
         """Keep copies of files and directories that lie at the top level of the data directory."""
-        with self._entry(self.cluster.data, reason, sum(map(disk_usage, files))) as location:
-            places.give(location / "files", self.cluster.user)
+        with self._new_entry(self.cluster.data, reason, sum(map(disk_usage, files))) as location:
+            places.ensure_private_dir(location / "files", self.cluster.user)
             for file in files:
                 copy_tree(file, location / "files" / file.name)
 
     @contextmanager
-    def _entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:
+    def _new_entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:
         """Yield the empty directory of a new entry, which is complete when the block ends without an error."""
         origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason)
         parent = self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
         if parent.is_symlink() and parent.lstat().st_uid != 0:
-            raise Permanent(f"{parent} is a symbolic link that root did not create; remove it")
+            raise PermanentError(f"{parent} is a symbolic link that root did not create; remove it")
         # The replica is changed only after its entry is complete, so an interrupted copy holds nothing of its own.
-        for earlier in self.quarantine.entries():
-            if not earlier.complete and earlier.location.parent == parent:
-                self.quarantine.delete(earlier)
+        for existing in self.quarantine.entries():
+            if not existing.complete and existing.location.parent == parent:
+                self.quarantine.delete(existing)
         try:
             entry = self.quarantine.begin(origin, parent, size)
         except NoSpace as error:
-            raise Permanent(str(error)) from None
+            raise PermanentError(str(error)) from None
         try:
             yield entry.location
         except OSError:

@@ -16,342 +16,354 @@ from types import MappingProxyType
 
 import anyio
 
-from hasys.disks.users import hangs
-from hasys.model.reasons import reason
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.disk import facts
-from hasys.postgresql.room import wanting
-from hasys.postgresql.serverlog import CollectedLog
-from hasys.postgresql.settings import SPARE
-from hasys.postgresql.shutdown import Shutdown
-from hasys.postgresql.sql import SESSION_SETTINGS, Session, Unanswered
-from hasys.procfs import started_at, text
+from hasys.disks.users import is_hung
+from hasys.model.reasons import best_error_line
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.disk import read_control_fields
+from hasys.postgresql.room import insufficient_limits
+from hasys.postgresql.serverlog import CollectorLog
+from hasys.postgresql.settings import FALLBACK_DATABASE
+from hasys.postgresql.shutdown import ShutdownTracker
+from hasys.postgresql.sql import SESSION_SETTINGS, QueryFailed, Session
+from hasys.procfs import read_value, started_at
 from hasys.resources import output, process, scripts
-from hasys.resources.cgroup import HANGS
-from hasys.resources.port import Temporary
-from hasys.resources.process import Command, Process
-from hasys.resources.service import Ending, Home, StartFailed
+from hasys.resources.cgroup import HUNG_AFTER_SECONDS
+from hasys.resources.port import TemporaryError
+from hasys.resources.process import CommandSpec, Process
+from hasys.resources.service import ServiceExit, ServicePaths, StartFailed
 
-LOOK = 0.01
+POLL_SECONDS = 0.01
 """Seconds between two looks whether it is ready."""
-STALL = 120.0
+RECOVERY_STALL_SECONDS = 120.0
 """Seconds without any movement of a recovery before it counts as broken."""
-LONG = 7 * 24 * 3600.0
+TOOL_TIMEOUT_SECONDS = 7 * 24 * 3600.0
 """Seconds that a tool may take which recovers or copies: as long as there is work."""
-MOVES = 1.0
+SHUTDOWN_POLL_SECONDS = 1.0
 """Seconds in which a sender moves if its standby does."""
-LOG_TIMEOUT = 0.4
+LOG_TIMEOUT_SECONDS = 0.4
 """Seconds to wait for the logging collector, and then for its file."""
-FOREIGN_STOP = 600.0
+FOREIGN_STOP_SECONDS = 600.0
 """Seconds that a server gets to end which somebody else started."""
-_WORST, _MORE = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
+_FATAL_LABELS, _DETAIL_LABELS = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
 """Words of its log, in English and in Korean: its language is the user's choice."""
-_PREFIX = re.compile(rf"^.*?(?={'|'.join((*_WORST, *_MORE))})")
-_MAY_ASK = """
+_LOG_LINE_PREFIX = re.compile(rf"^.*?(?={'|'.join((*_FATAL_LABELS, *_DETAIL_LABELS))})")
+_IS_SUPERUSER_QUERY = """
 select count(*) > 0 from pg_stat_activity join pg_roles on pg_roles.oid = usesysid
 where pid = pg_backend_pid() and rolsuper
 """
-_APPEND = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
+_APPEND_TO_LOG_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
 
 
-class Server:
+class PostgresServer:
     """One server, which may run or not. Not concurrent with itself."""
 
-    def __init__(self, cluster: Cluster, home: Home, settings: Path, foreign: Callable[[str], None]) -> None:
-        """``settings``: the file that it reads first. ``foreign``: somebody else had started it."""
+    def __init__(
+        self, cluster: PostgresCluster, paths: ServicePaths, config_file: Path, on_foreign_start: Callable[[str], None]
+    ) -> None:
+        """``config_file``: the file that it reads first. ``on_foreign_start``: somebody else had started it."""
         self.cluster = cluster
-        self._settings = settings
-        self.home = home
+        self._config_file = config_file
+        self.paths = paths
         self.session = Session(cluster)
-        self.client = Session(cluster, waits=True)
+        self.sync_session = Session(cluster, synchronous=True)
         """As clients are. Both are connected from the start on: others may have taken all connections later."""
-        self.said = ""
+        self.tool_output = ""
         """What the last tool printed."""
-        self.begun = False
+        self.is_starting = False
         """It was started, and nobody knows yet whether it came up."""
-        self.cramped = False
+        self.check_limits = False
         """It may need more room than its settings give: that costs a moment to find out, so only after a trouble."""
-        self._foreign = foreign
+        self._on_foreign_start = on_foreign_start
         self._process: Process | None = None
-        self._printed = 0
-        self._collected = CollectedLog(cluster)
-        self._recovery = (0, ""), 0.0, 0.0
+        self._log_offset = 0
+        self._collector_log = CollectorLog(cluster)
+        self._last_progress = (0, ""), 0.0, 0.0
         """What was seen of it last, when that was, and when it had moved last."""
 
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         """Does it run, whoever of our agents started it?"""
         if self._process is None:
-            known = self.home.remembered()
-            pid, started = known.get("pid"), known.get("started")
+            record = self.paths.load_record()
+            pid, started = record.get("pid"), record.get("started")
             if isinstance(pid, int) and isinstance(started, int):
-                self._process = process.adopt(pid, started, self.home.cgroup)
-        found = self._process
-        if found is None or found.over or started_at(found.pid) != found.started:
+                self._process = process.adopt(pid, started, self.paths.cgroup)
+        postmaster = self._process
+        if postmaster is None or postmaster.exited or started_at(postmaster.pid) != postmaster.start_ticks:
             return False
-        return not hangs(found.pid)
+        return not is_hung(postmaster.pid)
 
-    def outdated(self) -> bool:
+    def is_outdated(self) -> bool:
         """Was its program replaced since its start, by an update?"""
         try:
             return self._process is not None and os.readlink(f"/proc/{self._process.pid}/exe").endswith(" (deleted)")
         except OSError:
             return False
 
-    async def ended(self) -> Ending:
+    async def wait_for_exit(self) -> ServiceExit:
         """Returns when it has ended by itself."""
         assert self._process is not None, "nothing was started"
         code = await self._process.wait()
-        said = await self._cause_of_exit() if code else ""
-        return Ending(process.ended(code) + (f": {said}" if said else ""), code)
+        cause = await self._cause_of_exit() if code else ""
+        return ServiceExit(process.describe_exit(code) + (f": {cause}" if cause else ""), code)
 
     async def _cause_of_exit(self) -> str:
-        with anyio.move_on_after(LOG_TIMEOUT):  # the collector outlives the server to write its last lines
-            while any(": logger" in _title(pid) for pid in self.home.cgroup.pids()):  # noqa: ASYNC110
-                await anyio.sleep(LOOK)
+        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # the collector outlives the server to write its last lines
+            while any(": logger" in _process_title(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
+                await anyio.sleep(POLL_SECONDS)
         return await self.last_error()
 
     async def last_error(self) -> str:
         """Return the last serious message since the start, from the logging collector's file if there is one."""
         collected = ""
-        with anyio.move_on_after(LOG_TIMEOUT):
-            collected = await self.cluster.threads.run(self._collected.tail)
-        return why(collected or self.words())
+        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):
+            collected = await self.cluster.threads.run(self._collector_log.tail)
+        return extract_error(collected or self.log_tail())
 
-    def tell(self) -> None:
+    def reload(self) -> None:
         """Have it read its settings again."""
         if self._process is not None:
             self._process.signal(signal.SIGHUP)
 
     async def start(self, settings: Mapping[str, str] = MappingProxyType({})) -> None:
-        """Start it, with ``settings`` that beat those of every file. Raises ``Permanent`` or ``Temporary``; whether it
-        comes up, :meth:`ready` knows."""
-        await self.clear()
-        await self.cluster.threads.run(_make_socket_folder, self.cluster)
-        self._printed = output.size(self._log())
-        await self.cluster.threads.run(self._collected.mark)
-        words = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
-        words += ["-c", f"config_file={self._settings}"]
-        room = await self.cluster.threads.run(wanting, self.cluster) if self.cramped else {}
-        words += [word for name, value in {**room, **settings}.items() for word in ("-c", f"{name}={value}")]
+        """Start it, with ``settings`` that beat those of every file. Raises ``Permanent`` or ``TemporaryError``; whether it
+        comes up, :meth:`wait_until_ready` knows."""
+        await self.ensure_stopped()
+        await self.cluster.threads.run(_create_socket_dir, self.cluster)
+        self._log_offset = output.file_size(self._log_file())
+        await self.cluster.threads.run(self._collector_log.mark_start)
+        argv = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
+        argv += ["-c", f"config_file={self._config_file}"]
+        limits = await self.cluster.threads.run(insufficient_limits, self.cluster) if self.check_limits else {}
+        argv += [arg for name, value in {**limits, **settings}.items() for arg in ("-c", f"{name}={value}")]
         if self.cluster.log is not None:
-            words = ["/bin/sh", "-c", _APPEND, "hasys-log", str(self.cluster.log), *words]
-        self._process = await process.start(self._command(words), self.home.cgroup, self._pipe())
-        self.home.remember(pid=self._process.pid, started=self._process.started)
-        self._recovery = (0, ""), anyio.current_time(), anyio.current_time()
-        self.begun = True
+            argv = ["/bin/sh", "-c", _APPEND_TO_LOG_SCRIPT, "hasys-log", str(self.cluster.log), *argv]
+        self._process = await process.start(self._build_command(argv), self.paths.cgroup, self._output_pipe())
+        self.paths.save_record(pid=self._process.pid, started=self._process.start_ticks)
+        self._last_progress = (0, ""), anyio.current_time(), anyio.current_time()
+        self.is_starting = True
 
-    async def ready(self, moves: Callable[[str], None] = lambda where: None, within: float = math.inf) -> bool:
-        """Wait until it can be asked, for as long as its recovery moves; False: not yet, after ``within`` seconds.
-        Raises ``StartFailed`` with its own words. ``moves``: hears where the recovery is."""
+    async def wait_until_ready(
+        self, on_progress: Callable[[str], None] = lambda where: None, timeout: float = math.inf
+    ) -> bool:
+        """Wait until it can be asked, for as long as its recovery moves; False: not yet, after ``timeout`` seconds.
+        Raises ``StartFailed`` with its own words. ``on_progress``: hears where the recovery is."""
         assert self._process is not None, "nothing was started"
-        until = anyio.current_time() + within
-        while (await self._says())[7:8] != ["ready"]:
-            with anyio.move_on_after(LOOK) as running:
+        deadline = anyio.current_time() + timeout
+        while (await self._read_pid_file())[7:8] != ["ready"]:
+            with anyio.move_on_after(POLL_SECONDS) as scope:
                 await self._process.wait()
-            if not running.cancelled_caught:
-                ending = await self.ended()
-                self.cramped = True
-                raise StartFailed(f"it did not start: {ending.cause}", ending.code)
-            if anyio.current_time() >= until:
+            if not scope.cancelled_caught:
+                result = await self.wait_for_exit()
+                self.check_limits = True
+                raise StartFailed(f"it did not start: {result.cause}", result.code)
+            if anyio.current_time() >= deadline:
                 return False
-            await self._moves(moves)
-        if self.begun:  # before others take all connections
-            self.begun = False
-            for session in (self.session, self.client):
-                with suppress(Unanswered):
-                    await session.ask("select")
+            await self._check_progress(on_progress)
+        if self.is_starting:  # before others take all connections
+            self.is_starting = False
+            for session in (self.session, self.sync_session):
+                with suppress(QueryFailed):
+                    await session.query("select")
         return True
 
-    async def introduce(self) -> None:
+    async def verify_sessions(self) -> None:
         """Somebody may have dropped our role, and hasys made it anew: connections from before have no rights, without a
-        word. Raises ``Unanswered``, with a code when no new connection has them either."""
-        for session in (self.session, self.client):
-            if not await session.one(_MAY_ASK):
+        word. Raises ``QueryFailed``, with a code when no new connection has them either."""
+        for session in (self.session, self.sync_session):
+            if not await session.query_value(_IS_SUPERUSER_QUERY):
                 session.close()
-                await session.ask("select")
+                await session.query("select")
 
     @property
     def role(self) -> str:
         """Whom our sessions speak as."""
         return self.session.role
 
-    def speak_as(self, role: str) -> None:
+    def switch_role(self, role: str) -> None:
         """From the next question on."""
-        for session in (self.session, self.client):
+        for session in (self.session, self.sync_session):
             session.close()
             session.role = role
 
-    async def _moves(self, moves: Callable[[str], None]) -> None:
-        """Twice a second: does its recovery move? Raises ``StartFailed`` after :data:`STALL` seconds without."""
-        now, (before, looked, moved) = anyio.current_time(), self._recovery
-        if now < looked + 0.5:
+    async def _check_progress(self, on_progress: Callable[[str], None]) -> None:
+        """Twice a second: does its recovery move? Raises ``StartFailed`` after :data:`RECOVERY_STALL_SECONDS` seconds without."""
+        now, (previous, checked_at, advanced_at) = anyio.current_time(), self._last_progress
+        if now < checked_at + 0.5:
             return
-        figures = await self.cluster.threads.run(_recovery, tuple(self.home.cgroup.pids()))
-        if figures != before:
-            moves(figures[1])
-            moved = now
-        self._recovery = figures, now, moved
-        if now > moved + STALL:
-            raise StartFailed(f"its recovery has not moved for {STALL:g} s: {self.words().strip()[-200:]}")
+        progress = await self.cluster.threads.run(_recovery_progress, tuple(self.paths.cgroup.pids()))
+        if progress != previous:
+            on_progress(progress[1])
+            advanced_at = now
+        self._last_progress = progress, now, advanced_at
+        if now > advanced_at + RECOVERY_STALL_SECONDS:
+            raise StartFailed(
+                f"its recovery has not moved for {RECOVERY_STALL_SECONDS:g} s: {self.log_tail().strip()[-200:]}"
+            )
 
-    def words(self) -> str:
+    def log_tail(self) -> str:
         """What it printed since its start, the end of it."""
-        return output.tail(self._log(), self._printed)
+        return output.tail(self._log_file(), self._log_offset)
 
-    async def stop(self, within: float) -> None:
-        """In order: sessions are ended, what is written goes to the standbys. After ``within`` seconds it is killed."""
-        if self.runs():
+    async def stop(self, timeout: float) -> None:
+        """In order: sessions are ended, what is written goes to the standbys. After ``timeout`` seconds it is killed."""
+        if self.is_running():
             assert self._process is not None
             self._process.signal(signal.SIGINT)
-            with anyio.move_on_after(within):
+            with anyio.move_on_after(timeout):
                 async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(self._hasten_stop, tasks.cancel_scope)
+                    tasks.start_soon(self._expedite_shutdown, tasks.cancel_scope)
                     await self._process.wait()
                     tasks.cancel_scope.cancel()
         await self.kill()
 
-    async def _hasten_stop(self, wait: anyio.CancelScope) -> None:
+    async def _expedite_shutdown(self, wait: anyio.CancelScope) -> None:
         """End what delays a shutdown without protecting a commit, and cancel ``wait`` if only the archiver remains."""
-        shutdown = Shutdown()
+        shutdown = ShutdownTracker()
         while True:
-            await anyio.sleep(MOVES)
+            await anyio.sleep(SHUTDOWN_POLL_SECONDS)
             state = ""
             with suppress(OSError, SubprocessError):
-                state = (await self.cluster.threads.run(facts, self.cluster)).get("Database cluster state", "")
-            titles = {pid: _title(pid) for pid in self.home.cgroup.pids()}
+                state = (await self.cluster.threads.run(read_control_fields, self.cluster)).get(
+                    "Database cluster state", ""
+                )
+            titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
             for pid in shutdown.observe(state, titles, anyio.current_time()):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGTERM)
             if shutdown.is_overdue(anyio.current_time()):
                 wait.cancel()
 
-    async def kill(self, *, but_hanging: bool = False) -> None:
-        """Return when nothing of it is left. Raises ``Temporary`` naming what is. ``but_hanging``: what was killed and
-        hangs in the kernel may be left. It runs no more, but may still end what it writes: :meth:`clear` waits for it.
+    async def kill(self, *, allow_hung: bool = False) -> None:
+        """Return when nothing of it is left. Raises ``TemporaryError`` naming what is. ``allow_hung``: what was killed and
+        hangs in the kernel may be left. It runs no more, but may still end what it writes: :meth:`ensure_stopped` waits for it.
         """
-        self.forget()
-        if self.runs():
+        self.disconnect()
+        if self.is_running():
             assert self._process is not None
             self._process.signal(signal.SIGKILL)
-        pids = self.home.cgroup.pids()
-        await self.home.cgroup.empty(hanging=HANGS if but_hanging else math.inf)
-        if self.home.cgroup.populated():
+        pids = self.paths.cgroup.pids()
+        await self.paths.cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS if allow_hung else math.inf)
+        if self.paths.cgroup.is_populated():
             return
         if self._process is not None:
             await self._process.wait()
             self._process = None
-        await process.reaped(pids)
-        self.home.forget()
+        await process.wait_until_reaped(pids)
+        self.paths.delete_record()
 
-    def forget(self) -> None:
+    def disconnect(self) -> None:
         """Leave it to itself, without connections."""
-        self.begun = False
+        self.is_starting = False
         self.session.close()
-        self.client.close()
+        self.sync_session.close()
 
-    async def clear(self) -> None:
+    async def ensure_stopped(self) -> None:
         """Nothing runs on these data, and no lock speaks of something that did: what must be so before files are
-        touched. Raises ``Temporary``."""
+        touched. Raises ``TemporaryError``."""
         await self.kill()
-        until, asked = anyio.current_time() + FOREIGN_STOP, set[int]()
-        while found := await self.cluster.threads.run(servers_in, self.cluster.data):
-            if not asked:
-                self._foreign(f"process {found[0]} ran it without hasys, and was asked to end")
-            for pid in set(found) - asked:
+        deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
+        while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
+            if not signalled:
+                self._on_foreign_start(f"process {pids[0]} ran it without hasys, and was asked to end")
+            for pid in set(pids) - signalled:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGINT)
-            asked.update(found)
-            if anyio.current_time() > until:
-                raise Temporary(f"process {found[0]} uses {self.cluster.data} and does not end")
+            signalled.update(pids)
+            if anyio.current_time() > deadline:
+                raise TemporaryError(f"process {pids[0]} uses {self.cluster.data} and does not end")
             await anyio.sleep(0.1)
-        await self.cluster.threads.run(self._unlock)
+        await self.cluster.threads.run(self._remove_lock_files)
 
-    def _unlock(self) -> None:
+    def _remove_lock_files(self) -> None:
         (self.cluster.data / "postmaster.pid").unlink(missing_ok=True)
-        for folder in self.cluster.sockets:
-            socket = folder / f".s.PGSQL.{self.cluster.port}"
+        for directory in self.cluster.sockets:
+            socket = directory / f".s.PGSQL.{self.cluster.port}"
             lock = socket.with_name(f"{socket.name}.lock")
-            owner = text(lock).splitlines()[1:2]
-            if not owner or not servers_in(Path(owner[0])):  # else another cluster has the port now
+            owner = read_value(lock).splitlines()[1:2]
+            if not owner or not find_postmasters(Path(owner[0])):  # else another cluster has the port now
                 socket.unlink(missing_ok=True)
                 lock.unlink(missing_ok=True)
 
-    async def use(
-        self, tool: str, *words: str, within: float, environment: Mapping[str, str] | None = None, statements: str = ""
+    async def run_tool(
+        self, tool: str, *args: str, timeout: float, environment: Mapping[str, str] | None = None, statements: str = ""
     ) -> str:
         """Run one of PostgreSQL's tools on the data of a server that is down. Returns why it failed; "" it did not.
         Cancelled: it is killed."""
-        printed = self.home.printed()
-        self.home.outputs.drain(printed)
-        before = output.size(printed)
-        command = self._command([self.cluster.program(tool), *words], environment)
+        output_file = self.paths.output_file()
+        self.paths.outputs.drain(output_file)
+        offset = output.file_size(output_file)
+        command = self._build_command([self.cluster.program(tool), *args], environment)
         if statements:
-            typed = ("/bin/sh", "-c", 'printf "%s\\n" "$STATEMENTS" | exec "$@"', "hasys-type")
+            pipe_prefix = ("/bin/sh", "-c", 'printf "%s\\n" "$STATEMENTS" | exec "$@"', "hasys-type")
             environment = {**command.environment, "STATEMENTS": statements}
-            command = replace(command, argv=(*typed, *command.argv), environment=environment)
-        ended = await scripts.run(command, self.home.cgroup, self._pipe(), within)
-        self.home.outputs.drain(printed)
-        self.said = output.tail(printed, before)
-        if ended.code == 0:
+            command = replace(command, argv=(*pipe_prefix, *command.argv), environment=environment)
+        result = await scripts.run(command, self.paths.cgroup, self._output_pipe(), timeout)
+        self.paths.outputs.drain(output_file)
+        self.tool_output = output.tail(output_file, offset)
+        if result.code == 0:
             return ""
-        said = [line.strip() for line in self.said.splitlines() if line.strip()]
-        return f"{tool}: {said[-1] if said else ended.cause}"
+        lines = [line.strip() for line in self.tool_output.splitlines() if line.strip()]
+        return f"{tool}: {lines[-1] if lines else result.cause}"
 
-    async def alone(self, *statements: str) -> str:
+    async def run_single_user(self, *statements: str) -> str:
         """Run statements without a server, which must be down. Returns why it failed; "" it did not. A statement that
         is refused is no failure."""
         settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
         settings.append("wal_keep_size=100TB")  # the default of hasys is not read here, and replicas need the WAL
         settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
-        options = [word for setting in settings for word in ("-c", setting)]
-        words = ["--single", "-D", str(self.cluster.data), *options, SPARE]
-        return await self.use("postgres", *words, within=LONG, statements="\n".join(statements))
+        options = [arg for setting in settings for arg in ("-c", setting)]
+        args = ["--single", "-D", str(self.cluster.data), *options, FALLBACK_DATABASE]
+        return await self.run_tool("postgres", *args, timeout=TOOL_TIMEOUT_SECONDS, statements="\n".join(statements))
 
-    def _command(self, words: list[str], environment: Mapping[str, str] | None = None) -> Command:
-        return Command(tuple(words), self.cluster.user, "/", {"LC_MESSAGES": "C", **(environment or {})})
+    def _build_command(self, argv: list[str], environment: Mapping[str, str] | None = None) -> CommandSpec:
+        return CommandSpec(tuple(argv), self.cluster.user, "/", {"LC_MESSAGES": "C", **(environment or {})})
 
-    def _log(self) -> Path:
+    def _log_file(self) -> Path:
         if self.cluster.log is not None:
             return self.cluster.log
-        file = self.home.printed()
-        self.home.outputs.drain(file)
+        file = self.paths.output_file()
+        self.paths.outputs.drain(file)
         return file
 
-    def _pipe(self) -> Path:
-        return output.pipe_of(self.home.printed())
+    def _output_pipe(self) -> Path:
+        return output.pipe_path(self.paths.output_file())
 
-    async def elsewhere(self) -> bool:
+    async def has_stale_endpoint(self) -> bool:
         """Does it run, and listen at another port or socket than its settings say now?"""
-        said = (await self._says())[3:5]
-        return len(said) == 2 and self.runs() and said != [str(self.cluster.port), str(self.cluster.socket)]
+        endpoint = (await self._read_pid_file())[3:5]
+        return (
+            len(endpoint) == 2
+            and self.is_running()
+            and endpoint != [str(self.cluster.port), str(self.cluster.socket_dir)]
+        )
 
-    async def _says(self) -> list[str]:
+    async def _read_pid_file(self) -> list[str]:
         """The lines of its own pid file: the fourth is its port, the fifth its socket, the eighth how it is."""
-        found = await self.cluster.threads.run(text, self.cluster.data / "postmaster.pid")
-        lines = [line.strip() for line in found.splitlines()]
+        content = await self.cluster.threads.run(read_value, self.cluster.data / "postmaster.pid")
+        lines = [line.strip() for line in content.splitlines()]
         return lines if self._process is not None and lines[:1] == [str(self._process.pid)] else []
 
 
-def _make_socket_folder(cluster: Cluster) -> None:
+def _create_socket_dir(cluster: PostgresCluster) -> None:
     """As ``pg_ctlcluster`` does: /run is empty after a boot. Anybody of the group may put a socket there."""
-    if not cluster.socket.exists():
-        who = pwd.getpwnam(cluster.user)
-        cluster.socket.mkdir(parents=True)
-        os.chown(cluster.socket, who.pw_uid, who.pw_gid)
-        cluster.socket.chmod(0o2775)
+    if not cluster.socket_dir.exists():
+        account = pwd.getpwnam(cluster.user)
+        cluster.socket_dir.mkdir(parents=True)
+        os.chown(cluster.socket_dir, account.pw_uid, account.pw_gid)
+        cluster.socket_dir.chmod(0o2775)
 
 
-def why(printed: str) -> str:
+def extract_error(log_text: str) -> str:
     """The last trouble in what a server printed, with its detail."""
-    lines = [_PREFIX.sub("", line).strip() for line in printed.splitlines()]
-    worst = [number for number, line in enumerate(lines) if line.startswith(_WORST)]
-    if not worst:
-        return reason(printed)
-    details = [line for line in lines[worst[-1] + 1 :] if line.startswith(_MORE)]
-    return " ".join([lines[worst[-1]], *details[:2]])
+    lines = [_LOG_LINE_PREFIX.sub("", line).strip() for line in log_text.splitlines()]
+    fatal = [number for number, line in enumerate(lines) if line.startswith(_FATAL_LABELS)]
+    if not fatal:
+        return best_error_line(log_text)
+    details = [line for line in lines[fatal[-1] + 1 :] if line.startswith(_DETAIL_LABELS)]
+    return " ".join([lines[fatal[-1]], *details[:2]])
 
 
-def _title(pid: int) -> str:
+def _process_title(pid: int) -> str:
     """What it says that it does; "" it is gone."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
@@ -359,22 +371,22 @@ def _title(pid: int) -> str:
         return ""
 
 
-def _recovery(pids: tuple[int, ...]) -> tuple[int, str]:
+def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:
     """How much the recovering process has done, and what it says that it does. Before it reads the log it syncs every
     file of the data, which may take minutes and reads nothing; when it waits for more of the log, it does nothing."""
     for pid in pids:
         try:
-            if "startup" in (title := _title(pid)):
-                figures = Path(f"/proc/{pid}/io").read_text().split()
-                done, says = int(figures[1]) + int(figures[3]), title.rpartition("startup")[2].strip()
-                times = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
-                return done + (0 if says.startswith("waiting") else sum(map(int, times))), says
+            if "startup" in (title := _process_title(pid)):
+                io_fields = Path(f"/proc/{pid}/io").read_text().split()
+                io_bytes, activity = int(io_fields[1]) + int(io_fields[3]), title.rpartition("startup")[2].strip()
+                cpu_times = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+                return io_bytes + (0 if activity.startswith("waiting") else sum(map(int, cpu_times))), activity
         except (OSError, ValueError, IndexError):
             continue
     return 0, ""
 
 
-def servers_in(data: Path) -> list[int]:
+def find_postmasters(data: Path) -> list[int]:
     """The processes that serve these data, but for children of others: all work in their data directory. Their program
     may have been replaced since, and a child may have the lower number."""
     parents = {}
@@ -383,7 +395,9 @@ def servers_in(data: Path) -> list[int]:
             try:
                 program = os.readlink(f"/proc/{entry.name}/exe").removesuffix(" (deleted)")
                 if program.endswith("/postgres") and os.path.samefile(f"/proc/{entry.name}/cwd", data):
-                    parents[int(entry.name)] = int(text(f"/proc/{entry.name}/stat").rpartition(") ")[2].split()[1])
+                    parents[int(entry.name)] = int(
+                        read_value(f"/proc/{entry.name}/stat").rpartition(") ")[2].split()[1]
+                    )
             except (OSError, IndexError):
                 continue  # it has ended
     return [pid for pid, parent in parents.items() if parent not in parents]

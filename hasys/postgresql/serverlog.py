@@ -6,30 +6,30 @@ import pwd
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.postgresql.cluster import Cluster
-from hasys.procfs import text
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.procfs import read_value
 from hasys.resources import output
 
 
-class CollectedLog:
+class CollectorLog:
     """The collector's output since the last start. The methods read the data directory, so they run in a thread."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: PostgresCluster) -> None:
         self._cluster = cluster
-        self._earlier: tuple[Path | None, int] = None, 0
+        self._previous_end: tuple[Path | None, int] = None, 0
 
-    def mark(self) -> None:
+    def mark_start(self) -> None:
         """Note where the log of the previous run ends, because the next run may append to the same file."""
-        file = self._file()
-        self._earlier = file, output.size(file) if file else 0
+        file = self._current_file()
+        self._previous_end = file, output.file_size(file) if file else 0
 
     def tail(self) -> str:
         """Return the end of the log, or an empty string if the server has no collector that writes plain text."""
-        file, (earlier, size) = self._file(), self._earlier
-        return output.tail(file, size if file == earlier else 0) if file else ""
+        file, (previous_file, size) = self._current_file(), self._previous_end
+        return output.tail(file, size if file == previous_file else 0) if file else ""
 
-    def _file(self) -> Path | None:
-        for line in text(self._cluster.data / "current_logfiles").splitlines():
+    def _current_file(self) -> Path | None:
+        for line in read_value(self._cluster.data / "current_logfiles").splitlines():
             kind, _, name = line.partition(" ")
             file = self._cluster.data / name
             with suppress(OSError):

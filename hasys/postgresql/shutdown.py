@@ -10,12 +10,12 @@ from collections.abc import Mapping
 
 from hasys.postgresql.settings import ROLE
 
-ARCHIVER_TIMEOUT = 5.0
+ARCHIVER_TIMEOUT_SECONDS = 5.0
 """Seconds that the archiver gets after the checkpoint has been written and delivered."""
 _CHECKPOINT_WRITTEN = ("shut down", "shut down in recovery")
 
 
-class Shutdown:
+class ShutdownTracker:
     """One shutdown, observed at regular intervals."""
 
     def __init__(self) -> None:
@@ -46,4 +46,4 @@ class Shutdown:
 
     def is_overdue(self, now: float) -> bool:
         """Return whether the remaining processes are to be killed. Unarchived segments stay in pg_wal."""
-        return self._complete_at is not None and now >= self._complete_at + ARCHIVER_TIMEOUT
+        return self._complete_at is not None and now >= self._complete_at + ARCHIVER_TIMEOUT_SECONDS

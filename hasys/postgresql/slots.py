@@ -14,20 +14,20 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 
 from hasys.postgresql.settings import ROLE
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.sql import QueryFailed, Session
 
-_SLOTS = """
+_SLOTS_QUERY = """
 select slot_name::text as name, slot_type as kind, coalesce(wal_status, '') = 'lost' as invalid
 from pg_replication_slots where not temporary order by 1
 """
-_COMMENT = "select (select shobj_description(oid, 'pg_authid') from pg_roles where rolname = $1)"
-_PREFIX = "hasys slots: "
-_SHOWN = 5
+_COMMENT_QUERY = "select (select shobj_description(oid, 'pg_authid') from pg_roles where rolname = $1)"
+_COMMENT_PREFIX = "hasys slots: "
+_MAX_LISTED = 5
 """The number of slot names that a message lists."""
 
 
 @dataclass(frozen=True, slots=True)
-class Inventory:
+class SlotInventory:
     """The names of the permanent slots of the primary of one timeline."""
 
     timeline: int = 0
@@ -36,12 +36,12 @@ class Inventory:
     invalid: list[str] = field(default_factory=list)
 
     @classmethod
-    def parse(cls, comment: str) -> Inventory:
+    def parse(cls, comment: str) -> SlotInventory:
         """Read a comment. One that hasys did not write counts as an empty inventory."""
         try:
-            found = json.loads(comment.removeprefix(_PREFIX))
-            names = ([str(name) for name in found[kind]] for kind in ("physical", "logical", "invalid"))
-            return cls(int(found["timeline"]), *names)
+            stored = json.loads(comment.removeprefix(_COMMENT_PREFIX))
+            names = ([str(name) for name in stored[kind]] for kind in ("physical", "logical", "invalid"))
+            return cls(int(stored["timeline"]), *names)
         except (ValueError, TypeError, KeyError):
             return cls()
 
@@ -53,60 +53,68 @@ class Inventory:
 class SlotTracker:
     """The slots of one primary."""
 
-    def __init__(self, session: Session, record: Callable[[str, str], None]) -> None:
-        """``record`` raises an event, given its reason and its cause."""
-        self._session, self._record = session, record
+    def __init__(self, session: Session, record_event: Callable[[str, str], None]) -> None:
+        """``record_event`` raises an event, given its reason and its cause."""
+        self._session, self._record_event = session, record_event
         self.warning = ""
         """The status message about slots that a switchover would lose."""
 
     async def reconcile(self, timeline: int) -> None:
-        """Report or recreate missing slots, and update the inventory. Raises ``Unanswered``."""
-        stored = Inventory.parse(await self._session.one(_COMMENT, ROLE) or "")
-        current = await self._read(timeline)
+        """Report or recreate missing slots, and update the inventory. Raises ``QueryFailed``."""
+        stored = SlotInventory.parse(await self._session.query_value(_COMMENT_QUERY, ROLE) or "")
+        current = await self._read_slots(timeline)
         if stored.names and stored.timeline != timeline:  # on the same timeline, a missing slot was dropped by the user
-            await self._recover(stored, current)
-            current = await self._read(timeline)
+            await self._recover_slots(stored, current)
+            current = await self._read_slots(timeline)
         if invalid := [name for name in current.invalid if name not in stored.invalid]:
-            self._record(
-                "SlotsLost", f"{_listed(invalid)} fell too far behind, and PostgreSQL removed the required WAL"
+            self._record_event(
+                "SlotsLost", f"{_format_names(invalid)} fell too far behind, and PostgreSQL removed the required WAL"
             )
         self.warning = ""
         if current.logical:
-            self.warning = f"a switchover or failover loses the logical replication slots {_listed(current.logical)}"
+            self.warning = (
+                f"a switchover or failover loses the logical replication slots {_format_names(current.logical)}"
+            )
         if current != stored and (current.names or stored.names):
             # PostgreSQL allows only lower-case letters, digits and underscores in the name of a slot.
-            comment = f"'{_PREFIX}{json.dumps(asdict(current))}'" if current.names else "null"
-            await self._session.ask(f"comment on role {ROLE} is {comment}")
+            comment = f"'{_COMMENT_PREFIX}{json.dumps(asdict(current))}'" if current.names else "null"
+            await self._session.query(f"comment on role {ROLE} is {comment}")
 
-    async def _read(self, timeline: int) -> Inventory:
-        found = Inventory(timeline)
-        for row in await self._session.ask(_SLOTS):
-            names = found.invalid if row["invalid"] else found.logical if row["kind"] == "logical" else found.physical
+    async def _read_slots(self, timeline: int) -> SlotInventory:
+        inventory = SlotInventory(timeline)
+        for row in await self._session.query(_SLOTS_QUERY):
+            names = (
+                inventory.invalid
+                if row["invalid"]
+                else inventory.logical
+                if row["kind"] == "logical"
+                else inventory.physical
+            )
             names.append(row["name"])
-        return found
+        return inventory
 
-    async def _recover(self, stored: Inventory, current: Inventory) -> None:
+    async def _recover_slots(self, stored: SlotInventory, current: SlotInventory) -> None:
         lost = [name for name in stored.logical if name not in current.names]
         recreated: list[str] = []
         for name in stored.physical:
             if name not in current.names:
-                (recreated if await self._create(name) else lost).append(name)
+                (recreated if await self._create_slot(name) else lost).append(name)
         if recreated:
-            self._record("SlotsRecreated", _listed(recreated))
+            self._record_event("SlotsRecreated", _format_names(recreated))
         if lost:
-            self._record("SlotsLost", f"{_listed(lost)} existed only on the former primary")
+            self._record_event("SlotsLost", f"{_format_names(lost)} existed only on the former primary")
 
-    async def _create(self, name: str) -> bool:
+    async def _create_slot(self, name: str) -> bool:
         """Create a physical slot. Return false if PostgreSQL refuses, as when max_replication_slots is too small."""
         try:
-            await self._session.ask("select from pg_create_physical_replication_slot($1, true)", name)
-        except Unanswered as e:
-            if not e.code.startswith(("42", "53", "55")):
+            await self._session.query("select from pg_create_physical_replication_slot($1, true)", name)
+        except QueryFailed as e:
+            if not e.sqlstate.startswith(("42", "53", "55")):
                 raise
             return False
         return True
 
 
-def _listed(names: list[str]) -> str:
-    more = f" (+{len(names) - _SHOWN})" if len(names) > _SHOWN else ""
-    return ", ".join(names[:_SHOWN]) + more
+def _format_names(names: list[str]) -> str:
+    more = f" (+{len(names) - _MAX_LISTED})" if len(names) > _MAX_LISTED else ""
+    return ", ".join(names[:_MAX_LISTED]) + more

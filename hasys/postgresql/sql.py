@@ -12,10 +12,10 @@ from typing import Any
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.settings import DATABASE, ROLE, SPARE
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
 
-ANSWER = 5.0
+QUERY_TIMEOUT_SECONDS = 5.0
 """Seconds that an answer may take."""
 SESSION_SETTINGS = {
     "default_transaction_isolation": "read committed",  # a hot standby refuses serializable transactions
@@ -26,46 +26,48 @@ SESSION_SETTINGS = {
     "search_path": "pg_catalog",
 }
 """Settings for every session of hasys, which must work whatever defaults the user has chosen for applications."""
-_ALWAYS = {**SESSION_SETTINGS, "lc_messages": "C", "application_name": "hasys"}
+_BASE_SETTINGS = {**SESSION_SETTINGS, "lc_messages": "C", "application_name": "hasys"}
 
 
-_NO_DATABASE = ("3D000", "55000")
+_NO_DATABASE_SQLSTATES = ("3D000", "55000")
 """Codes of an error that says so."""
-_SERVES = ("53300", "28")
+_REJECTION_SQLSTATES = ("53300", "28")
 """Codes of errors (too many connections; who asks is not let in) that say nothing against the server."""
 
 
-class Unanswered(HasysError):
+class QueryFailed(HasysError):
     """The server did not answer, or answered with an error."""
 
-    def __init__(self, text: str, code: str = "") -> None:
-        """``code``: of PostgreSQL, if it answered."""
-        super().__init__(text)
-        self.code = code
-        self.serves = code.startswith(_SERVES)
+    def __init__(self, message: str, sqlstate: str = "") -> None:
+        """``sqlstate``: of PostgreSQL, if it answered."""
+        super().__init__(message)
+        self.sqlstate = sqlstate
+        self.may_serve_others = sqlstate.startswith(_REJECTION_SQLSTATES)
         """Others may be served all the same."""
 
 
 @functools.cache
-def _library() -> Any:
+def _asyncpg() -> Any:
     return importlib.import_module("asyncpg")
 
 
-def _troubles() -> tuple[type[Exception], ...]:
+def _error_types() -> tuple[type[Exception], ...]:
     """The last one: the server said that it ends while the next question was on its way."""
-    library = _library()
+    library = _asyncpg()
     return OSError, TimeoutError, library.PostgresError, library.InterfaceError, library.InternalClientError
 
 
 class Session:
     """A connection that is made when it is needed, and anew after each trouble."""
 
-    def __init__(self, cluster: Cluster, *, waits: bool = False, plain: bool = False) -> None:
-        """``waits``: its commits wait for a partner as those of clients do; else they are only on this disk.
-        ``plain``: with the settings that the server has for everybody."""
+    def __init__(self, cluster: PostgresCluster, *, synchronous: bool = False, server_defaults: bool = False) -> None:
+        """``synchronous``: its commits wait for a partner as those of clients do; else they are only on this disk.
+        ``server_defaults``: with the settings that the server has for everybody."""
         self._cluster = cluster
         self.role = ROLE
-        self._settings = {**_ALWAYS, "synchronous_commit": "on" if waits else "local"} if not plain else {}
+        self._settings = (
+            {**_BASE_SETTINGS, "synchronous_commit": "on" if synchronous else "local"} if not server_defaults else {}
+        )
         self._connection: Any = None
 
     @property
@@ -73,37 +75,37 @@ class Session:
         """The process that serves it."""
         return int(self._connection.get_server_pid()) if self._connection is not None else 0
 
-    async def ask(self, question: str, *values: object, within: float = ANSWER) -> list[Any]:
-        """The rows of the answer. Raises :class:`Unanswered`."""
+    async def query(self, sql: str, *values: object, timeout: float = QUERY_TIMEOUT_SECONDS) -> list[Any]:
+        """The rows of the answer. Raises :class:`QueryFailed`."""
         try:
-            with anyio.fail_after(within):
+            with anyio.fail_after(timeout):
                 await self.connect()
-                return list(await self._connection.fetch(question, *values))
-        except _troubles() as e:
+                return list(await self._connection.fetch(sql, *values))
+        except _error_types() as e:
             self.close()
-            code = getattr(e, "sqlstate", None) or ""
-            raise Unanswered(f"{self._cluster.name} does not answer: {str(e) or type(e).__name__}", code) from None
+            sqlstate = getattr(e, "sqlstate", None) or ""
+            raise QueryFailed(f"{self._cluster.name} does not answer: {str(e) or type(e).__name__}", sqlstate) from None
         except BaseException:
             self.close()  # cancelled in the middle of an answer
             raise
 
-    async def one(self, question: str, *values: object, within: float = ANSWER) -> Any:
+    async def query_value(self, sql: str, *values: object, timeout: float = QUERY_TIMEOUT_SECONDS) -> Any:
         """The first value of the first row."""
-        return (await self.ask(question, *values, within=within))[0][0]
+        return (await self.query(sql, *values, timeout=timeout))[0][0]
 
     async def connect(self) -> None:
         if self._connection is not None and not self._connection.is_closed():
             return
         try:
             self._connection = await self._connect(DATABASE)
-        except _library().PostgresError as e:
-            if e.sqlstate not in _NO_DATABASE:
+        except _asyncpg().PostgresError as e:
+            if e.sqlstate not in _NO_DATABASE_SQLSTATES:
                 raise
-            self._connection = await self._connect(SPARE)
+            self._connection = await self._connect(FALLBACK_DATABASE)
 
     async def _connect(self, database: str) -> Any:
-        return await _library().connect(
-            host=str(self._cluster.socket),
+        return await _asyncpg().connect(
+            host=str(self._cluster.socket_dir),
             port=self._cluster.port,
             user=self.role,
             database=database,

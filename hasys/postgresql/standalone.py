@@ -10,8 +10,8 @@ import os
 from pathlib import Path
 
 from hasys.postgresql import disk, places, room
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.ownfiles import write
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.ownfiles import write_file
 from hasys.quarantine import copy_tree, disk_usage
 
 PORT = 55432
@@ -40,12 +40,12 @@ The server accepts connections once it has replayed its WAL. Use pg_dump or \\co
 """
 
 
-def required_space(cluster: Cluster) -> int:
+def required_space(cluster: PostgresCluster) -> int:
     """Return the bytes that :func:`create` needs."""
     return sum(map(disk_usage, _sources(cluster).values()))
 
 
-def create(cluster: Cluster, target: Path, timeline: int | None) -> None:
+def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None:
     """Fill the empty directory ``target``. A standby is recovered along ``timeline``, if that is known."""
     data = target / "data"
     for name, source in _sources(cluster).items():
@@ -53,13 +53,13 @@ def create(cluster: Cluster, target: Path, timeline: int | None) -> None:
     for link in _links(data):  # they still lead to the directories of the replica
         link.unlink()
         link.symlink_to(os.path.relpath(target / _name_of(link), link.parent))
-    places.give(data, cluster.user)
+    places.ensure_private_dir(data, cluster.user)
     _configure(cluster, data, timeline)
-    text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.programs, port=PORT)
-    write(target / "README", text, cluster.user, 0o644)
+    text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.bin_dir, port=PORT)
+    write_file(target / "README", text, cluster.user, 0o644)
 
 
-def _sources(cluster: Cluster) -> dict[str, Path]:
+def _sources(cluster: PostgresCluster) -> dict[str, Path]:
     """Return the directories of the cluster by their names in the result."""
     linked = {_name_of(link): link.resolve() for link in _links(cluster.data) if link.is_dir()}
     return {"data": cluster.data.resolve(), **linked}
@@ -73,17 +73,19 @@ def _links(data: Path) -> list[Path]:
     return [path for path in (data / "pg_wal", *sorted(data.glob("pg_tblspc/*"))) if path.is_symlink()]
 
 
-def _configure(cluster: Cluster, data: Path, timeline: int | None) -> None:
+def _configure(cluster: PostgresCluster, data: Path, timeline: int | None) -> None:
     for name in (*_REPLACED, "standby.signal", "recovery.signal", "tablespace_map"):
         if os.path.lexists(data / name):
             (data / name).rename(data / f"{name}.original")
     slots = len(list(data.glob("pg_replslot/*")))
-    settings = {**_SETTINGS, **room.needed(cluster), "max_replication_slots": slots + 100}  # origins count too
-    control = disk.control(cluster)
+    settings = {**_SETTINGS, **room.required_limits(cluster), "max_replication_slots": slots + 100}  # origins count too
+    control = disk.read_control(cluster)
     # A former primary needs only crash recovery. Archive recovery would empty its unlogged tables.
-    if control is not None and not control.was_open:
+    if control is not None and not control.was_primary:
         settings["recovery_target_timeline"] = timeline or "current"
-        write(data / "recovery.signal", "", cluster.user)
-    write(data / "postgresql.conf", "".join(f"{name} = '{value}'\n" for name, value in settings.items()), cluster.user)
-    write(data / "pg_hba.conf", f"local all {cluster.user} peer\n", cluster.user)
-    write(data / "pg_ident.conf", "", cluster.user)
+        write_file(data / "recovery.signal", "", cluster.user)
+    write_file(
+        data / "postgresql.conf", "".join(f"{name} = '{value}'\n" for name, value in settings.items()), cluster.user
+    )
+    write_file(data / "pg_hba.conf", f"local all {cluster.user} peer\n", cluster.user)
+    write_file(data / "pg_ident.conf", "", cluster.user)

@@ -11,54 +11,54 @@ from typing import TypeVar, cast
 import anyio
 from anyio import to_thread
 
-MOST = 4
+MAX_THREADS = 4
 """Threads of one copy."""
-GRACE = 1.0
+CANCEL_GRACE_SECONDS = 1.0
 """Seconds in which a call ends whose disk answers, once nobody waits for it any more."""
-LOOK = 0.01
+POLL_SECONDS = 0.01
 """Seconds between two looks whether it has."""
 
 T = TypeVar("T")
 
 
-class Threads:
+class DiskThreadPool:
     """Of one copy."""
 
     def __init__(self) -> None:
-        self._limiter = anyio.CapacityLimiter(MOST)
-        self._left: set[object] = set()
+        self._limiter = anyio.CapacityLimiter(MAX_THREADS)
+        self._abandoned: set[object] = set()
         """Calls that nobody waits for any more, and that have not come back."""
 
-    async def run(self, work: Callable[..., T], *arguments: object) -> T:
+    async def run(self, function: Callable[..., T], *arguments: object) -> T:
         """In a thread. When it is cancelled and the disk hangs, the call is left behind, and the next ones wait for it:
         it may still change the files."""
-        while self._left:  # noqa: ASYNC110  # a thread tells no event
-            await anyio.sleep(LOOK)
-        call, turn = object(), threading.Lock()
-        begun = over = dropped = False
+        while self._abandoned:  # noqa: ASYNC110  # a thread tells no event
+            await anyio.sleep(POLL_SECONDS)
+        call, lock = object(), threading.Lock()
+        started = finished = skipped = False
 
-        def whole() -> T | None:
-            nonlocal begun, over
-            with turn:
-                if dropped:
+        def run_unless_skipped() -> T | None:
+            nonlocal started, finished
+            with lock:
+                if skipped:
                     return None
-                begun = True
+                started = True
             try:
-                return work(*arguments)
+                return function(*arguments)
             finally:
-                over = True
-                self._left.discard(call)
+                finished = True
+                self._abandoned.discard(call)
 
         try:
-            return cast(T, await to_thread.run_sync(whole, abandon_on_cancel=True, limiter=self._limiter))
+            return cast(T, await to_thread.run_sync(run_unless_skipped, abandon_on_cancel=True, limiter=self._limiter))
         except anyio.get_cancelled_exc_class():
-            with turn:
-                dropped = not begun
-            if begun:
-                self._left.add(call)
-                with anyio.move_on_after(GRACE, shield=True):
-                    while not over:  # noqa: ASYNC110
-                        await anyio.sleep(LOOK / 10)
-                if over:
-                    self._left.discard(call)
+            with lock:
+                skipped = not started
+            if started:
+                self._abandoned.add(call)
+                with anyio.move_on_after(CANCEL_GRACE_SECONDS, shield=True):
+                    while not finished:  # noqa: ASYNC110
+                        await anyio.sleep(POLL_SECONDS / 10)
+                if finished:
+                    self._abandoned.discard(call)
             raise

@@ -3,7 +3,7 @@
 hasys starts every server as a standby and then promotes it, to get a new timeline. PostgreSQL treats that as a recovery
 and empties every relation that has an init fork. After a clean shutdown there is no WAL to replay and the relations are
 intact, so their init forks are renamed until the promotion is over. ``<data directory>.unlogged`` exists meanwhile.
-Any other use of the data must call :func:`reveal` first, so that PostgreSQL empties the relations after a crash.
+Any other use of the data must call :func:`restore_init_forks` first, so that PostgreSQL empties the relations after a crash.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from pathlib import Path
 
 import anyio
 
-from hasys.files import sync_names
+from hasys.files import sync_directory
 from hasys.postgresql import disk
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.ownfiles import write
-from hasys.postgresql.server import Server
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.ownfiles import write_file
+from hasys.postgresql.server import PostgresServer
 
 log = logging.getLogger(__name__)
 
 _SUFFIX = ".hasys"
 _GIST_PAGE_ID = (0xFF81).to_bytes(2, sys.byteorder)
 """The last two bytes of every page of a GiST index."""
-_REINDEX = """
+_REINDEX_SQL = """
 do $$ declare name regclass; begin
   for name in select c.oid from pg_class c join pg_am a on a.oid = c.relam
     where c.relpersistence = 'u' and c.relkind = 'i' and a.amname = 'gist'
@@ -40,22 +40,22 @@ _OPTIONS = (
 )
 
 
-def protect(cluster: Cluster) -> None:
+def hide_init_forks(cluster: PostgresCluster) -> None:
     """Hide the init forks of a stopped server that is about to be promoted, if it was shut down cleanly."""
-    control = disk.control(cluster)
-    if control is None or not control.was_open:  # forks that an interrupted start has hidden are still intact
+    control = disk.read_control(cluster)
+    if control is None or not control.was_primary:  # forks that an interrupted start has hidden are still intact
         return
-    reveal(cluster)
-    if control.in_order and (forks := _find(cluster, "*_init")):
-        write(_marker(cluster), "", cluster.user)
+    restore_init_forks(cluster)
+    if control.is_clean_shutdown and (forks := _find(cluster, "*_init")):
+        write_file(_marker(cluster), "", cluster.user)
         for fork in forks:
             fork.rename(fork.with_suffix(_SUFFIX))
         _sync_directories(forks)
 
 
-def reveal(cluster: Cluster) -> list[Path]:
+def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
     """Give hidden init forks their names back, and return them."""
-    if not are_hidden(cluster):
+    if not has_hidden_forks(cluster):
         return []
     hidden, forks = _find(cluster, f"*_init{_SUFFIX}"), []
     for file in hidden:
@@ -68,32 +68,43 @@ def reveal(cluster: Cluster) -> list[Path]:
     return forks
 
 
-async def finish(server: Server) -> None:
+async def finish_promotion(server: PostgresServer) -> None:
     """Reveal the init forks of a server that was just promoted, and rebuild its unlogged GiST indexes.
 
     These indexes order their page splits by a counter that PostgreSQL resets in every recovery.
     """
     cluster = server.cluster
-    for oid in await cluster.threads.run(lambda: {int(fork.parent.name) for fork in reveal(cluster) if _is_gist(fork)}):
-        name = await server.session.one("select datname from pg_database where oid = $1", oid)
-        argv = [cluster.program("psql"), "-Xqw", "-h", str(cluster.socket), "-p", str(cluster.port), "-U", server.role]
+    for oid in await cluster.threads.run(
+        lambda: {int(fork.parent.name) for fork in restore_init_forks(cluster) if _is_gist(fork)}
+    ):
+        name = await server.session.query_value("select datname from pg_database where oid = $1", oid)
+        argv = [
+            cluster.program("psql"),
+            "-Xqw",
+            "-h",
+            str(cluster.socket_dir),
+            "-p",
+            str(cluster.port),
+            "-U",
+            server.role,
+        ]
         environment = {"PGDATABASE": name, "PGOPTIONS": _OPTIONS}
-        result = await anyio.run_process([*argv, "-c", _REINDEX], env=environment, cwd="/", check=False)
+        result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)
         if result.returncode:
             log.warning("%s: REINDEX the unlogged GiST indexes of %s: %r", cluster.name, name, result.stderr)
 
 
-def are_hidden(cluster: Cluster) -> bool:
-    """Return whether :func:`protect` has hidden init forks that are not revealed yet."""
+def has_hidden_forks(cluster: PostgresCluster) -> bool:
+    """Return whether :func:`hide_init_forks` has hidden init forks that are not revealed yet."""
     return _marker(cluster).exists()
 
 
-def exist(cluster: Cluster) -> bool:
+def has_unlogged_relations(cluster: PostgresCluster) -> bool:
     """Return whether the cluster has any unlogged relation."""
     return bool(_find(cluster, "*_init"))
 
 
-def _find(cluster: Cluster, pattern: str) -> list[Path]:
+def _find(cluster: PostgresCluster, pattern: str) -> list[Path]:
     tablespaces = ("base", f"pg_tblspc/*/PG_{cluster.version}_*")
     return [file for tablespace in tablespaces for file in cluster.data.glob(f"{tablespace}/*/{pattern}")]
 
@@ -104,8 +115,8 @@ def _is_gist(fork: Path) -> bool:
 
 def _sync_directories(files: Iterable[Path]) -> None:
     for directory in {file.parent for file in files}:
-        sync_names(directory)
+        sync_directory(directory)
 
 
-def _marker(cluster: Cluster) -> Path:
+def _marker(cluster: PostgresCluster) -> Path:
     return cluster.data.with_name(f"{cluster.data.name}.unlogged")

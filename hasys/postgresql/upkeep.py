@@ -8,44 +8,44 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.postgresql.here import Here
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.here import ReplicaContext
+from hasys.postgresql.sql import QueryFailed, Session
 
 log = logging.getLogger(__name__)
 
-INTERVAL = 10.0
+REFRESH_SECONDS = 10.0
 """Seconds between two refreshes on a primary."""
-_USERS_SSL = """
+_USER_SSL_QUERY = """
 select setting from pg_file_settings where name = 'ssl' and sourcefile <> all($1::text[]) order by seqno desc limit 1
 """
-_TRUE = ("on", "true", "yes", "1")
+_TRUE_VALUES = ("on", "true", "yes", "1")
 
 
-async def maintain_primary(here: Here) -> NoReturn:
+async def maintain_primary(context: ReplicaContext) -> NoReturn:
     """Refresh the settings until cancelled. This is a separate task because it reads the WAL disk, which may hang."""
     while True:
-        await anyio.sleep(INTERVAL)
-        session = Session(here.cluster)
+        await anyio.sleep(REFRESH_SECONDS)
+        session = Session(context.cluster)
         try:
-            with suppress(Unanswered):  # other tasks decide whether the server has failed
-                await _refresh(here, session)
+            with suppress(QueryFailed):  # other tasks decide whether the server has failed
+                await _refresh(context, session)
         finally:
             session.close()
 
 
-async def refresh_standby(here: Here) -> None:
-    """Refresh the settings and the access rules once. Raises ``Unanswered``."""
-    await _refresh(here, here.server.session, access=True)
+async def refresh_standby(context: ReplicaContext) -> None:
+    """Refresh the settings and the access rules once. Raises ``QueryFailed``."""
+    await _refresh(context, context.server.session, access=True)
 
 
-async def _refresh(here: Here, session: Session, *, access: bool = False) -> None:
+async def _refresh(context: ReplicaContext, session: Session, *, access: bool = False) -> None:
     """Adapt WAL retention to the free space, and yield to a certificate that the user has configured."""
-    found = await session.ask(_USERS_SSL, here.settings.files)
-    has_certificate = bool(found) and found[0]["setting"].lower() in _TRUE
+    rows = await session.query(_USER_SSL_QUERY, context.settings.managed_paths)
+    has_certificate = bool(rows) and rows[0]["setting"].lower() in _TRUE_VALUES
     try:
-        if await here.cluster.threads.run(here.settings.refresh, has_certificate):
-            here.server.tell()
-        if access and await here.cluster.threads.run(here.settings.admit, ()):
-            here.server.tell()
+        if await context.cluster.threads.run(context.settings.refresh, has_certificate):
+            context.server.reload()
+        if access and await context.cluster.threads.run(context.settings.write_access_rules, ()):
+            context.server.reload()
     except OSError as e:  # the server runs on with its current settings, and the next call tries again
-        log.warning("cannot refresh the settings of %s: %s", here.cluster.name, e)
+        log.warning("cannot refresh the settings of %s: %s", context.cluster.name, e)

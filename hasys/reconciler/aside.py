@@ -12,58 +12,60 @@ from pathlib import Path
 from typing import Any
 
 from hasys.api.schema import kinds
-from hasys.api.schema.render import dump, to_json
+from hasys.api.schema.render import dump_yaml, to_json
 from hasys.files import replace_file
-from hasys.guard.client import OathReport
+from hasys.guard.client import OverrideReport
 from hasys.reconciler import lastknown
 from hasys.v1 import objects_pb2 as pb
 
-HEADING = "# {group} ran on {node} beside the history that counts. What was written meanwhile lies on {node}'s disks.\n"
+FILE_HEADER = (
+    "# {group} ran on {node} beside the history that counts. What was written meanwhile lies on {node}'s disks.\n"
+)
 
 
-class Aside:
+class SplitBrainRecorder:
     """One file per time without a majority that ended in giving the group up."""
 
-    def __init__(self, folder: Path, last_known: Path, node: str) -> None:
-        self._folder = folder
-        self._last_known = last_known
+    def __init__(self, directory: Path, cache_path: Path, node: str) -> None:
+        self._directory = directory
+        self._cache_path = cache_path
         """Objects as this node knew them: what ran."""
         self._node = node
 
-    def path(self, ended: OathReport) -> Path:
+    def path_for(self, ended: OverrideReport) -> Path:
         """Where it lies."""
         stamp = datetime.datetime.fromtimestamp(ended.time, datetime.UTC)
-        return self._folder / f"{ended.group}-{stamp:%Y%m%dT%H%M%SZ}.yaml"
+        return self._directory / f"{ended.group}-{stamp:%Y%m%dT%H%M%SZ}.yaml"
 
-    def write(self, ended: OathReport) -> None:
+    def write(self, ended: OverrideReport) -> None:
         """Durably. Raises ``OSError``; may take as long as the disk does."""
-        content = HEADING.format(group=ended.group, node=self._node) + dump(self._content(ended))
-        _write(self.path(ended), content)
+        content = FILE_HEADER.format(group=ended.group, node=self._node) + dump_yaml(self._build_record(ended))
+        _write_file(self.path_for(ended), content)
 
-    def _content(self, ended: OathReport) -> Mapping[str, Any]:
-        since = {"from": _time(ended.since), "cause": ended.why} if ended.since else {}
-        known = lastknown.read(self._last_known)
-        objects = [obj for obj, _ in known.changes if _of(obj, ended.group)] if known else []
+    def _build_record(self, ended: OverrideReport) -> Mapping[str, Any]:
+        since = {"from": _format_time(ended.since), "cause": ended.why} if ended.since else {}
+        cached = lastknown.read(self._cache_path)
+        objects = [obj for obj, _ in cached.changes if _belongs_to(obj, ended.group)] if cached else []
         return {
             "group": ended.group,
             "node": self._node,
             "epoch": ended.epoch,
             **since,
-            "to": _time(ended.time),
+            "to": _format_time(ended.time),
             "end": ended.cause,
             "objects": [to_json(obj, status=False) for obj in objects],
         }
 
 
-def _of(obj: pb.Object, group: str) -> bool:
+def _belongs_to(obj: pb.Object, group: str) -> bool:
     metadata = kinds.metadata(obj)
     return metadata.group == group or (obj.WhichOneof("kind") == "group" and metadata.name == group)
 
 
-def _time(seconds: float) -> str:
+def _format_time(seconds: float) -> str:
     return f"{datetime.datetime.fromtimestamp(seconds, datetime.UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _write(path: Path, content: str) -> None:
+def _write_file(path: Path, content: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     replace_file(path, content.encode())

@@ -6,33 +6,33 @@ from collections.abc import Sequence
 from typing import Protocol
 
 
-class Copies(Protocol):
+class ReplicaManager(Protocol):
     """Of one kind, on this node."""
 
-    def stand_by(self, group: str) -> None:
+    def reconcile_standby(self, group: str) -> None:
         """The group is not served here: its copies follow, and those that nobody wants any more end."""
 
-    def forget(self, group: str) -> None:
+    def reconcile_active(self, group: str) -> None:
         """The group is served here: end what has no resource any more."""
 
-    async def withdraw(self, group: str) -> None:
+    async def suspend(self, group: str) -> None:
         """What is left of the group here is about to be killed: nobody starts it anew meanwhile."""
 
 
-class Beside:
+class CompositeReplicaManager:
     """Of all kinds."""
 
-    def __init__(self, kinds: Sequence[Copies]) -> None:
-        self._kinds = kinds
+    def __init__(self, managers: Sequence[ReplicaManager]) -> None:
+        self._managers = managers
 
-    def stand_by(self, group: str) -> None:
-        for kind in self._kinds:
-            kind.stand_by(group)
+    def reconcile_standby(self, group: str) -> None:
+        for manager in self._managers:
+            manager.reconcile_standby(group)
 
-    def forget(self, group: str) -> None:
-        for kind in self._kinds:
-            kind.forget(group)
+    def reconcile_active(self, group: str) -> None:
+        for manager in self._managers:
+            manager.reconcile_active(group)
 
-    async def withdraw(self, group: str) -> None:
-        for kind in self._kinds:
-            await kind.withdraw(group)
+    async def suspend(self, group: str) -> None:
+        for manager in self._managers:
+            await manager.suspend(group)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import anyio
 
 from hasys.api.client import Client
-from hasys.api.client.auth import NO_MEMBER
+from hasys.api.client.auth import NOT_A_MEMBER
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.model.errors import Refused, Unavailable, Unknown
@@ -20,16 +20,16 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-_UNKNOWN = re.compile(r"kind '(\w+)' is unknown")
-SLOWEST = 8
+_UNKNOWN_KIND_PATTERN = re.compile(r"kind '(\w+)' is unknown")
+MAX_INTERVAL_FACTOR = 8
 """So many times the pause that the leader asked for, while reports get no answer."""
-REMOVED = 5.0
+REMOVED_RETRY_SECONDS = 5.0
 """Seconds between two attempts of an agent whose node was removed: it may be added again."""
-KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
+WATCHED_KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
 
 
 @dataclass(frozen=True, slots=True)
-class Batch:
+class WatchBatch:
     """Changes that belong together, in order."""
 
     changes: Sequence[tuple[pb.Object, bool]] = ()
@@ -40,60 +40,60 @@ class Batch:
     """What was recorded; with the first picture also what had been before."""
 
 
-async def with_complete_listing(batches: AsyncIterator[Batch]) -> AsyncIterator[Batch]:
+async def merge_initial_listing(batches: AsyncIterator[WatchBatch]) -> AsyncIterator[WatchBatch]:
     """Join the batches of the initial listing into one, and pass on the later ones unchanged.
 
     Until the listing is complete, the agent may work from the objects on its disk. The two must never be mixed.
     """
     listing: list[tuple[pb.Object, bool]] | None = []
-    async for one in batches:
+    async for batch in batches:
         if listing is None:
-            yield one
+            yield batch
             continue
-        listing += one.changes
-        if one.synced:
-            complete, listing = Batch(listing, synced=True), None
+        listing += batch.changes
+        if batch.synced:
+            complete, listing = WatchBatch(listing, synced=True), None
             yield complete
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class AgentReport:
     """What this node observed."""
 
     statuses: dict[Ref, pb.ResourceStatus] = field(default_factory=dict)
     events: tuple[pb.Event, ...] = ()
-    results: dict[Ref, mpb.MonitorResult] = field(default_factory=dict)
+    monitor_results: dict[Ref, mpb.MonitorResult] = field(default_factory=dict)
     """What monitors found."""
-    copies: dict[Ref, pb.CopyStatus] = field(default_factory=dict)
+    replicas: dict[Ref, pb.CopyStatus] = field(default_factory=dict)
     """How this node's copies of databases are."""
-    figures: mpb.NodeFigures | None = None
+    metrics: mpb.NodeFigures | None = None
     """For the leader's memory alone."""
     runs: tuple[api_pb2.RunReport, ...] = ()
     drills: tuple[pb.DrillReport, ...] = ()
 
 
-class Cluster:
+class StoreClient:
     """Agents keep to their own node's server while it answers."""
 
     def __init__(self, client: Client, node: str) -> None:
         self._client = client
         self._node = node
-        self._removed = False
-        self.pause = 0.0
+        self._is_removed = False
+        self.metrics_interval = 0.0
         """Least seconds between two reports of figures, as the leader asked last."""
 
-    async def watch(self) -> AsyncIterator[Batch]:
+    async def watch(self) -> AsyncIterator[WatchBatch]:
         """Groups and resources: what there is, ``synced``, then each change, until cancelled. Survives lost servers by
         itself; after a full list anew it tells the differences."""
-        kinds = list(KINDS)
+        kinds = list(WATCHED_KINDS)
         while True:
             try:
-                async for answer in self._watch(kinds):
-                    yield batch(answer)
+                async for response in self._watch(kinds):
+                    yield to_batch(response)
                 return
             except Refused as e:
                 # a leader of the version before, during an upgrade: what it does not know it cannot hold either
-                unknown = _UNKNOWN.search(str(e))
+                unknown = _UNKNOWN_KIND_PATTERN.search(str(e))
                 if unknown is None or unknown[1] not in kinds:
                     raise
                 log.warning("the leader's version knows no kind %s: left out until this agent restarts", unknown[1])
@@ -103,10 +103,10 @@ class Cluster:
         """Ask these servers (``IP:PORT``) from now on: the members changed."""
         self._client.set_servers(servers)
 
-    async def operations(self) -> AsyncIterator[pb.Operation]:
+    async def watch_operations(self) -> AsyncIterator[pb.Operation]:
         """Every operation as it is now, and again whenever it changes; until cancelled."""
-        async for answer in self._watch(["Operation"]):
-            for change in answer.changes:
+        async for response in self._watch(["Operation"]):
+            for change in response.changes:
                 if change.type != api_pb2.WatchResponse.DELETED and change.object.HasField("operation"):
                     yield change.object.operation
 
@@ -114,27 +114,27 @@ class Cluster:
         """The client's watch. While this node is no member it waits, instead of an agent that ends again and again."""
         while True:
             try:
-                async for answer in self._client.watch(kinds, node=self._node):
-                    self._note(removed=False)
-                    yield answer
+                async for response in self._client.watch(kinds, node=self._node):
+                    self._set_removed(removed=False)
+                    yield response
                 return
             except Denied as e:
-                if NO_MEMBER not in str(e):
+                if NOT_A_MEMBER not in str(e):
                     raise
-            self._note(removed=True)
-            await anyio.sleep(REMOVED)
+            self._set_removed(removed=True)
+            await anyio.sleep(REMOVED_RETRY_SECONDS)
 
-    def _note(self, *, removed: bool) -> None:
-        if removed and not self._removed:
+    def _set_removed(self, *, removed: bool) -> None:
+        if removed and not self._is_removed:
             log.error(
                 "%s is no member of the cluster any more: stop hasys here and remove its folder, or add it again",
                 self._node,
             )
-        elif self._removed and not removed:
+        elif self._is_removed and not removed:
             log.warning("%s is a member of the cluster again", self._node)
-        self._removed = removed
+        self._is_removed = removed
 
-    async def group(self, name: str) -> pb.Group:
+    async def get_group(self, name: str) -> pb.Group:
         """As the store has it now. Raises ``HasysError``."""
         return (await self._client.get("Group", name)).group
 
@@ -152,30 +152,40 @@ class Cluster:
         """See :meth:`Client.save_file`."""
         await self._client.save_file(request)
 
-    async def report(self, report: Report) -> Sequence[str]:
+    async def report(self, report: AgentReport) -> Sequence[str]:
         """Write statuses and events. Returns what was refused, one line each; raises ``HasysError``."""
-        statuses = [api_pb2.StatusReport(key=ref.key(), status=s) for ref, s in report.statuses.items()]
-        results = [api_pb2.MonitorReport(key=ref.key(), result=r) for ref, r in report.results.items()]
-        copies = [api_pb2.CopyReport(key=ref.key(), status=s) for ref, s in report.copies.items()]
+        statuses = [api_pb2.StatusReport(key=ref.key(), status=status) for ref, status in report.statuses.items()]
+        results = [
+            api_pb2.MonitorReport(key=ref.key(), result=result) for ref, result in report.monitor_results.items()
+        ]
+        replicas = [api_pb2.CopyReport(key=ref.key(), status=status) for ref, status in report.replicas.items()]
         try:
-            answer = await self._client.report(
-                self._node, statuses, report.events, runs=report.runs, results=results, copies=copies,
-                drills=report.drills, figures=report.figures,
+            response = await self._client.report(
+                self._node, statuses, report.events, runs=report.runs, results=results, copies=replicas,
+                drills=report.drills, figures=report.metrics,
             )  # fmt: skip
         except (Unavailable, Unknown):  # a leader that is behind cannot ask for fewer: its answers come too late
-            self.pause = min(2 * self.pause, SLOWEST * self._client.spread)
+            self.metrics_interval = min(2 * self.metrics_interval, MAX_INTERVAL_FACTOR * self._client.spread)
             raise
-        self.pause = self._client.spread = answer.pause
-        return list(answer.refused)
+        self.metrics_interval = self._client.spread = response.pause
+        return list(response.refused)
 
 
-def batch(answer: api_pb2.WatchResponse) -> Batch:
+def to_batch(response: api_pb2.WatchResponse) -> WatchBatch:
     """One answer of the watch, in its order."""
     types = api_pb2.WatchResponse
-    told = (types.ADDED, types.MODIFIED, types.DELETED)
-    objects = [c for c in answer.changes if c.type in told and c.object.WhichOneof("kind") != "event"]
-    return Batch(
-        changes=[(c.object, c.type == types.DELETED) for c in objects],
-        synced=any(c.type == types.SYNCED for c in answer.changes),
-        events=[c.object.event for c in answer.changes if c.type == types.ADDED and c.object.HasField("event")],
+    object_types = (types.ADDED, types.MODIFIED, types.DELETED)
+    objects = [
+        change
+        for change in response.changes
+        if change.type in object_types and change.object.WhichOneof("kind") != "event"
+    ]
+    return WatchBatch(
+        changes=[(change.object, change.type == types.DELETED) for change in objects],
+        synced=any(change.type == types.SYNCED for change in response.changes),
+        events=[
+            change.object.event
+            for change in response.changes
+            if change.type == types.ADDED and change.object.HasField("event")
+        ],
     )

@@ -14,48 +14,50 @@ from hasys.config import CommonStart
 from hasys.model.errors import HasysError
 from hasys.resources import output, scripts
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
-from hasys.resources.process import Command
-from hasys.resources.records import Records
+from hasys.resources.output import OutputFiles
+from hasys.resources.process import CommandSpec
+from hasys.resources.records import RuntimeRecords
 
 log = logging.getLogger(__name__)
 
-PLACE, NAME = ".common", "start"
-AGAIN = 10.0
+RECORD_GROUP, RECORD_NAME = ".common", "start"
+RETRY_SECONDS = 10.0
 """Seconds until a common start that failed is tried again."""
 
 
-async def common_start(
-    wanted: CommonStart, cgroup: Cgroup, records: Records, outputs: Outputs, failed: Callable[[str], None]
+async def run_common_start(
+    spec: CommonStart, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
 ) -> None:
-    """Run it, unless it was done since the machine booted; returns when roles may begin. ``failed`` hears each failure.
+    """Run it, unless it was done since the machine booted; returns when roles may begin. ``on_failure`` hears each failure.
 
     What it leaves running stays in ``cgroup``, which no fence touches.
     """
-    if records.read(PLACE, NAME) is not None:
+    if records.read(RECORD_GROUP, RECORD_NAME) is not None:
         return
     while True:
-        cause = await once(wanted.command, wanted.timeout, cgroup, outputs, NAME)
+        cause = await run_node_command(spec.command, spec.timeout, cgroup, outputs, RECORD_NAME)
         if not cause:
             break
         log.error("common start: %s", cause)
-        failed(cause)
-        if wanted.go_on:
+        on_failure(cause)
+        if spec.continue_on_failure:
             break
-        await anyio.sleep(AGAIN)
-    await anyio.sleep(wanted.wait)
-    records.write(PLACE, NAME, {"command": list(wanted.command)})
+        await anyio.sleep(RETRY_SECONDS)
+    await anyio.sleep(spec.wait)
+    records.write(RECORD_GROUP, RECORD_NAME, {"command": list(spec.command)})
 
 
-async def once(command: tuple[str, ...], timeout: float, cgroup: Cgroup, outputs: Outputs, name: str) -> str:
+async def run_node_command(
+    command: tuple[str, ...], timeout: float, cgroup: Cgroup, outputs: OutputFiles, name: str
+) -> str:
     """Run a command of this node's own, with at most ``timeout`` seconds. Why it failed; "" when it did not."""
-    file = outputs.file(PLACE, name)
+    file = outputs.ensure_file(RECORD_GROUP, name)
     try:
-        ended = await scripts.run(Command(command), cgroup, output.pipe_of(file), timeout, keep=True)
+        result = await scripts.run(CommandSpec(command), cgroup, output.pipe_path(file), timeout, keep_children=True)
     except HasysError as e:
         return str(e)
     outputs.drain(file)
-    if ended.code == 0:
+    if result.code == 0:
         return ""
-    said = output.last_line(file)
-    return f"{ended.cause}{': ' + said if said else ''}"
+    last_line = output.last_line(file)
+    return f"{result.cause}{': ' + last_line if last_line else ''}"

@@ -7,36 +7,36 @@ from dataclasses import dataclass
 
 from anyio.abc import TaskGroup
 
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster
-from hasys.reconciler.copytalk import Here
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import StoreClient
+from hasys.reconciler.copytalk import LocalNode
 from hasys.reconciler.reporter import Reporter
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
+from hasys.resources.output import OutputFiles
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
+class DirectoryContext:
     """What the workers need of the agent."""
 
-    here: Here
-    cache: Cache
-    cluster: Cluster
+    local: LocalNode
+    cache: ObjectCache
+    store: StoreClient
     reporter: Reporter
     tasks: TaskGroup
-    base: Cgroup
-    outputs: Outputs
-    sworn: Callable[[str], bool]
+    base_cgroup: Cgroup
+    outputs: OutputFiles
+    is_overridden: Callable[[str], bool]
     """Does this node have the group by an operator's oath, without a majority?"""
-    won: Callable[[str], bool]
+    has_won_arbiter: Callable[[str], bool]
     """The same, by the disk that decides between two nodes."""
-    led_for: Callable[[], float]
+    leader_uptime: Callable[[], float]
     """Seconds since there is a leader; 0: there is none."""
-    goes_alone: Callable[[str, bool], Awaitable[bool]]
+    declare_alone: Callable[[str, bool], Awaitable[bool]]
     """See :class:`hasys.guard.protocol.GoesAlone`."""
-    refit: Callable[[], None]
+    on_sync_change: Callable[[], None]
     """A copy of this node may be served now, or no more."""
 
-    def led(self) -> bool:
+    def has_leader(self) -> bool:
         """Is there a leader?"""
-        return self.led_for() > 0
+        return self.leader_uptime() > 0

@@ -10,57 +10,57 @@ import anyio
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
 from hasys.directories import talk
-from hasys.directories.client import Talk
+from hasys.directories.client import WorkerConnection
 from hasys.model.errors import Refused
 
-LONGEST = 0.5
+MAX_FREEZE_SECONDS = 0.5
 """Seconds that a writer may wait for it."""
-ANSWER = 5.0
+RESPONSE_TIMEOUT_SECONDS = 5.0
 """Seconds after which the worker will not answer: its disk is slow, or it is of an earlier version."""
-_WORDS = ("Holds", "GoesOn")
+_RESPONSE_KINDS = ("Holds", "GoesOn")
 
 
-class Moved(Refused):
+class ReplicaChanged(Refused):
     """The copy changed meanwhile: what was cloned may be a mixture."""
 
 
-class Stillness:
+class ReplicaFreezer:
     """Of one worker's copy."""
 
     def __init__(self) -> None:
-        self._said: MemoryObjectSendStream[talk.Event] | None = None
+        self._responses: MemoryObjectSendStream[talk.Event] | None = None
         """Where somebody waits for the worker's answers."""
 
-    def hear(self, message: talk.Event) -> bool:
+    def on_message(self, message: talk.Event) -> bool:
         """What the worker says: is it about this?"""
-        if message.kind in _WORDS and self._said is not None:
-            self._said.send_nowait(message)
-        return message.kind in _WORDS
+        if message.kind in _RESPONSE_KINDS and self._responses is not None:
+            self._responses.send_nowait(message)
+        return message.kind in _RESPONSE_KINDS
 
     @asynccontextmanager
-    async def of(self, talking: Talk, age: float) -> AsyncIterator[float]:
-        """Nothing changes inside; ``age`` is that of the data, in seconds. Raises :class:`Moved` if it did not stand
+    async def freeze(self, connection: WorkerConnection, age: float) -> AsyncIterator[float]:
+        """Nothing changes inside; ``age`` is that of the data, in seconds. Raises :class:`ReplicaChanged` if it did not stand
         still, or not for long enough, ``Refused`` when nobody answers."""
-        said, heard = anyio.create_memory_object_stream[talk.Event](math.inf)
-        with said, heard:
-            self._said = said
+        sender, receiver = anyio.create_memory_object_stream[talk.Event](math.inf)
+        with sender, receiver:
+            self._responses = sender
             try:
-                await talking.say(talk.Hold(LONGEST))
-                if (answer := await _next(heard)).kind != "Holds":
-                    raise Moved(answer.text)
+                await connection.send(talk.Hold(MAX_FREEZE_SECONDS))
+                if (response := await _receive(receiver)).kind != "Holds":
+                    raise ReplicaChanged(response.text)
                 try:
                     yield age
                 finally:
-                    await talking.say(talk.GoOn())
-                if why := (await _next(heard)).text:
-                    raise Moved(why)
+                    await connection.send(talk.GoOn())
+                if reason := (await _receive(receiver)).text:
+                    raise ReplicaChanged(reason)
             finally:
-                self._said = None
+                self._responses = None
 
 
-async def _next(heard: MemoryObjectReceiveStream[talk.Event]) -> talk.Event:
+async def _receive(receiver: MemoryObjectReceiveStream[talk.Event]) -> talk.Event:
     try:
-        with anyio.fail_after(ANSWER):
-            return await heard.receive()
+        with anyio.fail_after(RESPONSE_TIMEOUT_SECONDS):
+            return await receiver.receive()
     except TimeoutError:
         raise Refused("the worker of its directories does not answer") from None

@@ -7,106 +7,113 @@ from contextlib import AbstractAsyncContextManager
 
 import anyio
 
-from hasys.directories.door import Doorman
+from hasys.directories.door import ReplicationListener
 from hasys.model.errors import HasysError, Refused
-from hasys.postgresql.port import Standing
-from hasys.reconciler.copyaround import Around
-from hasys.reconciler.copyworker import AGAIN, Kept
-from hasys.resources.port import Permanent
+from hasys.postgresql.port import ReplicaStatus
+from hasys.reconciler.copyaround import DirectoryContext
+from hasys.reconciler.copyworker import RETRY_SECONDS, WorkerSupervisor
+from hasys.resources.port import PermanentError
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-DOOR_AGAIN = 10.0
+LISTEN_RETRY_SECONDS = 10.0
 """Seconds until a port that another program has is tried again."""
 
 
-class DirectoriesHere:
+class DirectoryReplicaManager:
     """All of this node."""
 
-    def __init__(self, around: Around) -> None:
-        self._around = around
-        self._kept: dict[str, Kept] = {}
-        self._open = False
+    def __init__(self, context: DirectoryContext) -> None:
+        self._context = context
+        self._workers: dict[str, WorkerSupervisor] = {}
+        self._is_listening = False
 
-    def of(self, resource: pb.ReplicatedDirectory) -> Kept:
+    def worker_for(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
         """The worker for a resource."""
         group = resource.metadata.group
-        if group not in self._kept:
-            self._kept[group] = Kept(self._around, group)
-        if not self._open:
-            self._open = True
-            self._around.tasks.start_soon(self._let_in)
-        return self._kept[group]
+        if group not in self._workers:
+            self._workers[group] = WorkerSupervisor(self._context, group)
+        if not self._is_listening:
+            self._is_listening = True
+            self._context.tasks.start_soon(self._listen)
+        return self._workers[group]
 
-    async def _let_in(self) -> None:
+    async def _listen(self) -> None:
         """Connections of other nodes come to the agent, which hands them on."""
-        here = self._around.here
+        local = self._context.local
         while True:
             try:
-                await Doorman(here.run_dir).serve(here.addresses, here.port)
+                await ReplicationListener(local.run_dir).serve(local.addresses, local.port)
             except OSError as e:
-                log.warning("TCP port %d for replicated directories: %s", here.port, e)
-                await anyio.sleep(DOOR_AGAIN)
+                log.warning("TCP port %d for replicated directories: %s", local.port, e)
+                await anyio.sleep(LISTEN_RETRY_SECONDS)
 
-    def stand_by(self, group: str) -> None:
+    def reconcile_standby(self, group: str) -> None:
         """The group is not served here: its copy receives."""
-        found = self._around.cache.groups.get(group)
-        here = found is not None and any(node.name == self._around.here.node for node in found.spec.nodes)
-        wanted = [r for r in self._around.cache.resources(group).values() if isinstance(r, pb.ReplicatedDirectory)]
-        wanted = [r for r in wanted if here and not r.metadata.HasField("deleting")]
-        if wanted:
-            self.of(wanted[0]).follow()
-        elif here and found is not None and found.metadata.HasField("deleting"):
+        stored = self._context.cache.groups.get(group)
+        is_candidate = stored is not None and any(node.name == self._context.local.node for node in stored.spec.nodes)
+        desired = [
+            resource
+            for resource in self._context.cache.resources(group).values()
+            if isinstance(resource, pb.ReplicatedDirectory)
+        ]
+        desired = [resource for resource in desired if is_candidate and not resource.metadata.HasField("deleting")]
+        if desired:
+            self.worker_for(desired[0]).ensure_running()
+        elif is_candidate and stored is not None and stored.metadata.HasField("deleting"):
             return  # The Active is still stopping, and the last writes of its programs must arrive here.
-        elif group in self._kept:
-            self._around.tasks.start_soon(self._end, self._kept.pop(group))
+        elif group in self._workers:
+            self._context.tasks.start_soon(self._remove, self._workers.pop(group))
 
-    def forget(self, group: str) -> None:
+    def reconcile_active(self, group: str) -> None:
         """The group is served here."""
-        if (kept := self._kept.get(group)) is not None:
-            kept.follow()
+        if (worker := self._workers.get(group)) is not None:
+            worker.ensure_running()
 
-    def is_fit(self, group: str) -> bool:
+    def is_in_sync(self, group: str) -> bool:
         """May the group start here without asking anybody? True as well when it has no such directories."""
-        members = self._around.cache.resources(group).values()
-        if not any(isinstance(r, pb.ReplicatedDirectory) and not r.metadata.HasField("deleting") for r in members):
+        resources = self._context.cache.resources(group).values()
+        if not any(
+            isinstance(resource, pb.ReplicatedDirectory) and not resource.metadata.HasField("deleting")
+            for resource in resources
+        ):
             return True
-        return group in self._kept and self._kept[group].fit
+        return group in self._workers and self._workers[group].is_in_sync
 
-    def standing(self, group: str, name: str) -> Standing | None:
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
         """For monitors: how this node's copy is; None: it has none of that name."""
-        kept = self._kept.get(group)
-        if kept is None or all(one.metadata.name != name for one in kept.directories()):
+        worker = self._workers.get(group)
+        if worker is None or all(directory.metadata.name != name for directory in worker.directories()):
             return None
-        return kept.standing()
+        return worker.monitor_status()
 
-    async def compare(self, group: str) -> tuple[bool, str]:
-        """See :meth:`Kept.compare`."""
-        kept = self._kept.get(group)
-        if kept is None:
+    async def verify(self, group: str) -> tuple[bool, str]:
+        """See :meth:`WorkerSupervisor.verify`."""
+        worker = self._workers.get(group)
+        if worker is None:
             raise Refused(f"group {group} has no replicated directory here")
-        return await kept.compare()
+        return await worker.verify()
 
-    def still(self, group: str) -> AbstractAsyncContextManager[float]:
-        """See :meth:`Kept.still`."""
-        kept = self._kept.get(group)
-        if kept is None:
-            raise Refused(f"{self._around.here.node} has no copy of the directories of {group}")
-        return kept.still()
+    def freeze(self, group: str) -> AbstractAsyncContextManager[float]:
+        """See :meth:`WorkerSupervisor.freeze`."""
+        worker = self._workers.get(group)
+        if worker is None:
+            raise Refused(f"{self._context.local.node} has no copy of the directories of {group}")
+        return worker.freeze()
 
-    async def withdraw(self, group: str) -> None:
+    async def suspend(self, group: str) -> None:
         """What is left of the group here is about to be killed: nobody starts it anew meanwhile."""
-        if (kept := self._kept.get(group)) is not None:
-            await kept.leave()
+        if (worker := self._workers.get(group)) is not None:
+            await worker.suspend()
 
     @staticmethod
-    async def _end(kept: Kept) -> None:
+    async def _remove(worker: WorkerSupervisor) -> None:
         while True:
             try:
-                await kept.end()
-            except (HasysError, OSError, Permanent) as e:
-                log.warning("%s: the worker of its directories: %s", kept.group, e)
-                await anyio.sleep(AGAIN)
+                await worker.remove()
+            except (HasysError, OSError, PermanentError) as e:
+                log.warning("%s: the worker of its directories: %s", worker.group, e)
+                await anyio.sleep(RETRY_SECONDS)
             else:
                 return

@@ -20,37 +20,37 @@ import anyio
 from anyio import to_thread
 from anyio.abc import Process
 
-from hasys.api.schema.convert import duration, stamp
+from hasys.api.schema.convert import duration, event_time
 from hasys.api.schema.kinds import KINDS, kind_name
 from hasys.directories import forms
 from hasys.drill import report
-from hasys.drill.clone import CLONE
-from hasys.files import private_folder, replace_file
+from hasys.drill.clone import CLONE_SUBDIR
+from hasys.files import ensure_private_directory, replace_file
 from hasys.model import level
 from hasys.model.errors import HasysError, Refused
 from hasys.postgresql import backup
-from hasys.postgresql.backup import Backup
-from hasys.postgresql.copy import Copy
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.copystill import Moved
+from hasys.postgresql.backup import BaseBackup
+from hasys.postgresql.copy import PostgresReplica
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.copystill import ReplicaChanged
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.rehearsal import hindrance
+from hasys.resources.rehearsal import drill_obstacle
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-FOLDER = "drill"
+DIRECTORY_NAME = "drill"
 """Of its cgroup, and below the node's run directory."""
-PASSES = 5
+MAX_CLONE_ATTEMPTS = 5
 """Attempts to clone what others change, before that is given up."""
-PAUSES = 0.5, 5.0
+CLEANUP_RETRY_SECONDS = 0.5, 5.0
 """Seconds until clones that could not be taken away are tried again: they fill the disk until the next drill."""
-_GENTLY = ("ionice", "-c", "2", "-n", "7", "-t")
+_LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
 """The disk is the others' first."""
 
 
-class Inconclusive(Refused):
+class DrillInconclusive(Refused):
     """It had begun, and its end says nothing of the group."""
 
 
@@ -65,134 +65,134 @@ class Drill:
     report: pb.DrillReport
     clones: list[str] = field(default_factory=list)
     """All directories that get one."""
-    ends: anyio.CancelScope = field(default_factory=anyio.CancelScope)
-    why: str = ""
+    scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+    abort_reason: str = ""
     """It was ended early."""
 
 
-class Drills:
+class DrillCoordinator:
     """One per agent."""
 
     def __init__(
         self,
         node: str,
-        base: Cgroup,
-        cache: Cache,
-        still: Callable[[str], AbstractAsyncContextManager[float]],
-        copy: Callable[[pb.PostgreSQL], Awaitable[Copy]],
+        base_cgroup: Cgroup,
+        cache: ObjectCache,
+        freeze: Callable[[str], AbstractAsyncContextManager[float]],
+        open_replica: Callable[[pb.PostgreSQL], Awaitable[PostgresReplica]],
         run_dir: Path,
         data_dir: Path,
     ) -> None:
-        """``still``: this node's copy of a group's directories does not change inside; its age is what that gives.
-        ``copy``: that of a database."""
-        self._node, self._cache, self._still, self._copy = node, cache, still, copy
-        self._cgroup = Cgroup(base.path / FOLDER)
-        self._folder = run_dir / FOLDER
-        self._left = data_dir / "drill.json"
-        self._ended = f"it was interrupted: its processes on {node} were ended"
-        self._one = anyio.Lock()
+        """``freeze``: this node's copy of a group's directories does not change inside; its age is what that gives.
+        ``open_replica``: that of a database."""
+        self._node, self._cache, self._freeze, self._open_replica = node, cache, freeze, open_replica
+        self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)
+        self._directory = run_dir / DIRECTORY_NAME
+        self._clone_list = data_dir / "drill.json"
+        self._interrupted_message = f"it was interrupted: its processes on {node} were ended"
+        self._lock = anyio.Lock()
         self._running: Drill | None = None
-        self._begun = anyio.Event()
+        self._ready = anyio.Event()
 
     # ------------------------------------------------------------ from outside
-    def make_way(self, group: str) -> None:
+    def preempt(self, group: str) -> None:
         """A group begins on this node: nothing of a drill runs from now on. Does not wait."""
-        if (running := self._running) is not None and not running.why:
-            running.why = f"{group} starts on {self._node}: the drill made way"
+        if (running := self._running) is not None and not running.abort_reason:
+            running.abort_reason = f"{group} starts on {self._node}: the drill made way"
             self._cgroup.kill()
-            running.ends.cancel()
+            running.scope.cancel()
 
-    async def run(self, groups: Sequence[str], limit: float) -> pb.DrillReport:
-        """To its end, and until nothing is left of it. Raises ``Refused`` where there can be none, ``Inconclusive``
+    async def run(self, groups: Sequence[str], timeout: float) -> pb.DrillReport:
+        """To its end, and until nothing is left of it. Raises ``Refused`` where there can be none, ``DrillInconclusive``
         where it was ended for a reason that is not the group's."""
-        if self._one.locked():
+        if self._lock.locked():
             raise Refused(f"another drill runs on {self._node}")
-        async with self._one:
-            drill, told = self._prepared(groups), pb.DrillReport()
+        async with self._lock:
+            drill, result = self._prepare(groups), pb.DrillReport()
             self._running = drill
             try:
-                with drill.ends:
-                    told = await self._told(drill, limit)
+                with drill.scope:
+                    result = await self._run_with_timeout(drill, timeout)
             except anyio.BrokenResourceError as e:
-                raise Inconclusive(drill.why or self._ended) from e
+                raise DrillInconclusive(drill.abort_reason or self._interrupted_message) from e
             except (HasysError, OSError) as e:
-                raise Inconclusive(drill.why or str(e)) from e
+                raise DrillInconclusive(drill.abort_reason or str(e)) from e
             finally:
                 self._running = None
                 with anyio.CancelScope(shield=True):
-                    await self._begun.wait()
-                    await self.clean()
-            if drill.ends.cancel_called:
-                raise Inconclusive(drill.why)
-            return told
+                    await self._ready.wait()
+                    await self.clean_up()
+            if drill.scope.cancel_called:
+                raise DrillInconclusive(drill.abort_reason)
+            return result
 
-    async def begin(self) -> None:
+    async def start(self) -> None:
         """Take away what an earlier agent left. A drill waits for it, or it would be taken away with that."""
         try:
-            await self.clean()
+            await self.clean_up()
         finally:
-            self._begun.set()
+            self._ready.set()
 
-    async def clean(self) -> None:
+    async def clean_up(self) -> None:
         """Take away what a drill left, this agent's or an earlier one's."""
         with suppress(HasysError):
-            await self._cgroup.empty()
+            await self._cgroup.destroy()
         try:
-            left = json.loads(await to_thread.run_sync(self._left.read_bytes))
+            paths = json.loads(await to_thread.run_sync(self._clone_list.read_bytes))
         except FileNotFoundError:
             return
         except ValueError:
-            left = []
+            paths = []
         try:
-            for pause in (*PAUSES, None):
-                async with self._process("remove", left) as process:
-                    ended = await process.wait()
-                if not ended:
+            for pause in (*CLEANUP_RETRY_SECONDS, None):
+                async with self._spawn("remove", paths) as process:
+                    exit_status = await process.wait()
+                if not exit_status:
                     break
                 if pause is None:
-                    raise OSError(f"exit status {ended}")
+                    raise OSError(f"exit status {exit_status}")
                 await anyio.sleep(pause)
-            await to_thread.run_sync(self._left.unlink)
+            await to_thread.run_sync(self._clone_list.unlink)
         except OSError as e:
-            log.warning("clones of a drill are left in %s: %s", ", ".join(left), e)
+            log.warning("clones of a drill are left in %s: %s", ", ".join(paths), e)
 
     # ------------------------------------------------------------ what is drilled
-    def _prepared(self, groups: Sequence[str]) -> Drill:
+    def _prepare(self, groups: Sequence[str]) -> Drill:
         """Raises ``Refused``."""
         if not self._cache.synced:
             raise Refused(f"{self._node} does not know the groups yet")
         if self._cache.level < level.DRILLS:
-            raise Refused(level.refusal("a drill", level.DRILLS))
+            raise Refused(level.unsupported_message("a drill", level.DRILLS))
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
-        groups = self._in_order(groups)
+        groups = self._with_dependencies(groups)
         for name in groups:
-            self._check(name)
-            for part in (*self._cache.resources(name).values(), *self._cache.monitors(name).values()):
-                kind = KINDS["Monitor" if isinstance(part, pb.Monitor) else kind_name(part)]
-                objects.append(pb.Object(**{kind.field: part}))  # type: ignore[arg-type]  # named after its kind
-                if isinstance(part, pb.ReplicatedDirectory):
-                    directories[part.spec.path] = name
+            self._check_group(name)
+            for member in (*self._cache.resources(name).values(), *self._cache.monitors(name).values()):
+                kind = KINDS["Monitor" if isinstance(member, pb.Monitor) else kind_name(member)]
+                objects.append(pb.Object(**{kind.field: member}))  # type: ignore[arg-type]  # named after its kind
+                if isinstance(member, pb.ReplicatedDirectory):
+                    directories[member.spec.path] = name
         return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
 
-    def _in_order(self, groups: Iterable[str]) -> Sequence[str]:
+    def _with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
         """With the groups that they need, which start first. A farm is not drilled, and runs here already."""
-        found: dict[str, None] = {}
+        ordered: dict[str, None] = {}
 
-        def follow(name: str) -> None:
+        def visit(name: str) -> None:
             group = self._cache.groups.get(name)
             for other in group.spec.needs if group is not None else ():
                 needed = self._cache.groups.get(other)
-                if other not in found and needed is not None and needed.spec.mode != pb.GroupSpec.Farm:
-                    follow(other)
-            found[name] = None
+                if other not in ordered and needed is not None and needed.spec.mode != pb.GroupSpec.Farm:
+                    visit(other)
+            ordered[name] = None
 
         for name in groups:
-            if name not in found:
-                follow(name)
-        return tuple(found)
+            if name not in ordered:
+                visit(name)
+        return tuple(ordered)
 
-    def _check(self, name: str) -> None:
+    def _check_group(self, name: str) -> None:
         group = self._cache.groups.get(name)
         if group is None:
             raise Refused(f"group {name} does not exist")
@@ -203,85 +203,97 @@ class Drills:
         if self._node in (group.status.assignment.node, group.status.assignment.previous_node):
             raise Refused(f"{name} is on {self._node}: a drill needs a node that does not have it")
         for resource in self._cache.resources(name).values():
-            if why := hindrance(resource):
+            if obstacle := drill_obstacle(resource):
                 raise Refused(
-                    f"{name} cannot be drilled, because of {kind_name(resource)} {resource.metadata.name}: {why}"
+                    f"{name} cannot be drilled, because of {kind_name(resource)} {resource.metadata.name}: {obstacle}"
                 )
 
     # ------------------------------------------------------------ its parts
-    async def _told(self, drill: Drill, limit: float) -> pb.DrillReport:
+    async def _run_with_timeout(self, drill: Drill, timeout: float) -> pb.DrillReport:
         """What it showed of the group. Raises :class:`HasysError`, ``OSError`` where that is nothing."""
-        with anyio.move_on_after(limit) as time:
-            await self._go(drill)
-        late = time.cancelled_caught
-        if late and not drill.report.HasField("began"):
-            raise Refused(f"the clone of its data took longer than {limit:g} s")
-        drill.report.trouble = f"it took longer than {limit:g} s" if late else _trouble(drill.report)
+        with anyio.move_on_after(timeout) as scope:
+            await self._execute(drill)
+        timed_out = scope.cancelled_caught
+        if timed_out and not drill.report.HasField("began"):
+            raise Refused(f"the clone of its data took longer than {timeout:g} s")
+        drill.report.trouble = f"it took longer than {timeout:g} s" if timed_out else _describe_failure(drill.report)
         return drill.report
 
-    async def _go(self, drill: Drill) -> None:
-        await self._begun.wait()
-        databases = [(await self._copy(one.postgresql)).backup for one in drill.objects if one.HasField("postgresql")]
-        files = [await database.directories() for database in databases]
-        drill.clones += [*drill.directories, *(path for found in files for path in found)]
+    async def _execute(self, drill: Drill) -> None:
+        await self._ready.wait()
+        databases = [
+            (await self._open_replica(item.postgresql)).backup for item in drill.objects if item.HasField("postgresql")
+        ]
+        database_paths = [await database.directories() for database in databases]
+        drill.clones += [*drill.directories, *(path for paths in database_paths for path in paths)]
         if drill.clones:
-            await to_thread.run_sync(private_folder, self._left.parent)
-            await to_thread.run_sync(replace_file, self._left, json.dumps(drill.clones).encode())
-            ages = [await self._clone(drill.directories)] if drill.directories else []
-            ages += [await self._clone_database(*one) for one in zip(databases, files, strict=True)]
+            await to_thread.run_sync(ensure_private_directory, self._clone_list.parent)
+            await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
+            ages = [await self._clone_directories(drill.directories)] if drill.directories else []
+            ages += [await self._clone_database(*item) for item in zip(databases, database_paths, strict=True)]
             drill.report.data_age.CopyFrom(duration(round(max(ages), 1)))
-        drill.report.began.CopyFrom(stamp())
+        drill.report.began.CopyFrom(event_time())
         objects = api_pb2.ListResponse(objects=drill.objects).SerializeToString()
-        units = ["--systemd"] if any(one.HasField("systemd_unit") for one in drill.objects) else []
-        more = ("--node", self._node, "--groups", ",".join(drill.groups), *units)
-        async with self._process("play", drill.clones, *more) as process:
+        systemd_flag = ["--systemd"] if any(item.HasField("systemd_unit") for item in drill.objects) else []
+        arguments = ("--node", self._node, "--groups", ",".join(drill.groups), *systemd_flag)
+        async with self._spawn("play", drill.clones, *arguments) as process:
             assert process.stdin is not None
             await process.stdin.send(b"%d\n%s" % (len(objects), objects))
-            async for message in _heard(process):
+            async for message in _read_messages(process):
                 if isinstance(message, report.Step):
-                    drill.report.steps.append(_step(message))
+                    drill.report.steps.append(_to_proto_step(message))
                 elif isinstance(message, report.Over):
                     drill.report.took.CopyFrom(duration(round(message.took, 3)))
         if not drill.report.HasField("took"):
-            raise Refused(self._ended)
+            raise Refused(self._interrupted_message)
 
-    async def _clone(self, directories: Mapping[str, str]) -> float:
+    async def _clone_directories(self, directories: Mapping[str, str]) -> float:
         """Most is cloned while it changes; the last pass finds it still. Returns how old the data are, in seconds."""
-        async with self._process("clone", directories) as process:
-            follow = _passes(process)
-            for left in reversed(range(PASSES)):
-                await follow()
+        async with self._spawn("clone", directories) as process:
+            run_pass = _make_pass_runner(process)
+            for remaining in reversed(range(MAX_CLONE_ATTEMPTS)):
+                await run_pass()
                 os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # from now on somebody waits for it
                 try:
-                    async with AsyncExitStack() as all_still:
+                    async with AsyncExitStack() as freezes:
                         ages = [
-                            await all_still.enter_async_context(self._still(group))
+                            await freezes.enter_async_context(self._freeze(group))
                             for group in sorted(set(directories.values()))
                         ]
-                        await follow()
+                        await run_pass()
                     return max(ages)
-                except Moved as e:
-                    if not left:
+                except ReplicaChanged as e:
+                    if not remaining:
                         raise Refused(
                             f"its files change faster than they are cloned ({e}): try at a quieter time"
                         ) from None
         raise AssertionError("the last pass ends it")
 
-    async def _clone_database(self, database: Backup, files: Sequence[str]) -> float:
+    async def _clone_database(self, database: BaseBackup, paths: Sequence[str]) -> float:
         """The same of a PostgreSQL, whose log mends what changes meanwhile."""
-        async with self._process("clone", files, "--last", ",".join(backup.LAST)) as process:
-            follow = _passes(process)
-            await follow()
-            async with database.taken(f"{files[0]}/{CLONE}") as age:
-                await follow()
+        async with self._spawn("clone", paths, "--last", ",".join(backup.COPY_LAST)) as process:
+            run_pass = _make_pass_runner(process)
+            await run_pass()
+            async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
+                await run_pass()
             return age
 
     @asynccontextmanager
-    async def _process(self, do: str, directories: Iterable[str], *more: str) -> AsyncIterator[Process]:
+    async def _spawn(self, action: str, directories: Iterable[str], *arguments: str) -> AsyncIterator[Process]:
         """Ends with the block."""
-        places = ("--cgroup", str(self._cgroup.path), "--folder", str(self._folder))
-        command = (*_GENTLY, sys.executable, "-P", "-m", "hasys.drill", do, *directories, *places, *more)
-        await to_thread.run_sync(private_folder, self._folder)
+        locations = ("--cgroup", str(self._cgroup.path), "--folder", str(self._directory))
+        command = (
+            *_LOW_IO_PRIORITY,
+            sys.executable,
+            "-P",
+            "-m",
+            "hasys.drill",
+            action,
+            *directories,
+            *locations,
+            *arguments,
+        )
+        await to_thread.run_sync(ensure_private_directory, self._directory)
         with anyio.CancelScope(shield=True):
             process = await anyio.open_process(command, stdin=subprocess.PIPE, stderr=None)
         try:
@@ -294,42 +306,42 @@ class Drills:
                 await process.aclose()
 
 
-def _passes(process: Process) -> Callable[[], Awaitable[None]]:
+def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
     """What has a process that clones go once over its directories. That raises ``Refused``."""
-    said = _heard(process)
+    messages = _read_messages(process)
 
-    async def follow() -> None:
+    async def run_pass() -> None:
         assert process.stdin is not None
         await process.stdin.send(b"\n")
-        if not isinstance(await anext(said, None), report.Cloned):
+        if not isinstance(await anext(messages, None), report.Cloned):
             raise Refused("its directories could not be cloned")
 
-    return follow
+    return run_pass
 
 
-async def _heard(process: Process) -> AsyncIterator[report.Said]:
+async def _read_messages(process: Process) -> AsyncIterator[report.DrillMessage]:
     """Until it ends. Raises ``Refused`` with its trouble."""
     assert process.stdout is not None
     rest = b""
     async for data in process.stdout:
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
-            message: report.Said = forms.read(report.Said, line)
+            message: report.DrillMessage = forms.decode(report.DrillMessage, line)
             if isinstance(message, report.Trouble):
                 raise Refused(message.text)
             yield message
 
 
-def _step(told: report.Step) -> pb.DrillStep:
+def _to_proto_step(step: report.Step) -> pb.DrillStep:
     return pb.DrillStep(
-        group=told.group, kind=told.kind, name=told.name, outcome=told.outcome, took=duration(told.seconds),
-        message=told.message,
+        group=step.group, kind=step.kind, name=step.name, outcome=step.outcome, took=duration(step.seconds),
+        message=step.message,
     )  # fmt: skip
 
 
-def _trouble(told: pb.DrillReport) -> str:
+def _describe_failure(result: pb.DrillReport) -> str:
     """Why it proves nothing."""
-    failed = next((step for step in told.steps if step.outcome == report.Outcome.FAILED), None)
+    failed = next((step for step in result.steps if step.outcome == report.Outcome.FAILED), None)
     if failed is not None:
         return f"{failed.group}/{failed.name}: {failed.message or 'it did not come up'}"
     return ""

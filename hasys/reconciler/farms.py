@@ -4,29 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.model.farms import farm_of, seat
+from hasys.model.farms import farm_of, instance_name
 from hasys.model.records import NodeState
-from hasys.reconciler.cache import Cache
-from hasys.resources.farm_ip import Farm, sends
+from hasys.reconciler.cache import ObjectCache
+from hasys.resources.farm_ip import FarmSettings, is_sending_probes
 from hasys.v1 import objects_pb2 as pb
 
 
-def farm(cache: Cache, node: str, group: str) -> Farm | None:
+def find_farm(cache: ObjectCache, node: str, group: str) -> FarmSettings | None:
     """None: one node runs the group."""
-    found = cache.groups.get(farm_of(group))
-    if found is None or found.spec.mode != pb.GroupSpec.Farm:
+    stored = cache.groups.get(farm_of(group))
+    if stored is None or stored.spec.mode != pb.GroupSpec.Farm:
         return None
-    name = found.metadata.name
-    return Farm(found.status.farm.seed, found.spec.farm.sticky, lambda: set(_sending(cache, name, node)))
+    name = stored.metadata.name
+    return FarmSettings(
+        stored.status.farm.seed, stored.spec.farm.sticky, lambda: set(_sending_peers(cache, name, node))
+    )
 
 
-def _sending(cache: Cache, name: str, node: str) -> Iterator[str]:
+def _sending_peers(cache: ObjectCache, name: str, node: str) -> Iterator[str]:
     """Other nodes that work, and say that their address is there."""
-    found = cache.groups.get(name)
-    for other in found.spec.nodes if found is not None else ():
-        known = cache.nodes.get(other.name)
-        if other.name == node or known is None or known.status.state != NodeState.READY.value:
+    stored = cache.groups.get(name)
+    for candidate in stored.spec.nodes if stored is not None else ():
+        peer = cache.nodes.get(candidate.name)
+        if candidate.name == node or peer is None or peer.status.state != NodeState.READY.value:
             continue
-        resources = cache.resources(seat(name, other.name)).values()
-        if any(isinstance(r, pb.VirtualIP) and sends(r.status) for r in resources):
-            yield other.name
+        resources = cache.resources(instance_name(name, candidate.name)).values()
+        if any(isinstance(resource, pb.VirtualIP) and is_sending_probes(resource.status) for resource in resources):
+            yield candidate.name

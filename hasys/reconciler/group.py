@@ -13,453 +13,488 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.outliving import unmount_time
+from hasys.api.schema.outliving import max_unmount_timeout
 from hasys.groupstates import GroupState
 from hasys.guard.entries import AnyAddress
-from hasys.guard.protocol import PATIENCE, Plan
+from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.errors import HasysError
-from hasys.model.farms import is_seat
-from hasys.model.lines import about
+from hasys.model.farms import is_instance
+from hasys.model.lines import set_log_context
 from hasys.placement import flow
 from hasys.placement.flow import Step
-from hasys.reconciler.clients import Clients
-from hasys.reconciler.duty import Duty, Wish, wish
+from hasys.reconciler.clients import FarmReadiness
+from hasys.reconciler.duty import DesiredRole, DesiredState, compute_desired_state
 from hasys.reconciler.parts import (
-    another,
-    entries_of,
-    entry_of,
-    leave_what_stays,
-    left_by_commands,
-    material,
+    abandon_stuck_disks,
+    can_take_over,
+    is_recreated,
     mounts_in,
-    mounts_of,
+    plan_entries,
+    planned_mounts,
     ref_of,
-    step_of,
-    succeeds,
+    restart_command_entries,
+    runtime_spec,
+    to_plan_entry,
+    to_step,
 )  # fmt: skip
-from hasys.reconciler.release import Release
-from hasys.reconciler.reports import Reports
+from hasys.reconciler.release import GroupReleaser
+from hasys.reconciler.reports import GroupReporter
 from hasys.reconciler.runtime import FORGET
-from hasys.reconciler.shared import Shared
-from hasys.reconciler.unit import Unit
+from hasys.reconciler.shared import NodeContext
+from hasys.reconciler.unit import ResourceRunner
 from hasys.reconciler.writeback import WriteBack
-from hasys.resources.port import Driver, Place, State, Surroundings, Temporary
-from hasys.resources.replicated_directory import ReplicatedDirectory
+from hasys.resources.port import Driver, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
 
 log = logging.getLogger(__name__)
 
-PERMIT_AGAIN = 0.5
+PERMIT_RETRY_SECONDS = 0.5
 """Seconds until the guard is asked again; normally it tells by itself."""
-RETRY_ALONE = 3.0
+LEADERLESS_RETRY_SECONDS = 3.0
 """Seconds without a leader after which the agent itself restarts a group whose replicated directory has failed."""
-BLOCKED_AGAIN = 0.1
+RELEASE_RETRY_SECONDS = 0.1
 """Seconds until a release that was blocked is tried again."""
 
 
 class GroupReconciler:
-    def __init__(self, name: str, shared: Shared) -> None:
+    def __init__(self, name: str, context: NodeContext) -> None:
         self.name = name
-        self._shared = shared
-        self._reports = Reports(name, shared)
-        self._release = Release(name, shared)
-        self._clients = Clients(name, shared.guard)
-        self._units: dict[str, Unit] = {}
+        self._context = context
+        self._reporter = GroupReporter(name, context)
+        self._releaser = GroupReleaser(name, context)
+        self._farm_readiness = FarmReadiness(name, context.guard)
+        self._runners: dict[str, ResourceRunner] = {}
         self._epoch = 0
         """Epoch that the units belong to."""
         self._attempt = 0
-        self._begun = 0.0
+        self._started_at = 0.0
         """When the epoch's work began here."""
-        self._told: tuple[int, Plan] | None = None
+        self._sent_plan: tuple[int, Plan] | None = None
         """Guard session, and the plan that it has acknowledged."""
-        self._active = False
+        self._was_permitted = False
         """The guard permitted this epoch at least once since we began to hold it."""
-        self._permit_news = anyio.Event()
-        self._runs = False
+        self._permit_event = anyio.Event()
+        self._is_running = False
         """It is held, permitted and meant to run."""
-        self._restarts = False
+        self._is_restarting = False
         """Every resource is stopped before any of them starts again."""
         self._state: GroupState | None = None
         """The state that this agent has seen last. None: the record of an earlier agent, if any, still stands."""
         self._is_recorded = False
-        self._has_looked = False
+        self._has_reconciled = False
         """This agent has acted on the group at least once, so it knows which resources run here."""
         self._retry_at: float | None = None
         self._write_back = self._new_write_back()
-        self.serving = 0
+        self.serving_epoch = 0
         """Epoch under which everything has come up here, once; 0: not yet, or not here."""
 
     async def reconcile(self) -> float | None:
         """Do the next thing. Returns the seconds after which to look again (None: the usual resync), or FORGET."""
-        about(self.name, self._epoch)
-        again = await self._reconcile()
-        self.serving = self._epoch if self._came_up() else 0
-        if self.serving and not is_seat(self.name):
-            self._reports.interruptions(self._epoch, self._units)
+        set_log_context(self.name, self._epoch)
+        delay = await self._reconcile()
+        self.serving_epoch = self._epoch if self._has_come_up() else 0
+        if self.serving_epoch and not is_instance(self.name):
+            self._reporter.report_interruptions(self._epoch, self._runners)
         self._record_state()
-        await self._clients.welcome(self._epoch if self._runs else 0, self._units.values())
-        return PERMIT_AGAIN if again is None and self._failed_directories() else again
+        await self._farm_readiness.update(self._epoch if self._is_running else 0, self._runners.values())
+        return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
 
     def _record_state(self) -> None:
-        units = self._units.values()
-        down = [unit for unit in units if not unit.up]
-        if any(unit.given_up for unit in down) or (self._state is GroupState.FAILED and (down or self._restarts)):
+        runners = self._runners.values()
+        down = [runner for runner in runners if not runner.is_up]
+        if any(runner.has_given_up for runner in down) or (
+            self._state is GroupState.FAILED and (down or self._is_restarting)
+        ):
             state = GroupState.FAILED
-        elif self.serving or (units and not down):
+        elif self.serving_epoch or (runners and not down):
             state = GroupState.SERVING
-        elif self._state is None and (not self._has_looked or (units and all(unit.adopted for unit in down))):
+        elif self._state is None and (not self._has_reconciled or (runners and all(runner.adopted for runner in down))):
             return  # a new agent has not yet checked what its predecessor left running
         else:
             state = GroupState.INACTIVE
         if state is not self._state or not self._is_recorded:
-            self._state, self._is_recorded = state, self._shared.record_state(self.name, state)
+            self._state, self._is_recorded = state, self._context.record_state(self.name, state)
 
-    def _failed_directories(self) -> list[Unit]:
-        failed = (unit for unit in self._units.values() if unit.given_up and not unit.stopping)
-        return [unit for unit in failed if isinstance(unit.driver, ReplicatedDirectory)]
+    def _failed_directories(self) -> list[ResourceRunner]:
+        failed = (runner for runner in self._runners.values() if runner.has_given_up and not runner.stopping)
+        return [runner for runner in failed if isinstance(runner.driver, ReplicatedDirectoryDriver)]
 
-    def _is_due_alone(self) -> bool:
+    def _is_leaderless_retry_due(self) -> bool:
         """Return whether a directory has been failed for a while without a leader, which would order the retry."""
-        if self._shared.has_leader() or not self._failed_directories():
+        if self._context.has_leader() or not self._failed_directories():
             self._retry_at = None
             return False
         now = anyio.current_time()
-        self._retry_at = self._retry_at or now + RETRY_ALONE
+        self._retry_at = self._retry_at or now + LEADERLESS_RETRY_SECONDS
         if now < self._retry_at:
             return False
         self._retry_at = None
         return True
 
-    def _came_up(self) -> bool:
+    def _has_come_up(self) -> bool:
         """Once is enough: what fails afterwards is what monitors are for."""
-        if not self._runs or not self._epoch:
+        if not self._is_running or not self._epoch:
             return False
-        return self.serving == self._epoch or all(unit.up for unit in self._units.values())
+        return self.serving_epoch == self._epoch or all(runner.is_up for runner in self._runners.values())
 
     def restart(self, name: str) -> str:
         """Stop a resource in order; it starts again once it has stopped. Returns what was begun. Raises
-        ``Temporary``."""
-        unit = self._units.get(name)
-        if unit is None or unit.stopping or not unit.started:
-            raise Temporary(f"{name} does not run here now")
-        unit.stop(force=False)
-        self._shared.wake(self.name)
+        ``TemporaryError``."""
+        runner = self._runners.get(name)
+        if runner is None or runner.stopping or not runner.started:
+            raise TemporaryError(f"{name} does not run here now")
+        runner.stop(force=False)
+        self._context.wake(self.name)
         return f"{name} is stopped and started again"
 
     async def _reconcile(self) -> float | None:
-        m = self._shared
-        if not (m.cache.synced and m.guard.connected):
+        context = self._context
+        if not (context.cache.synced and context.guard.is_connected):
             return None  # both wake every group when they come
-        await m.gates.ensure()
-        oath = m.guard.oath(self.name)
-        wanted = wish(m.cache.groups.get(self.name), m.node, oath)
-        if m.cache.stale and oath is None and not (wanted.duty is Duty.HOLD and m.guard.may_go_on(self.name)):
+        await context.registrar.ensure_registered()
+        override = context.guard.override_of(self.name)
+        desired = compute_desired_state(context.cache.groups.get(self.name), context.node, override)
+        if (
+            context.cache.stale
+            and override is None
+            and not (desired.role is DesiredRole.HOLD and context.guard.has_token(self.name))
+        ):
             return None
-        plan = m.guard.planned(self.name)
-        if plan is not None and max(0, m.guard.released(self.name)) < plan.epoch and 0 < wanted.newest < plan.epoch:
+        plan = context.guard.plan_of(self.name)
+        if (
+            plan is not None
+            and max(0, context.guard.released_epoch(self.name)) < plan.epoch
+            and 0 < desired.assignment_epoch < plan.epoch
+        ):
             return None  # what we read is older than what was planned here: wait for the newer
-        self._has_looked = True
-        fresh = wanted.epoch > m.guard.released(self.name)
-        if wanted.duty is Duty.HOLD and fresh:
-            return await self._hold(wanted)
-        if wanted.duty is Duty.LEAVE and fresh:
-            return await self._leave(wanted)
-        if wanted.duty is Duty.HOLD:
-            self._reports.fenced(wanted.epoch)
-        return await self._clean()
+        self._has_reconciled = True
+        is_unreleased = desired.epoch > context.guard.released_epoch(self.name)
+        if desired.role is DesiredRole.HOLD and is_unreleased:
+            return await self._hold(desired)
+        if desired.role is DesiredRole.LEAVE and is_unreleased:
+            return await self._leave(desired)
+        if desired.role is DesiredRole.HOLD:
+            self._reporter.report_fenced(desired.epoch)
+        return await self._clean_up()
 
     def announce(self) -> None:
         """Tell neighbours anew where the addresses are that are held here."""
-        for unit in self._units.values():
-            unit.driver.announce()
+        for runner in self._runners.values():
+            runner.driver.announce()
 
     # ------------------------------------------------------------------------------------------------ hold
 
-    async def _hold(self, wanted: Wish) -> float | None:
-        oath = self._shared.guard.oath(self.name)
-        if oath is not None and self._epoch == 0 and oath.epoch < wanted.epoch:
-            self._begin(replace(wanted, epoch=oath.epoch))  # this agent is new: what runs was started under the oath
-            await self._match_units(wanted)
-        if self._epoch != wanted.epoch and oath is not None and self._epoch == oath.epoch:
-            self._carry_on(wanted)
-        if self._epoch != wanted.epoch:
-            self._shared.begins(self.name)
-            if not self._stop_all(force=True) and not leave_what_stays(self._units.values()):
+    async def _hold(self, desired: DesiredState) -> float | None:
+        override = self._context.guard.override_of(self.name)
+        if override is not None and self._epoch == 0 and override.epoch < desired.epoch:
+            self._begin_epoch(
+                replace(desired, epoch=override.epoch)
+            )  # this agent is new: what runs was started under the oath
+            await self._sync_runners(desired)
+        if self._epoch != desired.epoch and override is not None and self._epoch == override.epoch:
+            self._continue_after_override(desired)
+        if self._epoch != desired.epoch:
+            self._context.on_group_start(self.name)
+            if not self._stop_all(force=True) and not abandon_stuck_disks(self._runners.values()):
                 return None  # what an older epoch left goes first
-            self._begin(wanted)
-        self._restarts = self._restarts and any(unit.present for unit in self._units.values())
-        await self._match_units(wanted)
-        self._shared.copies.forget(self.name)
-        if self._told is None:
-            await self._remove_strays()
-        await self._tell_plan(wanted)
-        await self._clients.route_local(self._units.values(), retrying=wanted.attempt != self._attempt)
-        self._retry(wanted)
-        again: float | None = None
-        if wanted.run and not self._restarts:
-            again = await self._advance(waits=wanted.waits)
+            self._begin_epoch(desired)
+        self._is_restarting = self._is_restarting and any(runner.is_present for runner in self._runners.values())
+        await self._sync_runners(desired)
+        self._context.replicas.reconcile_active(self.name)
+        if self._sent_plan is None:
+            await self._remove_orphans()
+        await self._send_plan(desired)
+        await self._farm_readiness.update_local_routing(
+            self._runners.values(), retrying=desired.attempt != self._attempt
+        )
+        self._retry(desired)
+        delay: float | None = None
+        if desired.should_run and not self._is_restarting:
+            delay = await self._start_ready(is_waiting=desired.is_waiting)
         else:
-            await self._clients.turn_away()
-            self._wind_down(force=False)
-        self._runs = wanted.run and self._active and not self._restarts
-        if self._active or self._reports.due(self._epoch, self._units):
-            self._reports.held(self._epoch, self._units, self._steps(), run=wanted.run)
+            await self._farm_readiness.mark_not_ready()
+            self._stop_next(force=False)
+        self._is_running = desired.should_run and self._was_permitted and not self._is_restarting
+        if self._was_permitted or self._reporter.is_report_needed(self._epoch, self._runners):
+            self._reporter.report_held(self._epoch, self._runners, self._steps(), should_run=desired.should_run)
         # else not ours yet: what the previous holder says about its stop is worth more
-        return again
+        return delay
 
-    def _begin(self, wanted: Wish) -> None:
-        self._units.clear()
-        self._restarts = False
-        self._epoch, self._attempt, self._active, self._told = wanted.epoch, wanted.attempt, False, None
+    def _begin_epoch(self, desired: DesiredState) -> None:
+        self._runners.clear()
+        self._is_restarting = False
+        self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         self._write_back = self._new_write_back()
-        self._begun = anyio.current_time()
-        about(self.name, self._epoch)
+        self._started_at = anyio.current_time()
+        set_log_context(self.name, self._epoch)
 
-    def _carry_on(self, wanted: Wish) -> None:
+    def _continue_after_override(self, desired: DesiredState) -> None:
         """The leader took an operator's oath over: what runs goes on under the leader's epoch, without a stop."""
-        self._epoch, self._attempt, self._active, self._told = wanted.epoch, wanted.attempt, False, None
-        for name, unit in list(self._units.items()):
-            driver = self._driver(unit.resource)
-            if unit.stopping:
+        self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
+        for name, runner in list(self._runners.items()):
+            driver = self._create_driver(runner.resource)
+            if runner.stopping:
                 continue
-            if unit.present and driver.continues(unit.driver):
-                unit.replace(unit.resource, driver)
-            elif unit.present:
-                unit.stop(force=False)
+            if runner.is_present and driver.can_take_over(runner.driver):
+                runner.replace(runner.resource, driver)
+            elif runner.is_present:
+                runner.stop(force=False)
             else:
-                del self._units[name]
+                del self._runners[name]
 
-    async def _match_units(self, wanted: Wish) -> None:
+    async def _sync_runners(self, desired: DesiredState) -> None:
         """Units for the resources that should be here; the others begin to stop, the stopped ones are dropped."""
-        resources = self._shared.cache.resources(self.name)
+        resources = self._context.cache.resources(self.name)
         # Resources that are deleted together, as with their group, stop in reverse order.
-        deleted = [unit for name, unit in self._units.items() if unit.present and _deleted(resources.get(name))]
-        needed = {name for unit in deleted for name in unit.resource.spec.after}
-        for name, unit in list(self._units.items()):
-            kept = resources.get(name)
-            if kept is None or kept.metadata.HasField("deleting") or another(kept, unit.resource):
-                if not unit.present or self._hand_over(unit, resources.values()):
-                    del self._units[name]
+        deleted = [
+            runner for name, runner in self._runners.items() if runner.is_present and _is_deleted(resources.get(name))
+        ]
+        needed = {name for runner in deleted for name in runner.resource.spec.after}
+        for name, runner in list(self._runners.items()):
+            stored = resources.get(name)
+            if stored is None or stored.metadata.HasField("deleting") or is_recreated(stored, runner.resource):
+                if not runner.is_present or self._hand_over(runner, resources.values()):
+                    del self._runners[name]
                 elif name not in needed:
-                    unit.stop(force=False)
-            elif unit.gone and wanted.run and not self._restarts:  # A new unit could adopt something and stop again.
-                del self._units[name]  # a changed one stopped: made anew below
-            elif not unit.stopping and kept.metadata.generation != unit.resource.metadata.generation:
-                self._respec(unit, kept)
-        if wanted.run:
+                    runner.stop(force=False)
+            elif (
+                runner.gone and desired.should_run and not self._is_restarting
+            ):  # A new unit could adopt something and stop again.
+                del self._runners[name]  # a changed one stopped: made anew below
+            elif not runner.stopping and stored.metadata.generation != runner.resource.metadata.generation:
+                self._apply_spec_change(runner, stored)
+        if desired.should_run:
             for name, resource in list(resources.items()):  # a copy: others work while we await
-                if name not in self._units and not resource.metadata.HasField("deleting"):
-                    self._units[name] = unit = self._unit(resource)
-                    if not self._going():  # what is there may be of one that is about to go
-                        await unit.adopt()
+                if name not in self._runners and not resource.metadata.HasField("deleting"):
+                    self._runners[name] = runner = self._create_runner(resource)
+                    if not self._stopping_deleted():  # what is there may be of one that is about to go
+                        await runner.adopt()
 
-    def _going(self) -> set[str]:
+    def _stopping_deleted(self) -> set[str]:
         """Units that stop because their resource was deleted."""
-        resources = self._shared.cache.resources(self.name)
-        return {name for name, unit in self._units.items() if unit.stopping and _deleted(resources.get(name))}
+        resources = self._context.cache.resources(self.name)
+        return {name for name, runner in self._runners.items() if runner.stopping and _is_deleted(resources.get(name))}
 
-    def _hand_over(self, unit: Unit, resources: Iterable[Resource]) -> bool:
+    def _hand_over(self, runner: ResourceRunner, resources: Iterable[Resource]) -> bool:
         """What was renamed keeps its address or its mount: the unit goes on under the new name."""
-        for resource in resources if not unit.stopping else ():
+        for resource in resources if not runner.stopping else ():
             name = resource.metadata.name
-            if type(resource) is not type(unit.resource) or name in self._units:
+            if type(resource) is not type(runner.resource) or name in self._runners:
                 continue
-            driver = self._driver(resource)
-            if not resource.metadata.HasField("deleting") and succeeds(driver, unit):
-                unit.replace(resource, driver)
-                self._units[name] = unit
+            driver = self._create_driver(resource)
+            if not resource.metadata.HasField("deleting") and can_take_over(driver, runner):
+                runner.replace(resource, driver)
+                self._runners[name] = runner
                 return True
         return False
 
-    async def _remove_strays(self) -> None:
+    async def _remove_orphans(self) -> None:
         """A new agent, or a new epoch: what the guard still has a plan for, but no resource."""
-        plan = self._shared.guard.planned(self.name)
-        wanted = {e.address for e in entries_of(self._units.values()) if isinstance(e, AnyAddress)}
-        planned = {e.address for e in (plan.entries if plan else ()) if isinstance(e, AnyAddress)}
-        mounts = mounts_of(plan) - mounts_in(entries_of(self._units.values()))
-        known = self._units.keys() | self._shared.cache.monitors(self.name).keys()
-        await self._shared.leftovers.strays(self.name, planned - wanted, sorted(mounts), known)
+        plan = self._context.guard.plan_of(self.name)
+        desired = {entry.address for entry in plan_entries(self._runners.values()) if isinstance(entry, AnyAddress)}
+        planned = {entry.address for entry in (plan.entries if plan else ()) if isinstance(entry, AnyAddress)}
+        mounts = planned_mounts(plan) - mounts_in(plan_entries(self._runners.values()))
+        known_names = self._runners.keys() | self._context.cache.monitors(self.name).keys()
+        await self._context.cleaner.clean_deleted(self.name, planned - desired, sorted(mounts), known_names)
 
-    def _respec(self, unit: Unit, resource: Resource) -> None:
+    def _apply_spec_change(self, runner: ResourceRunner, resource: Resource) -> None:
         """The spec changed: go on as before where that is enough, else stop; it starts again when it has stopped."""
-        if material(unit.resource) == material(resource):
-            unit.resource = resource
+        if runtime_spec(runner.resource) == runtime_spec(resource):
+            runner.resource = resource
             return
-        driver = self._driver(resource)
-        if unit.present and driver.continues(unit.driver):
-            unit.replace(resource, driver)
-        elif unit.present:
-            unit.stop(force=False)
+        driver = self._create_driver(resource)
+        if runner.is_present and driver.can_take_over(runner.driver):
+            runner.replace(resource, driver)
+        elif runner.is_present:
+            runner.stop(force=False)
         else:
-            del self._units[unit.resource.metadata.name]
+            del self._runners[runner.resource.metadata.name]
 
-    async def _tell_plan(self, wanted: Wish) -> None:
+    async def _send_plan(self, desired: DesiredState) -> None:
         """Before any effect: the guard has on disk what it must undo."""
-        units = [u for u in self._units.values() if self._restarts or not u.gone]
-        entries = entries_of(units) + left_by_commands(self._shared.cache, self._shared.leftovers, self.name)
-        patience = unmount_time(self._shared.cache.resources(self.name).values())
-        plan = Plan(self.name, wanted.epoch, wanted.version, entries, PATIENCE if patience is None else patience)
-        session = self._shared.guard.session
-        if self._told != (session, plan):
-            await self._shared.guard.plan(plan)
-            self._told = session, plan
+        runners = [runner for runner in self._runners.values() if self._is_restarting or not runner.gone]
+        entries = plan_entries(runners) + restart_command_entries(self._context.cache, self._context.cleaner, self.name)
+        unmount_timeout = max_unmount_timeout(self._context.cache.resources(self.name).values())
+        plan = Plan(
+            self.name,
+            desired.epoch,
+            desired.resources_version,
+            entries,
+            DEFAULT_UNMOUNT_SECONDS if unmount_timeout is None else unmount_timeout,
+        )
+        session = self._context.guard.session
+        if self._sent_plan != (session, plan):
+            await self._context.guard.send_plan(plan)
+            self._sent_plan = session, plan
 
-    def _retry(self, wanted: Wish) -> None:
+    def _retry(self, desired: DesiredState) -> None:
         """Begin a new attempt at the same epoch.
 
         Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
         that are open there stay broken, and any resource may have some, so then the whole group restarts.
         """
-        if wanted.attempt != self._attempt:
-            self._attempt, failed = wanted.attempt, []
-            for name, unit in self._units.items():
-                self._shared.reporter.again(ref_of(unit.resource))
-                if unit.given_up and not unit.stopping and wanted.retry_step in ("", name):
-                    failed.append(unit)
-        elif self._is_due_alone():
+        if desired.attempt != self._attempt:
+            self._attempt, failed = desired.attempt, []
+            for name, runner in self._runners.items():
+                self._context.reporter.force_resend(ref_of(runner.resource))
+                if runner.has_given_up and not runner.stopping and desired.retry_step in ("", name):
+                    failed.append(runner)
+        elif self._is_leaderless_retry_due():
             failed = self._failed_directories()
         else:
             return
-        self._restarts |= any(isinstance(u.driver, ReplicatedDirectory) and u.driver.was_mounted for u in failed)
-        for unit in failed:
-            if self._restarts:
-                unit.driver.become(State.STOPPING, "the group restarts because its directory failed")
+        self._is_restarting |= any(
+            isinstance(runner.driver, ReplicatedDirectoryDriver) and runner.driver.was_mounted for runner in failed
+        )
+        for runner in failed:
+            if self._is_restarting:
+                runner.driver.set_state(State.STOPPING, "the group restarts because its directory failed")
             else:
-                unit.start()
+                runner.start()
 
-    async def _advance(self, *, waits: bool) -> float | None:
-        """Start what may start now; ``waits``: nothing, unless something has begun."""
-        guard = self._shared.guard
-        waits = waits and not (self._active or any(unit.adopted for unit in self._units.values()))
-        if waits or not guard.permits(self.name, self._epoch):
+    async def _start_ready(self, *, is_waiting: bool) -> float | None:
+        """Start what may start now; ``is_waiting``: nothing, unless something has begun."""
+        guard = self._context.guard
+        is_waiting = is_waiting and not (
+            self._was_permitted or any(runner.adopted for runner in self._runners.values())
+        )
+        if is_waiting or not guard.is_permitted(self.name, self._epoch):
             async with anyio.create_task_group() as tasks:  # side by side: addresses leave in one call
-                for unit in self._units.values():
-                    if not (unit.resource.spec.after or unit.prepared or unit.started or unit.stopping):
-                        tasks.start_soon(unit.prepare)
-            if waits or not await guard.permit(self.name, self._epoch):
-                if not self._active:  # who had it before still writes: all of that must arrive here
-                    self._shared.copies.stand_by(self.name)
-                return PERMIT_AGAIN
-        self._note_permit()
-        news, self._permit_news = self._permit_news, anyio.Event()
-        news.set()
-        startable, resources = set(flow.startable(self._steps())), self._shared.cache.resources(self.name)
-        for name, unit in self._units.items():
-            if _deleted(resources.get(name)):
+                for runner in self._runners.values():
+                    if not (runner.resource.spec.after or runner.prepared or runner.started or runner.stopping):
+                        tasks.start_soon(runner.prepare)
+            if is_waiting or not await guard.request_permit(self.name, self._epoch):
+                if not self._was_permitted:  # who had it before still writes: all of that must arrive here
+                    self._context.replicas.reconcile_standby(self.name)
+                return PERMIT_RETRY_SECONDS
+        self._record_permit()
+        event, self._permit_event = self._permit_event, anyio.Event()
+        event.set()
+        startable, resources = set(flow.startable(self._steps())), self._context.cache.resources(self.name)
+        for name, runner in self._runners.items():
+            if _is_deleted(resources.get(name)):
                 continue  # It only waits for its turn to stop.
-            if not unit.started and not unit.stopping and (unit.adopted or name in startable):
-                unit.start()
+            if not runner.started and not runner.stopping and (runner.adopted or name in startable):
+                runner.start()
         return None
 
-    def _note_permit(self) -> None:
+    def _record_permit(self) -> None:
         """Once per epoch, and not by a new agent that finds everything running."""
-        if not self._active and not any(unit.adopted for unit in self._units.values()):
-            took = anyio.current_time() - self._begun
-            self._shared.reporter.event("GroupPermitted", Ref("Group", "", self.name), self._epoch, "", took)
-        self._active = True
+        if not self._was_permitted and not any(runner.adopted for runner in self._runners.values()):
+            took = anyio.current_time() - self._started_at
+            self._context.reporter.record_event("GroupPermitted", Ref("Group", "", self.name), self._epoch, "", took)
+        self._was_permitted = True
 
-    async def _permitted(self, epoch: int, name: str) -> None:
+    async def _wait_for_permit(self, epoch: int, name: str) -> None:
         """For drivers: wait until the guard says yes, and knows all that the driver may leave."""
         while True:
-            news = self._permit_news
+            event = self._permit_event
             try:
-                told = epoch == self._epoch and self._knows(name)
-                if told and await self._shared.guard.permit(self.name, epoch):
+                is_planned = epoch == self._epoch and self._is_in_plan(name)
+                if is_planned and await self._context.guard.request_permit(self.name, epoch):
                     return
             except HasysError as e:
                 log.info("%s: %s", self.name, e)
-            with anyio.move_on_after(PERMIT_AGAIN):
-                await news.wait()
+            with anyio.move_on_after(PERMIT_RETRY_SECONDS):
+                await event.wait()
 
-    def _knows(self, name: str) -> bool:
+    def _is_in_plan(self, name: str) -> bool:
         """Does the plan that the guard has name what this resource may leave?"""
-        unit, told = self._units.get(name), self._told
-        if unit is None or told is None:
+        runner, sent = self._runners.get(name), self._sent_plan
+        if runner is None or sent is None:
             return False
-        return all(entry_of(trace, unit) in told[1].entries for trace in unit.driver.traces())
+        return all(to_plan_entry(target, runner) in sent[1].entries for target in runner.driver.fence_targets())
 
     # ------------------------------------------------------------------------------------------------ leave, clean
 
-    async def _leave(self, wanted: Wish) -> float | None:
-        self._runs = False
-        await self._clients.turn_away()
-        if self._epoch != wanted.epoch:
+    async def _leave(self, desired: DesiredState) -> float | None:
+        self._is_running = False
+        await self._farm_readiness.mark_not_ready()
+        if self._epoch != desired.epoch:
             if not self._stop_all(force=True):
                 return None
-            self._begin(wanted)
-            for name, resource in list(self._shared.cache.resources(self.name).items()):
-                self._units[name] = unit = self._unit(resource)
-                await unit.adopt()  # this agent is new: what runs is stopped in order all the same
-        if not wanted.force and not self._write_back.done(u.driver for u in self._units.values() if u.present):
+            self._begin_epoch(desired)
+            for name, resource in list(self._context.cache.resources(self.name).items()):
+                self._runners[name] = runner = self._create_runner(resource)
+                await runner.adopt()  # this agent is new: what runs is stopped in order all the same
+        if not desired.force and not self._write_back.poll(
+            runner.driver for runner in self._runners.values() if runner.is_present
+        ):
             return None
-        self._wind_down(force=wanted.force)
-        if any(u.present for u in self._units.values()):
-            self._reports.leaving(self._epoch, self._units)
+        self._stop_next(force=desired.force)
+        if any(runner.is_present for runner in self._runners.values()):
+            self._reporter.report_leaving(self._epoch, self._runners)
             return None
-        blocker = await self._release.confirm(wanted.epoch)
-        self._reports.leaving(self._epoch, self._units, blocker)
+        blocker = await self._releaser.release(desired.epoch)
+        self._reporter.report_leaving(self._epoch, self._runners, blocker)
         if blocker:
-            return BLOCKED_AGAIN
-        self._units.clear()
+            return RELEASE_RETRY_SECONDS
+        self._runners.clear()
         self._epoch = 0
-        self._shared.copies.stand_by(self.name)
+        self._context.replicas.reconcile_standby(self.name)
         return None
 
-    async def _clean(self) -> float | None:
+    async def _clean_up(self) -> float | None:
         """Nothing of it may be here."""
-        self._runs = False
-        await self._clients.turn_away()
+        self._is_running = False
+        await self._farm_readiness.mark_not_ready()
         if not self._stop_all(force=True):
             return None
-        was_here, self._epoch = self._epoch, 0
-        self._units.clear()
-        guard = self._shared.guard
-        plan = guard.planned(self.name)
+        last_epoch, self._epoch = self._epoch, 0
+        self._runners.clear()
+        guard = self._context.guard
+        plan = guard.plan_of(self.name)
         if plan is not None:
-            await self._shared.copies.withdraw(self.name)
-        blocker = await self._release.confirm(
-            plan.epoch if plan is not None else 0, expected=plan is not None or was_here > 0
+            await self._context.replicas.suspend(self.name)
+        blocker = await self._releaser.release(
+            plan.epoch if plan is not None else 0, expected=plan is not None or last_epoch > 0
         )
         if blocker:
-            return BLOCKED_AGAIN
-        self._shared.copies.stand_by(self.name)
-        known = self.name in self._shared.cache.groups or self._shared.cache.resources(self.name)
-        return None if known else FORGET
+            return RELEASE_RETRY_SECONDS
+        self._context.replicas.reconcile_standby(self.name)
+        exists = self.name in self._context.cache.groups or self._context.cache.resources(self.name)
+        return None if exists else FORGET
 
-    def _wind_down(self, *, force: bool) -> None:
+    def _stop_next(self, *, force: bool) -> None:
         """Stop in reverse order, each step when nothing needs it any more; ``force``: all at once."""
-        now = self._units.keys() if force else flow.stoppable(self._steps(leaving=True))
-        for name in now:
-            if self._units[name].present:
-                self._units[name].stop(force=force)
+        names = self._runners.keys() if force else flow.stoppable(self._steps(leaving=True))
+        for name in names:
+            if self._runners[name].is_present:
+                self._runners[name].stop(force=force)
 
     def _stop_all(self, *, force: bool) -> bool:
         """True when nothing of our units is left."""
-        self._wind_down(force=force)
-        return not any(u.present for u in self._units.values())
+        self._stop_next(force=force)
+        return not any(runner.is_present for runner in self._runners.values())
 
     # ------------------------------------------------------------------------------------------------ parts
 
     def _steps(self, *, leaving: bool = False) -> list[Step]:
         """What is new begins when what was deleted has stopped: it may need the same port."""
-        first = set() if leaving else self._going()
-        return [step_of(unit, leaving=leaving, first=() if unit.started else first) for unit in self._units.values()]
+        deleted = set() if leaving else self._stopping_deleted()
+        return [
+            to_step(runner, leaving=leaving, extra_after=() if runner.started else deleted)
+            for runner in self._runners.values()
+        ]
 
     def _new_write_back(self) -> WriteBack:
-        return WriteBack(self._shared.tasks, lambda: self._shared.wake(self.name))
+        return WriteBack(self._context.tasks, lambda: self._context.wake(self.name))
 
-    def _unit(self, resource: Resource) -> Unit:
-        return Unit(resource, self._driver(resource), self._shared.tasks)
+    def _create_runner(self, resource: Resource) -> ResourceRunner:
+        return ResourceRunner(resource, self._create_driver(resource), self._context.tasks)
 
-    def _driver(self, resource: Resource) -> Driver:
-        m, epoch, ref = self._shared, self._epoch, ref_of(resource)
-        around = Surroundings(
-            place=Place(m.node, self.name, ref.name, epoch),
-            permitted=lambda: self._permitted(epoch, ref.name),
-            changed=lambda: m.wake(self.name),
-            record=lambda reason, cause, took=None: m.reporter.event(reason, ref, epoch, cause, took),
+    def _create_driver(self, resource: Resource) -> Driver:
+        context, epoch, ref = self._context, self._epoch, ref_of(resource)
+        driver_context = DriverContext(
+            instance=ResourceInstance(context.node, self.name, ref.name, epoch),
+            wait_for_permit=lambda: self._wait_for_permit(epoch, ref.name),
+            on_change=lambda: context.wake(self.name),
+            record_event=lambda reason, cause, took=None: context.reporter.record_event(
+                reason, ref, epoch, cause, took
+            ),
         )
-        return m.driver(resource, around)
+        return context.create_driver(resource, driver_context)
 
 
-def _deleted(resource: Resource | None) -> bool:
+def _is_deleted(resource: Resource | None) -> bool:
     return resource is None or resource.metadata.HasField("deleting")

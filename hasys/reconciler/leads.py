@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.addresses import gets
-from hasys.reconciler.cache import Cache
+from hasys.api.schema.addresses import applies_to_node
+from hasys.reconciler.cache import ObjectCache
 from hasys.resources import settings
-from hasys.resources.dns_name import Lead
+from hasys.resources.dns_name import DnsTarget
 from hasys.v1 import objects_pb2 as pb
 
 
-def lead(cache: Cache, node: str, name: pb.DnsName) -> Lead:
+def find_dns_target(cache: ObjectCache, node: str, name: pb.DnsName) -> DnsTarget:
     """To its virtual IPs here, else to the node itself."""
-    wanted, resources = name.spec.addresses, cache.resources(name.metadata.group)
-    found = [
-        settings.address_of(one.spec)
-        for key, one in sorted(resources.items())
-        if isinstance(one, pb.VirtualIP) and gets(one.spec, node) and (not wanted or key in wanted)
+    selected, resources = name.spec.addresses, cache.resources(name.metadata.group)
+    virtual_ips = [
+        settings.address_of(resource.spec)
+        for key, resource in sorted(resources.items())
+        if isinstance(resource, pb.VirtualIP)
+        and applies_to_node(resource.spec, node)
+        and (not selected or key in selected)
     ]
-    own = cache.nodes.get(node, pb.Node()).spec.addresses
-    return Lead(tuple(found or own[:1]), cache.history)
+    node_addresses = cache.nodes.get(node, pb.Node()).spec.addresses
+    return DnsTarget(tuple(virtual_ips or node_addresses[:1]), cache.cluster_generation)

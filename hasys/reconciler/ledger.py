@@ -6,75 +6,75 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.copies import Change, Copies
+from hasys.model.copies import Change, ReplicaRecord
 from hasys.model.errors import Refused
-from hasys.postgresql.port import Book
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster
-from hasys.store.records import copies_of
+from hasys.postgresql.port import ReplicaRecordStore
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import StoreClient
+from hasys.store.records import replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-class Ledger:
+class ReplicaRecordClient:
     """Of one resource."""
 
-    def __init__(self, node: str, cache: Cache, cluster: Cluster, ref: Ref) -> None:
+    def __init__(self, node: str, cache: ObjectCache, store: StoreClient, ref: Ref) -> None:
         self.ref = ref
-        self._node, self._cache, self._cluster = node, cache, cluster
-        self._newest = Copies()
+        self._node, self._cache, self._store = node, cache, store
+        self._latest = ReplicaRecord()
         """The newest record that this node heard of: the cache may be behind an answer."""
 
     @property
-    def record(self) -> Copies:
+    def record(self) -> ReplicaRecord:
         """The newest that this node knows."""
         group = self._cache.groups.get(self.ref.group)
-        stored = Copies() if group is None else self._of(group)
-        self._newest = max(stored, self._newest, key=lambda record: record.generation)
-        return self._newest
+        stored = ReplicaRecord() if group is None else self._extract_record(group)
+        self._latest = max(stored, self._latest, key=lambda record: record.generation)
+        return self._latest
 
-    def heard(self, group: pb.Group) -> None:
+    def restore(self, group: pb.Group) -> None:
         """What its group said once, which the store may know no more."""
-        self._newest = self._of(group)
+        self._latest = self._extract_record(group)
 
-    def book(self, epoch: int) -> Book:
+    def record_store(self, epoch: int) -> ReplicaRecordStore:
         """The record, changed in the name of an epoch at which this node runs the group."""
-        return _Book(self, epoch)
+        return _EpochRecordStore(self, epoch)
 
-    def others(self) -> Sequence[str]:
+    def other_nodes(self) -> Sequence[str]:
         """The other nodes of the group."""
         group = self._cache.groups.get(self.ref.group)
         return [node.name for node in group.spec.nodes if node.name != self._node] if group is not None else []
 
-    async def change(self, change: Change, epoch: int) -> Copies:
-        """See :class:`hasys.postgresql.port.Book`."""
+    async def change(self, change: Change, epoch: int) -> ReplicaRecord:
+        """See :class:`hasys.postgresql.port.ReplicaRecordStore`."""
         kind = type(change).__name__
-        asked = getattr(api_pb2.ChangeCopiesRequest, kind)(**asdict(change))
+        body = getattr(api_pb2.ChangeCopiesRequest, kind)(**asdict(change))
         request = api_pb2.ChangeCopiesRequest(
             node=self._node, group=self.ref.group, name=self.ref.name, epoch=epoch,
-            generation=self.record.generation, **{kind.lower(): asked},
+            generation=self.record.generation, **{kind.lower(): body},
         )  # fmt: skip
         try:
-            self._newest = copies_of(await self._cluster.change_copies(request))
+            self._latest = replica_record_of(await self._store.change_copies(request))
         except Refused:
-            self._newest = self._of(await self._cluster.group(self.ref.group))
+            self._latest = self._extract_record(await self._store.get_group(self.ref.group))
             raise
-        return self._newest
+        return self._latest
 
-    def _of(self, group: pb.Group) -> Copies:
-        known = group.status.copies
-        return copies_of(known[self.ref.name]) if self.ref.name in known else Copies()
+    def _extract_record(self, group: pb.Group) -> ReplicaRecord:
+        records = group.status.copies
+        return replica_record_of(records[self.ref.name]) if self.ref.name in records else ReplicaRecord()
 
 
-class _Book:
+class _EpochRecordStore:
     """Of one resource, at one epoch."""
 
-    def __init__(self, ledger: Ledger, epoch: int) -> None:
-        self._ledger, self.epoch = ledger, epoch
+    def __init__(self, client: ReplicaRecordClient, epoch: int) -> None:
+        self._client, self.epoch = client, epoch
 
     @property
-    def record(self) -> Copies:
-        return self._ledger.record
+    def record(self) -> ReplicaRecord:
+        return self._client.record
 
-    async def change(self, change: Change) -> Copies:
-        return await self._ledger.change(change, self.epoch)
+    async def apply(self, change: Change) -> ReplicaRecord:
+        return await self._client.change(change, self.epoch)

@@ -19,65 +19,65 @@ from anyio.abc import TaskGroup
 from hasys import groupstates, memory, procfs
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
-from hasys.cancelled import PartEnded, lasting
-from hasys.config import ARBITER, TAKING_OVER, NodeConfig, OwnCommand
+from hasys.cancelled import UnexpectedExit, run_until_cancelled
+from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
 from hasys.guard import client as guard_client
 from hasys.model.lines import log_to_stderr
-from hasys.monitors.behind import Behind
-from hasys.monitors.machine import Machine
-from hasys.monitors.own import processes
+from hasys.monitors.behind import BackendChecker
+from hasys.monitors.machine import AgentState
+from hasys.monitors.own import list_own_processes
 from hasys.notify import Notifier
 from hasys.quarantine import Quarantine
 from hasys.reconciler import commonstart, lastknown
-from hasys.reconciler import copies as copied
-from hasys.reconciler import copyaround as replicated
-from hasys.reconciler.aside import Aside
-from hasys.reconciler.beside import Beside
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster, with_complete_listing
-from hasys.reconciler.commonstart import common_start
-from hasys.reconciler.copies import CopiesHere, opener
-from hasys.reconciler.copytalk import SILENT, Here
-from hasys.reconciler.directories import DirectoriesHere
-from hasys.reconciler.drills import Drills
-from hasys.reconciler.farms import farm
-from hasys.reconciler.gates import Gates, Networks
+from hasys.reconciler import copies as postgres_replicas
+from hasys.reconciler import copyaround as directory_context
+from hasys.reconciler.aside import SplitBrainRecorder
+from hasys.reconciler.beside import CompositeReplicaManager
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import StoreClient, merge_initial_listing
+from hasys.reconciler.commonstart import run_common_start
+from hasys.reconciler.copies import PostgresReplicaManager, make_replica_factory
+from hasys.reconciler.copytalk import MIN_PEER_TIMEOUT_SECONDS, LocalNode
+from hasys.reconciler.directories import DirectoryReplicaManager
+from hasys.reconciler.drills import DrillCoordinator
+from hasys.reconciler.farms import find_farm
+from hasys.reconciler.gates import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.group import GroupReconciler
-from hasys.reconciler.lastknown import LastKnown
-from hasys.reconciler.leads import lead
-from hasys.reconciler.ledger import Ledger
-from hasys.reconciler.link import GuardLink
-from hasys.reconciler.members import Members
-from hasys.reconciler.own import Own
+from hasys.reconciler.lastknown import DiskCache
+from hasys.reconciler.leads import find_dns_target
+from hasys.reconciler.ledger import ReplicaRecordClient
+from hasys.reconciler.link import GuardConnection
+from hasys.reconciler.members import MemberSender
+from hasys.reconciler.own import ProcessRestarter
 from hasys.reconciler.parts import ref_of
 from hasys.reconciler.quarantine import QuarantineReporter
-from hasys.reconciler.readiness import Readiness
-from hasys.reconciler.rebooting import Rebooting
-from hasys.reconciler.rehearsing import Schedules
+from hasys.reconciler.readiness import StandbyReadiness
+from hasys.reconciler.rebooting import RebootHandler
+from hasys.reconciler.rehearsing import DrillScheduler
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.runs import Runs
-from hasys.reconciler.runtime import FORGET, Runtime
-from hasys.reconciler.shared import Shared
-from hasys.reconciler.standby import Standbys
-from hasys.reconciler.virtual import VirtualAddresses
-from hasys.reconciler.watching import Neighbours, Watching
-from hasys.reconciler.witnessing import Witnessing
-from hasys.resources.addresses import Addresses
-from hasys.resources.cgroup import AGENT, GROUPS, Cgroup, base_of
-from hasys.resources.drivers import Drivers
-from hasys.resources.lacking import Lacking
-from hasys.resources.leftovers import Leftovers
-from hasys.resources.mounts import Mounts
-from hasys.resources.output import Outputs
-from hasys.resources.port import Temporary
-from hasys.resources.records import Records
-from hasys.resources.systemctl import Systemctl, node_unit
+from hasys.reconciler.runs import CommandExecutor
+from hasys.reconciler.runtime import FORGET, WorkQueue
+from hasys.reconciler.shared import NodeContext
+from hasys.reconciler.standby import StandbySender
+from hasys.reconciler.virtual import AddressIndex
+from hasys.reconciler.watching import MonitorDependencies, MonitorManager
+from hasys.reconciler.witnessing import GuardReporter
+from hasys.resources.addresses import AddressTable
+from hasys.resources.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.drivers import DriverFactory
+from hasys.resources.lacking import Preflight
+from hasys.resources.leftovers import OrphanCleaner
+from hasys.resources.mounts import MountManager
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import TemporaryError
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.systemctl import Systemctl, node_unit_name
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-LED_ASTRAY = frozenset({"ForeignAddressRemoved", "OathEnded"})
+REANNOUNCE_REASONS = frozenset({"ForeignAddressRemoved", "OathEnded"})
 """Reasons of events after which neighbours may believe that an address is where it is not."""
 WORKER_THREADS = 8
 """Threads for calls that may block: netlink (one at a time) and look-ups of users."""
@@ -85,111 +85,131 @@ WORKER_THREADS = 8
 
 def run(config: NodeConfig) -> None:
     """Run the agent until SIGTERM or SIGINT. Raises ``HasysError`` when this machine cannot run it."""
-    log_to_stderr(config.log.form, "agent", config.name)
+    log_to_stderr(config.log.format, "agent", config.name)
     anyio.run(partial(_main, config), backend="asyncio")
 
 
 async def _main(config: NodeConfig) -> None:
-    base = Cgroup(base_of(config.instance))
-    own = Cgroup(base.path / AGENT)
-    own.join()
+    base_cgroup = Cgroup(node_cgroup_path(config.instance))
+    agent_cgroup = Cgroup(base_cgroup.path / AGENT_DIR)
+    agent_cgroup.join()
     to_thread.current_default_thread_limiter().total_tokens = WORKER_THREADS
-    asked = anyio.Event()
+    stop_requested = anyio.Event()
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
-        cluster = Cluster(client, config.name)
-        agent = Agent(config, cluster, base, own, tasks)
-        tasks.start_soon(_until_signalled, tasks, asked)
-        tasks.start_soon(Notifier.from_environment().show_life, anyio.sleep)  # the common start may take its time
-        await agent.before_roles()
+        store = StoreClient(client, config.name)
+        agent = Agent(config, store, base_cgroup, agent_cgroup, tasks)
+        tasks.start_soon(_stop_on_signal, tasks, stop_requested)
+        tasks.start_soon(Notifier.from_environment().run_pings, anyio.sleep)  # the common start may take its time
+        await agent.run_common_start()
         await agent.start()
-        tasks.start_soon(lasting, "runs", lambda: agent.runs.follow(cluster.operations()))
-        memory.quiet_collector()
-    if not asked.is_set():
-        raise PartEnded("the agent ended without being asked: what a resource or a monitor awaits was cancelled")
+        tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
+        memory.tune_collector()
+    if not stop_requested.is_set():
+        raise UnexpectedExit("the agent ended without being asked: what a resource or a monitor awaits was cancelled")
 
 
 class Agent:
     """The parts and how they wake each other."""
 
-    def __init__(self, config: NodeConfig, cluster: Cluster, base: Cgroup, own: Cgroup, tasks: TaskGroup) -> None:
-        self.cache = Cache()
-        self._cluster = cluster
-        self._base = base
+    def __init__(
+        self, config: NodeConfig, store: StoreClient, base_cgroup: Cgroup, agent_cgroup: Cgroup, tasks: TaskGroup
+    ) -> None:
+        self.cache = ObjectCache()
+        self._store = store
+        self._base_cgroup = base_cgroup
         self._tasks = tasks
         self._groups: dict[str, GroupReconciler] = {}
-        self._virtual = VirtualAddresses(self.cache)
-        self.runtime = Runtime(self._reconcile)
-        self.addresses = Addresses(self._addresses_changed)
-        self.reporter = Reporter(cluster, config.name)
+        self._address_index = AddressIndex(self.cache)
+        self.queue = WorkQueue(self._reconcile)
+        self.addresses = AddressTable(self._on_addresses_changed)
+        self.reporter = Reporter(store, config.name)
         connect = partial(guard_client.connect, config.guard_socket)
-        self.link = GuardLink(connect, os.getpid(), str(own.path), self._wake)
-        known = self.cache.groups, self.cache.resources
-        machine = Machine(
-            *known, self.addresses, lambda: self.link.connected, (config.me.addresses[0], config.me.api_port),
-            lambda group, name: self._copies.standing(group, name) or self._directories.standing(group, name),
+        self.guard = GuardConnection(connect, os.getpid(), str(agent_cgroup.path), self._on_guard_change)
+        cache_accessors = self.cache.groups, self.cache.resources
+        agent_state = AgentState(
+            *cache_accessors, self.addresses, lambda: self.guard.is_connected, (config.me.addresses[0], config.me.api_port),
+            lambda group, name: self._databases.status_of(group, name) or self._directories.status_of(group, name),
         )  # fmt: skip
-        neighbours = Neighbours(
+        monitor_dependencies = MonitorDependencies(
             config.name,
             self.cache,
             self.reporter,
-            cluster,
-            base,
-            self._restart,
-            self.link.permit,
-            _own_processes(config),
-            self._own_addresses,
-            lambda: self.readiness.unable,
-            self.addresses.readdressed,
+            store,
+            base_cgroup,
+            self._restart_resource,
+            self.guard.request_permit,
+            _make_process_lister(config),
+            self._native_addresses,
+            lambda: self.readiness.problems,
+            self.addresses.wait_for_native_change,
         )
-        self.watching = Watching(neighbours, machine, tasks)
-        self._kept = lastknown.path_of(config)
-        self.last_known = LastKnown(self._kept, self.cache)
-        self.witnessing = Witnessing(
-            self.link, cluster.report, config.name, Aside(config.data_dir / "aside", self._kept, config.name)
+        self.monitors = MonitorManager(monitor_dependencies, agent_state, tasks)
+        self._cache_path = lastknown.cache_path(config)
+        self.disk_cache = DiskCache(self._cache_path, self.cache)
+        self.guard_reporter = GuardReporter(
+            self.guard,
+            store.report,
+            config.name,
+            SplitBrainRecorder(config.data_dir / "aside", self._cache_path, config.name),
         )
         quarantine = Quarantine(config.quarantine_index)
-        self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, cluster.report)
-        self.members = Members(self.cache, self.link, cluster.set_servers, config.me)
-        self.standbys = Standbys(self.cache, self.link, config.name)
-        self._outputs = Outputs(config.run_dir / "output")
+        self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, store.report)
+        self.member_sender = MemberSender(self.cache, self.guard, store.set_servers, config.me)
+        self.standby_sender = StandbySender(self.cache, self.guard, config.name)
+        self._outputs = OutputFiles(config.run_dir / "output")
         self._config = config
-        self._records = records = Records(config.run_dir / "resources")
-        mounts = Mounts()
-        systemctl = Systemctl(node_unit=node_unit(config.instance, procfs.text(f"/proc/{os.getppid()}/cgroup")))
-        self._drills = Drills(
+        self._records = records = RuntimeRecords(config.run_dir / "resources")
+        mounts = MountManager()
+        systemctl = Systemctl(
+            node_unit=node_unit_name(config.instance, procfs.read_value(f"/proc/{os.getppid()}/cgroup"))
+        )
+        self._drills = DrillCoordinator(
             config.name,
-            base,
+            base_cgroup,
             self.cache,
-            lambda group: self._directories.still(group),
-            lambda resource: self._copies.of(resource).copy(),
+            lambda group: self._directories.freeze(group),
+            lambda resource: self._databases.replica_for(resource).get_replica(),
             config.run_dir,
             config.data_dir,
         )
-        told, asked = cluster.report, (self._compare, self._drills.run)
-        self.schedules = Schedules(config.name, self.cache, self._drills.run, told, self.reporter.event)
-        self.runs = Runs(config.name, own, records, self._outputs, told, Own(config.run_dir), *asked, config.path)
-        not_rebooted = partial(self._failed, "NodeNotRebooted")
-        self.rebooting = Rebooting(config.name, config.reboot, self.cache, records, (self._run_reboot, not_rebooted))
-        gates = Gates(self.cache, self.link, config.name, self.addresses.native)
-        self.networks = Networks(config, self.cache, gates, self.addresses, self.link)
-        lacking = Lacking(config.name, mounts, systemctl, gates.conflict)
-        self.readiness = Readiness(config.name, self.cache, lacking.of, self.watching.tell)
-        self._copies = copies = CopiesHere(
-            copied.Around(
+        send_report, command_handlers = store.report, (self._verify_directories, self._drills.run)
+        self.drill_scheduler = DrillScheduler(
+            config.name, self.cache, self._drills.run, send_report, self.reporter.record_event
+        )
+        self.command_executor = CommandExecutor(
+            config.name,
+            agent_cgroup,
+            records,
+            self._outputs,
+            send_report,
+            ProcessRestarter(config.run_dir),
+            *command_handlers,
+            config.path,
+        )
+        on_reboot_failure = partial(self._report_node_failure, "NodeNotRebooted")
+        self.reboot_handler = RebootHandler(
+            config.name, config.reboot, self.cache, records, (self._run_reboot, on_reboot_failure)
+        )
+        registrar = AddressRegistrar(self.cache, self.guard, config.name, self.addresses.native_assignment)
+        self.networks = NetworkWatcher(config, self.cache, registrar, self.addresses, self.guard)
+        preflight = Preflight(config.name, mounts, systemctl, registrar.find_conflict)
+        self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
+        self._databases = databases = PostgresReplicaManager(
+            postgres_replicas.PostgresContext(
                 config.name,
                 self.cache,
-                cluster,
+                store,
                 self.reporter,
                 tasks,
-                base,
+                base_cgroup,
                 records,
                 self._outputs,
-                opener(config.lease_secret, quarantine),
+                make_replica_factory(config.lease_secret, quarantine),
             )
         )
-        self._directories = directories = DirectoriesHere(
-            replicated.Around(
-                Here(
+        self._directories = directories = DirectoryReplicaManager(
+            directory_context.DirectoryContext(
+                LocalNode(
                     config.name,
                     config.cluster,
                     config.run_dir,
@@ -199,206 +219,215 @@ class Agent:
                     config.key,
                     config.me.addresses,
                     config.me.lease_port,
-                    max(SILENT, config.seed_timing().failover_bound),
+                    max(MIN_PEER_TIMEOUT_SECONDS, config.seed_timing().failover_bound),
                     policy=config.policy,
                 ),
                 self.cache,
-                cluster,
+                store,
                 self.reporter,
                 tasks,
-                base,
+                base_cgroup,
                 self._outputs,
-                lambda group: self.link.oath(group) is not None,
-                lambda group: config.policy == ARBITER and self.link.is_by_policy(group),
-                self.link.led_for,
-                self.link.goes_alone,
-                self.standbys.look,
+                lambda group: self.guard.override_of(group) is not None,
+                lambda group: config.policy == ARBITER and self.guard.is_policy_takeover(group),
+                self.guard.leader_uptime,
+                self.guard.declare_alone,
+                self.standby_sender.notify,
             )
         )
-        self.standbys.fit = directories.is_fit
-        self._machine = Shared(
+        self.standby_sender.is_in_sync = directories.is_in_sync
+        self._context = NodeContext(
             node=config.name,
             cache=self.cache,
-            guard=self.link,
-            gates=gates,
+            guard=self.guard,
+            registrar=registrar,
             reporter=self.reporter,
-            has_leader=lambda: self.link.led_for() > 0,
+            has_leader=lambda: self.guard.leader_uptime() > 0,
             record_state=partial(groupstates.write, config.run_dir),
-            leftovers=Leftovers(
+            cleaner=OrphanCleaner(
                 self.addresses,
-                base,
+                base_cgroup,
                 records,
                 self._outputs,
                 mounts,
                 systemctl=systemctl,
-                farm=lambda group: farm(self.cache, config.name, group) is not None,
+                is_farm=lambda group: find_farm(self.cache, config.name, group) is not None,
             ),
-            driver=Drivers(
-                base,
+            create_driver=DriverFactory(
+                base_cgroup,
                 self.addresses,
                 records,
                 self._outputs,
                 mounts,
                 systemctl,
-                copies.of,
-                directories.of,
-                self.networks.monitor.defended,
-                conflict=gates.conflict,
-                farm=partial(farm, self.cache, config.name),
-                ledger=lambda volume: Ledger(config.name, self.cache, cluster, ref_of(volume)),
-                save_file=cluster.save_file,
+                databases.replica_for,
+                directories.worker_for,
+                self.networks.monitor.defend,
+                address_conflict=registrar.find_conflict,
+                get_farm=partial(find_farm, self.cache, config.name),
+                get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),
+                save_file=store.save_file,
                 quarantine=quarantine,
-                server=Behind(base, config.name).look,
-                lead=partial(lead, self.cache, config.name),
-            ).make,
-            copies=Beside((copies, directories)),
+                create_server_check=BackendChecker(base_cgroup, config.name).create_probe,
+                get_dns_target=partial(find_dns_target, self.cache, config.name),
+            ).create,
+            replicas=CompositeReplicaManager((databases, directories)),
             tasks=tasks,
-            wake=self.runtime.wake,
-            begins=self._drills.make_way,
+            wake=self.queue.wake,
+            on_group_start=self._drills.preempt,
         )
 
-    async def _compare(self, group: str) -> tuple[bool, str]:
-        return await self._directories.compare(group)
+    async def _verify_directories(self, group: str) -> tuple[bool, str]:
+        return await self._directories.verify(group)
 
-    async def before_roles(self) -> None:
+    async def run_common_start(self) -> None:
         """The common start of this node, if it has one: docs/flow.md."""
         if self._config.common_start is not None:
-            cgroup, failed = Cgroup(self._base.path / "common"), partial(self._failed, "CommonStartFailed")
-            await common_start(self._config.common_start, cgroup, self._records, self._outputs, failed)
+            cgroup, on_failure = (
+                Cgroup(self._base_cgroup.path / "common"),
+                partial(self._report_node_failure, "CommonStartFailed"),
+            )
+            await run_common_start(self._config.common_start, cgroup, self._records, self._outputs, on_failure)
 
-    def _failed(self, reason: str, cause: str) -> None:
-        self.reporter.event(reason, Ref("Node", "", self._config.name), 0, cause)
+    def _report_node_failure(self, reason: str, cause: str) -> None:
+        self.reporter.record_event(reason, Ref("Node", "", self._config.name), 0, cause)
         self._tasks.start_soon(self.reporter.flush)
 
-    async def _run_reboot(self, wanted: OwnCommand) -> str:
+    async def _run_reboot(self, spec: NodeCommand) -> str:
         """Outside every cgroup that is fenced: a reboot is not stopped half-way by hasys's own end."""
-        cgroup = Cgroup(self._base.path / "common")
-        return await commonstart.once(wanted.command, wanted.timeout, cgroup, self._outputs, "reboot")
+        cgroup = Cgroup(self._base_cgroup.path / "common")
+        return await commonstart.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
 
     async def start(self) -> None:
         """Start every part. The addresses are read first: all else compares with them."""
-        await self.addresses.begin()
-        parts = (
-            self.addresses, self.runtime, self.link, self.reporter, self._outputs, self.last_known, self.witnessing,
-            self.members, self.watching,
+        await self.addresses.refresh_with_retry()
+        components = (
+            self.addresses, self.queue, self.guard, self.reporter, self._outputs, self.disk_cache, self.guard_reporter,
+            self.member_sender, self.monitors,
             self.readiness,
             self.networks,
-            self.rebooting,
-            self.schedules,
+            self.reboot_handler,
+            self.drill_scheduler,
             self.quarantine_reporter,
         )  # fmt: skip
-        for part in parts:
-            self._tasks.start_soon(lasting, type(part).__name__.lower(), part.run)
-        if self._config.policy in TAKING_OVER:
-            self._tasks.start_soon(lasting, "standbys", self.standbys.run)
-        self._tasks.start_soon(lasting, "watch", self._follow)
-        self._tasks.start_soon(self._remember)
-        self._tasks.start_soon(self._drills.begin)
+        for component in components:
+            self._tasks.start_soon(run_until_cancelled, type(component).__name__.lower(), component.run)
+        if self._config.policy in TAKEOVER_POLICIES:
+            self._tasks.start_soon(run_until_cancelled, "standbys", self.standby_sender.run)
+        self._tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
+        self._tasks.start_soon(self._fall_back_to_disk_cache)
+        self._tasks.start_soon(self._drills.start)
 
-    async def _remember(self) -> None:
+    async def _fall_back_to_disk_cache(self) -> None:
         """No store answers: what was last known serves whoever holds a group by an operator's oath."""
-        kept = await self.last_known.instead()
-        if kept is None:
+        cached = await self.disk_cache.load_if_no_store()
+        if cached is None:
             return
         self.cache.stale = True
-        self.members.look()
-        self.standbys.look()
-        for name in self.cache.take(kept):
-            self.runtime.wake(name)
+        self.member_sender.notify()
+        self.standby_sender.notify()
+        for name in self.cache.apply(cached):
+            self.queue.wake(name)
         log.warning("no store answers: %d groups as last known", len(self.cache.groups))
 
-    async def _follow(self) -> None:
+    async def _watch_store(self) -> None:
         """Keep the cache like the store."""
-        before = Cache()  # an earlier agent may have kept copies whose group was deleted since
-        if kept := await to_thread.run_sync(lastknown.read, self._kept):
-            before.take(kept)
-        async for batch in with_complete_listing(self._cluster.watch()):
+        previous = ObjectCache()  # an earlier agent may have kept copies whose group was deleted since
+        if cached := await to_thread.run_sync(lastknown.read, self._cache_path):
+            previous.apply(cached)
+        async for batch in merge_initial_listing(self._store.watch()):
             if self.cache.stale:
-                self.cache.begin_again()
-            first = not self.cache.synced
-            if not first:
-                self._hear(batch.events)
-            touched = self.cache.take(batch)
-            members = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
-            if touched or members:
-                self.last_known.look()
-                self.standbys.look()
-            if self.cache.synced and (members or batch.synced):
-                self.members.look()
-                self.rebooting.look()
-                self.watching.follow()
+                self.cache.clear()
+            is_first_sync = not self.cache.synced
+            if not is_first_sync:
+                self._on_events(batch.events)
+            affected = self.cache.apply(batch)
+            members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
+            if affected or members_changed:
+                self.disk_cache.notify()
+                self.standby_sender.notify()
+            if self.cache.synced and (members_changed or batch.synced):
+                self.member_sender.notify()
+                self.reboot_handler.notify()
+                self.monitors.on_nodes_changed()
             if batch.synced:
-                self.networks.monitor.look()
-                self.reporter.forget()
-                self.witnessing.look()
-                if first:
-                    touched |= self.link.groups() | self._inhabited() | self._copies.recall(before)
-                    before.begin_again()  # it would stay in memory as long as this agent
+                self.networks.monitor.request_refresh()
+                self.reporter.reset()
+                self.guard_reporter.notify()
+                if is_first_sync:
+                    affected |= (
+                        self.guard.planned_groups() | self._groups_with_cgroups() | self._databases.restore(previous)
+                    )
+                    previous.clear()  # it would stay in memory as long as this agent
                     log.info("store: %d groups known", len(self.cache.groups))
-            self.readiness.look()
-            for name in touched:
-                self.runtime.wake(name)
+            self.readiness.notify()
+            for name in affected:
+                self.queue.wake(name)
 
-    def _hear(self, events: Iterable[pb.Event]) -> None:
+    def _on_events(self, events: Iterable[pb.Event]) -> None:
         """Another node has just given an address of ours up: whoever it led astray is told where it really is."""
         for event in events:
             group = self._groups.get(event.regarding.group or event.regarding.name)
-            if event.reason in LED_ASTRAY and group is not None:
+            if event.reason in REANNOUNCE_REASONS and group is not None:
                 group.announce()
 
     async def _reconcile(self, name: str) -> float | None:
         group = self._groups.get(name)
         if group is None:
-            group = self._groups[name] = GroupReconciler(name, self._machine)
-        again = await group.reconcile()
-        self.watching.look(name, group.serving)
-        if again == FORGET:
+            group = self._groups[name] = GroupReconciler(name, self._context)
+        delay = await group.reconcile()
+        self.monitors.reconcile(name, group.serving_epoch)
+        if delay == FORGET:
             del self._groups[name]
-        return again
+        return delay
 
-    def _restart(self, group: str, resource: str) -> str:
+    def _restart_resource(self, group: str, resource: str) -> str:
         """For monitors: see :meth:`GroupReconciler.restart`."""
-        found = self._groups.get(group)
-        if found is None:
-            raise Temporary(f"{group} is not here now")
-        return found.restart(resource)
+        reconciler = self._groups.get(group)
+        if reconciler is None:
+            raise TemporaryError(f"{group} is not here now")
+        return reconciler.restart(resource)
 
-    def _wake(self, group: str | None) -> None:
-        self.witnessing.look()
+    def _on_guard_change(self, group: str | None) -> None:
+        self.guard_reporter.notify()
         if group is None:
-            self.members.look()
-            self.standbys.look()
-            for name in self.link.groups() | self.link.sworn():
-                self.runtime.wake(name)
-            self.runtime.wake_all()
+            self.member_sender.notify()
+            self.standby_sender.notify()
+            for name in self.guard.planned_groups() | self.guard.overridden_groups():
+                self.queue.wake(name)
+            self.queue.wake_all()
         else:
-            self.runtime.wake(group)
+            self.queue.wake(group)
 
-    def _addresses_changed(self, addresses: frozenset[str]) -> None:
+    def _on_addresses_changed(self, addresses: frozenset[str]) -> None:
         """Wake the groups whose addresses appeared or went."""
-        virtual = self._virtual.groups()
-        for address in addresses & virtual.keys():
-            for name in virtual[address]:
-                self.runtime.wake(name)
+        groups_by_address = self._address_index.groups_by_address()
+        for address in addresses & groups_by_address.keys():
+            for name in groups_by_address[address]:
+                self.queue.wake(name)
 
-    def _own_addresses(self) -> Mapping[str, str]:
+    def _native_addresses(self) -> Mapping[str, str]:
         """Address -> interface, without those of any group."""
-        virtual = self._virtual.groups()
-        return {address: where for address, where in self.addresses.natives().items() if address not in virtual}
+        virtual = self._address_index.groups_by_address()
+        return {
+            address: interface
+            for address, interface in self.addresses.native_addresses().items()
+            if address not in virtual
+        }
 
-    def _inhabited(self) -> set[str]:
+    def _groups_with_cgroups(self) -> set[str]:
         """Groups that have cgroups here, whatever the store says of them."""
-        return {child.path.name for child in Cgroup(self._base.path / GROUPS).children()}
+        return {child.path.name for child in Cgroup(self._base_cgroup.path / GROUPS_DIR).children()}
 
 
-async def _until_signalled(tasks: TaskGroup, asked: anyio.Event) -> None:
+async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event) -> None:
     with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
             log.info("%s: stopping; what runs stays and is adopted by the next agent", number.name)
-            asked.set()
+            stop_requested.set()
             tasks.cancel_scope.cancel()
             return
 
 
-def _own_processes(config: NodeConfig) -> Callable[[], Iterable[mpb.OwnProcess]]:
-    return lambda: processes(config.run_dir, (*(("store",) if config.me.keeps_log else ()), "guard", "agent"))
+def _make_process_lister(config: NodeConfig) -> Callable[[], Iterable[mpb.OwnProcess]]:
+    return lambda: list_own_processes(config.run_dir, (*(("store",) if config.me.has_store else ()), "guard", "agent"))

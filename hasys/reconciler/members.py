@@ -12,52 +12,57 @@ from collections.abc import Callable, Sequence
 from hasys.api.client.context import targets_of
 from hasys.config import Member
 from hasys.config.members import member_from
-from hasys.guard.protocol import StoreAt
+from hasys.guard.protocol import StoreEndpoint
 from hasys.model.errors import Refused
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.link import GuardLink
-from hasys.reconciler.telling import Telling
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.link import GuardConnection
+from hasys.reconciler.telling import ChangeSender
 
 log = logging.getLogger(__name__)
 
 
-class Members(Telling):
-    """One per agent. ``look`` when the members or their level changed, or the guard connected."""
+class MemberSender(ChangeSender):
+    """One per agent. ``notify`` when the members or their level changed, or the guard connected."""
 
     def __init__(
-        self, cache: Cache, guard: GuardLink, set_servers: Callable[[Sequence[str]], None], own: Member
+        self, cache: ObjectCache, guard: GuardConnection, set_servers: Callable[[Sequence[str]], None], local: Member
     ) -> None:
         super().__init__("the guard does not know the members yet")
         self._cache = cache
         self._guard = guard
         self._set_servers = set_servers
-        self._own = own
+        self._local = local
         self._servers: tuple[str, ...] = ()
-        self._told: tuple[int, tuple[StoreAt, ...], int] = (0, (), 0)
+        self._last_sent: tuple[int, tuple[StoreEndpoint, ...], int] = (0, (), 0)
         """(session of the guard, and what it was told)."""
 
-    def _members(self) -> tuple[Member, ...]:
+    def _store_members(self) -> tuple[Member, ...]:
         """Those with a store; first the own one, which notices a lost leader first, and is where node.yaml says."""
-        nodes = [member_from(name, node.spec) for name, node in self._cache.nodes.items() if name != self._own.name]
-        own = [self._own] if self._own.keeps_log and self._own.name in self._cache.nodes else []
-        return (*own, *sorted((m for m in nodes if m.votes and m.addresses), key=lambda m: m.name))
+        nodes = [member_from(name, node.spec) for name, node in self._cache.nodes.items() if name != self._local.name]
+        local = [self._local] if self._local.has_store and self._local.name in self._cache.nodes else []
+        return (
+            *local,
+            *sorted(
+                (member for member in nodes if member.is_voter and member.addresses), key=lambda member: member.name
+            ),
+        )
 
-    async def _tell(self) -> None:
-        members = self._members()
+    async def _send(self) -> None:
+        members = self._store_members()
         if not members:
             return  # nothing is known yet
         servers = targets_of(members)
         if servers != self._servers:
             self._servers = servers
             self._set_servers(servers)
-        if not self._guard.connected:
+        if not self._guard.is_connected:
             return
-        stores = tuple(StoreAt(m.name, m.addresses, m.lease_port) for m in members)
-        told = (self._guard.session, stores, self._cache.level)
-        if told == self._told:
+        stores = tuple(StoreEndpoint(member.name, member.addresses, member.lease_port) for member in members)
+        current = (self._guard.session, stores, self._cache.level)
+        if current == self._last_sent:
             return
         try:
-            await self._guard.stores(stores, self._cache.level)
+            await self._guard.set_stores(stores, self._cache.level)
         except Refused as e:
             log.warning("the guard keeps the stores of node.yaml: %s", e)
-        self._told = told
+        self._last_sent = current

@@ -5,71 +5,78 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import Ref, Resource, kind_name
-from hasys.guard.entries import AddressEntry, CgroupEntry, Entry, FuseEntry, MountEntry, RelayEntry, SharedEntry
+from hasys.guard.entries import AddressEntry, CgroupEntry, FuseEntry, MountEntry, PlanEntry, RelayEntry, SharedEntry
 from hasys.guard.protocol import Plan
 from hasys.placement.flow import Progress, Step
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.unit import Unit
-from hasys.resources.leftovers import Leftovers
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.unit import ResourceRunner
+from hasys.resources.leftovers import OrphanCleaner
 from hasys.resources.port import (
-    AddressTrace,
-    CgroupTrace,
+    AddressTarget,
+    CgroupTarget,
     Driver,
-    MountTrace,
-    RelayTrace,
-    ServedTrace,
-    SharedTrace,
-    Trace,
+    FenceTarget,
+    FuseTarget,
+    MountTarget,
+    RelayTarget,
+    SharedAddressTarget,
 )
 from hasys.v1 import objects_pb2 as pb
 
 
-def step_of(unit: Unit, *, leaving: bool, first: Iterable[str] = ()) -> Step:
-    """The unit for the flow; ``leaving``: what is on this machine counts as up, started or not; ``first``: what it
+def to_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str] = ()) -> Step:
+    """The unit for the flow; ``leaving``: what is on this machine counts as up, started or not; ``extra_after``: what it
     comes after beside what its spec names."""
-    progress = unit.progress
-    if leaving and unit.present and progress is Progress.WAITING:
+    progress = runner.progress
+    if leaving and runner.is_present and progress is Progress.WAITING:
         progress = Progress.UP
-    spec = unit.resource.spec
+    spec = runner.resource.spec
     return Step(
-        unit.resource.metadata.name, progress, frozenset((*spec.after, *first)), spec.on_start_failure == pb.Continue
+        runner.resource.metadata.name,
+        progress,
+        frozenset((*spec.after, *extra_after)),
+        spec.on_start_failure == pb.Continue,
     )
 
 
-def entries_of(units: Iterable[Unit]) -> tuple[Entry, ...]:
+def plan_entries(runners: Iterable[ResourceRunner]) -> tuple[PlanEntry, ...]:
     """What the guard must undo, each once and always in the same order."""
-    found = {entry_of(trace, unit) for unit in units for trace in unit.driver.traces()}
-    return tuple(sorted(found, key=lambda e: (type(e).__name__, e.resource, str(e))))
+    entries = {to_plan_entry(target, runner) for runner in runners for target in runner.driver.fence_targets()}
+    return tuple(sorted(entries, key=lambda entry: (type(entry).__name__, entry.resource, str(entry))))
 
 
-def entry_of(trace: Trace, unit: Unit) -> Entry:
+def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
     """What a driver may leave, for the guard's plan."""
-    resource = unit.resource.metadata.name
-    match trace:
-        case AddressTrace(interface, address):
+    resource = runner.resource.metadata.name
+    match target:
+        case AddressTarget(interface, address):
             return AddressEntry(interface, address, resource)
-        case CgroupTrace(path):
+        case CgroupTarget(path):
             return CgroupEntry(path, resource)
-        case MountTrace(device, point, number, seq):
+        case MountTarget(device, point, number, seq):
             return MountEntry(device, point, resource, number, seq)
-        case ServedTrace(point):
+        case FuseTarget(point):
             return FuseEntry(point, resource)
-        case SharedTrace(interface, address, seed, sticky, balanced):
+        case SharedAddressTarget(interface, address, seed, sticky, balanced):
             return SharedEntry(interface, address, resource, seed, sticky, balanced)
-        case RelayTrace(interface, address, multicast):
+        case RelayTarget(interface, address, multicast):
             return RelayEntry(interface, address, resource, multicast)
 
 
-def mounts_of(plan: Plan | None) -> frozenset[MountTrace]:
+def planned_mounts(plan: Plan | None) -> frozenset[MountTarget]:
     return mounts_in(plan.entries if plan else ())
 
 
-def mounts_in(entries: Iterable[Entry]) -> frozenset[MountTrace]:
+def mounts_in(entries: Iterable[PlanEntry]) -> frozenset[MountTarget]:
     """The mounts among these entries."""
-    return frozenset(MountTrace(e.device, e.path, e.number, e.seq) for e in entries if isinstance(e, MountEntry))
+    return frozenset(
+        MountTarget(entry.device, entry.path, entry.number, entry.seq)
+        for entry in entries
+        if isinstance(entry, MountEntry)
+    )
 
 
-def material(resource: Resource) -> bytes:
+def runtime_spec(resource: Resource) -> bytes:
     """The part of a spec whose change concerns what runs: all but the flow."""
     spec = type(resource.spec)()
     spec.CopyFrom(resource.spec)  # type: ignore[arg-type]  # the same type as the line above says
@@ -78,26 +85,26 @@ def material(resource: Resource) -> bytes:
     return spec.SerializeToString(deterministic=True)
 
 
-def another(new: Resource, old: Resource) -> bool:
+def is_recreated(new: Resource, old: Resource) -> bool:
     """Deleted and made again under the same name."""
     return type(new) is not type(old) or new.metadata.uid != old.metadata.uid
 
 
-def leave_what_stays(units: Iterable[Unit]) -> bool:
+def abandon_stuck_disks(runners: Iterable[ResourceRunner]) -> bool:
     """A group comes back to where it is, because a disk could not leave: that one is taken over as it is. True when
     nothing else is left."""
-    left = [unit for unit in units if unit.present]
-    if not all(unit.driver.stays for unit in left):
+    present = [runner for runner in runners if runner.is_present]
+    if not all(runner.driver.can_keep_running for runner in present):
         return False
-    for unit in left:
-        unit.leave()
+    for runner in present:
+        runner.abandon()
     return True
 
 
-def succeeds(driver: Driver, unit: Unit) -> bool:
+def can_take_over(driver: Driver, runner: ResourceRunner) -> bool:
     """Another resource leaves the very same on this machine: it takes over what the unit has, without a stop."""
-    traces = driver.traces()
-    return bool(traces) and traces == unit.driver.traces() and driver.continues(unit.driver)
+    targets = driver.fence_targets()
+    return bool(targets) and targets == runner.driver.fence_targets() and driver.can_take_over(runner.driver)
 
 
 def ref_of(resource: Resource) -> Ref:
@@ -105,10 +112,10 @@ def ref_of(resource: Resource) -> Ref:
     return Ref(kind_name(resource), resource.metadata.group, resource.metadata.name)
 
 
-def left_by_commands(cache: Cache, leftovers: Leftovers, group: str) -> tuple[Entry, ...]:
+def restart_command_entries(cache: ObjectCache, cleaner: OrphanCleaner, group: str) -> tuple[PlanEntry, ...]:
     """What restart commands of a group's monitors may leave running, for the guard to undo."""
     return tuple(
-        CgroupEntry(str(leftovers.cgroup(group, name)), name)
+        CgroupEntry(str(cleaner.cgroup_path(group, name)), name)
         for name, monitor in sorted(cache.monitors(group).items())
         if monitor.spec.restart.command
     )

@@ -6,31 +6,35 @@ from contextlib import suppress
 
 import anyio
 
-from hasys.directories.client import Talk, WorkerGone
+from hasys.directories.client import WorkerConnection, WorkerGone
 from hasys.directories.talk import Settings
 
-QUIET = 5.0
+PROBE_AFTER_SECONDS = 5.0
 """Seconds without a word, after which it is asked for one."""
-HANGS = 10.0
+PROBE_TIMEOUT_SECONDS = 10.0
 """Seconds for that word."""
 
 
-class Pulse:
+class LivenessProbe:
     """Of one worker."""
 
     def __init__(self) -> None:
-        self._question: float | None = None
+        self._probed_at: float | None = None
 
-    def heard(self) -> None:
+    def on_message(self) -> None:
         """It said something."""
-        self._question = None
+        self._probed_at = None
 
-    async def ask(self, talking: Talk, said: Settings) -> str:
+    async def check(self, connection: WorkerConnection, settings: Settings) -> str:
         """It repeats its state when it is told its settings again. Returns why it is to be given up."""
         now = anyio.current_time()
-        if self._question is None:
-            self._question = now
+        if self._probed_at is None:
+            self._probed_at = now
             with suppress(WorkerGone):
-                await talking.say(said)
-        waited = now - self._question
-        return f"the disk of its directories has not answered for {waited:.0f} s" if waited >= HANGS else ""
+                await connection.send(settings)
+        waited = now - self._probed_at
+        return (
+            f"the disk of its directories has not answered for {waited:.0f} s"
+            if waited >= PROBE_TIMEOUT_SECONDS
+            else ""
+        )

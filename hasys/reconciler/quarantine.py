@@ -11,14 +11,14 @@ from anyio import to_thread
 from hasys.api.schema.kinds import Ref
 from hasys.model import events
 from hasys.model.errors import HasysError
-from hasys.quarantine import Entry, Quarantine
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Report
+from hasys.quarantine import Quarantine, QuarantineEntry
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import AgentReport
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-POLL_INTERVAL = 2.0
+POLL_SECONDS = 2.0
 """Seconds between two reads of the index. Directory workers and commands add entries too, so the agent polls."""
 
 
@@ -26,7 +26,11 @@ class QuarantineReporter:
     """Marks an entry as reported only after the store has accepted the event, so that a crash cannot hide one."""
 
     def __init__(
-        self, node: str, quarantine: Quarantine, cache: Cache, report: Callable[[Report], Awaitable[Sequence[str]]]
+        self,
+        node: str,
+        quarantine: Quarantine,
+        cache: ObjectCache,
+        report: Callable[[AgentReport], Awaitable[Sequence[str]]],
     ) -> None:
         self._cache = cache
         self._node = node
@@ -38,7 +42,7 @@ class QuarantineReporter:
     async def run(self) -> None:
         """Report new entries until cancelled."""
         while True:
-            await anyio.sleep(POLL_INTERVAL)
+            await anyio.sleep(POLL_SECONDS)
             try:
                 await self.report_new_entries()
             except (HasysError, OSError) as error:
@@ -48,22 +52,22 @@ class QuarantineReporter:
         """Send one event for each entry that has none. Raises ``HasysError`` and ``OSError``."""
         if not self._cache.synced or self._cache.stale:
             return
-        generation = self._cache.history
+        generation = self._cache.cluster_generation
         entries = await to_thread.run_sync(self._quarantine.unreported, generation, abandon_on_cancel=True)
         if new := [entry for entry in entries if (entry.id, generation) not in self._reported]:
-            await self._report(Report(events=tuple(map(self._event, new))))
+            await self._report(AgentReport(events=tuple(map(self._build_event, new))))
             self._reported.update((entry.id, generation) for entry in new)
         for entry in entries:
             await to_thread.run_sync(self._quarantine.mark_reported, entry, generation, abandon_on_cancel=True)
 
-    def _event(self, entry: Entry) -> pb.Event:
-        origin, reason = entry.origin, events.reason("DataQuarantined")
-        message = events.text(
+    def _build_event(self, entry: QuarantineEntry) -> pb.Event:
+        origin, reason = entry.origin, events.get_reason("DataQuarantined")
+        message = events.format_message(
             reason.name, resource=origin.resource, node=self._node, entry=entry.id, path=entry.location,
             cause=origin.reason,
         )  # fmt: skip
         return pb.Event(
-            type=reason.grade.value,
+            type=reason.severity.value,
             reason=reason.name,
             message=message,
             actor=f"agent/{self._node}",

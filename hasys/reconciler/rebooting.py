@@ -9,63 +9,67 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 
-from hasys.config import OwnCommand
+from hasys.config import NodeCommand
 from hasys.model.errors import HasysError
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.telling import Telling
-from hasys.resources.records import Records
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.telling import ChangeSender
+from hasys.resources.records import RuntimeRecords
 
 log = logging.getLogger(__name__)
 
-PLACE, NAME = ".reboot", "request"
+RECORD_GROUP, RECORD_NAME = ".reboot", "request"
 """Where the note of an obeyed request is kept: no group can have this name."""
 
 
-class Rebooting(Telling):
-    """One per agent. ``look`` when Node objects changed. ``run`` runs the command and returns why it failed, or "";
+class RebootHandler(ChangeSender):
+    """One per agent. ``notify`` when Node objects changed. ``run`` runs the command and returns why it failed, or "";
     ``failed`` hears that."""
 
     def __init__(
         self,
         node: str,
-        wanted: OwnCommand | None,
-        cache: Cache,
-        records: Records,
-        outside: tuple[Callable[[OwnCommand], Awaitable[str]], Callable[[str], None]],
+        spec: NodeCommand | None,
+        cache: ObjectCache,
+        records: RuntimeRecords,
+        callbacks: tuple[Callable[[NodeCommand], Awaitable[str]], Callable[[str], None]],
     ) -> None:
         super().__init__("a request to reboot was not obeyed")
         self._node = node
-        self._wanted = wanted
+        self._spec = spec
         self._cache = cache
         self._records = records
-        self._command, self._failed = outside
+        self._run_command, self._on_failure = callbacks
 
-    async def _tell(self) -> None:
-        request = self._request()
+    async def _send(self) -> None:
+        request = self._pending_request()
         if request:
-            await self._obey(request)
+            await self._reboot(request)
 
-    def _request(self) -> str:
+    def _pending_request(self) -> str:
         """The request that is open; "" when there is none."""
         node = self._cache.nodes.get(self._node)
         if node is None or self._cache.stale or not node.status.reboot.due:
             return ""
         reboot = node.status.reboot
-        machine = reboot.boot_id.partition(".")[0]  # a guard's boot is one of the machine, and its start
+        kernel_boot_id = reboot.boot_id.partition(".")[0]  # a guard's boot is one of the machine, and its start
         request = f"{reboot.boot_id} {reboot.group} {reboot.epoch}"
-        done = self._records.read(PLACE, NAME)
-        return "" if machine != self._records.boot or (done and done.get("request") == request) else request
+        handled = self._records.read(RECORD_GROUP, RECORD_NAME)
+        return (
+            ""
+            if kernel_boot_id != self._records.boot_id or (handled and handled.get("request") == request)
+            else request
+        )
 
-    async def _obey(self, request: str) -> None:
-        self._records.write(PLACE, NAME, {"request": request})
-        if self._wanted is None:
-            self._failed("node.yaml names no reboot command")
+    async def _reboot(self, request: str) -> None:
+        self._records.write(RECORD_GROUP, RECORD_NAME, {"request": request})
+        if self._spec is None:
+            self._on_failure("node.yaml names no reboot command")
             return
-        log.warning("rebooting: %s", " ".join(self._wanted.command))
+        log.warning("rebooting: %s", " ".join(self._spec.command))
         try:
-            why = await self._command(self._wanted)
+            error = await self._run_command(self._spec)
         except HasysError as e:
-            why = str(e)
-        if why:
-            log.error("reboot: %s", why)
-            self._failed(why)
+            error = str(e)
+        if error:
+            log.error("reboot: %s", error)
+            self._on_failure(error)

@@ -8,75 +8,80 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import anyio
 
-from hasys.api.schema.convert import seconds, stamp
+from hasys.api.schema.convert import event_time, seconds
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.rules import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.records import NodeState, Phase
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Report
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import AgentReport
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-LOOK = 60.0
+POLL_SECONDS = 60.0
 """Seconds between two looks at what is due."""
-AGAIN = 3600.0
+RETRY_SECONDS = 3600.0
 """Seconds until a drill that could not be is tried again."""
 
 
-class Schedules:
-    """Of the groups that this node may run. ``drill`` and ``report``: see :class:`hasys.reconciler.runs.Runs`;
-    ``event``: see :class:`hasys.reconciler.reporter.Reporter`."""
+class DrillScheduler:
+    """Of the groups that this node may run. ``drill`` and ``report``: see :class:`hasys.reconciler.runs.CommandExecutor`;
+    ``record_event``: see :class:`hasys.reconciler.reporter.Reporter`."""
 
     def __init__(
         self,
         node: str,
-        cache: Cache,
+        cache: ObjectCache,
         drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
-        report: Callable[[Report], Awaitable[Sequence[str]]],
-        event: Callable[[str, Ref, int, str, float | None], None],
+        report: Callable[[AgentReport], Awaitable[Sequence[str]]],
+        record_event: Callable[[str, Ref, int, str, float | None], None],
     ) -> None:
         self._node, self._cache = node, cache
-        self._drill, self._report, self._event = drill, report, event
-        self._tried: dict[str, float] = {}
+        self._drill, self._report, self._record_event = drill, report, record_event
+        self._attempted_at: dict[str, float] = {}
 
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            await anyio.sleep(LOOK)
-            for group in list(self.due(time.time())):
-                await self._once(group)
+            await anyio.sleep(POLL_SECONDS)
+            for group in list(self.due_groups(time.time())):
+                await self._run_drill(group)
 
-    def due(self, now: float) -> Iterator[pb.Group]:
+    def due_groups(self, now: float) -> Iterator[pb.Group]:
         """Groups whose drill is this node's, now."""
         for name, group in self._cache.groups.items() if self._cache.synced else ():
             last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
-            late = group.spec.HasField("drill") and now >= last.seconds + seconds(group.spec.drill.every)
-            tried = now < self._tried.get(name, -AGAIN) + AGAIN
-            if late and not tried and group.status.phase == Phase.RUNNING and self._best(group) == self._node:
+            is_due = group.spec.HasField("drill") and now >= last.seconds + seconds(group.spec.drill.every)
+            was_attempted = now < self._attempted_at.get(name, -RETRY_SECONDS) + RETRY_SECONDS
+            if (
+                is_due
+                and not was_attempted
+                and group.status.phase == Phase.RUNNING
+                and self._preferred_standby(group) == self._node
+            ):
                 yield group
 
-    def _best(self, group: pb.Group) -> str:
+    def _preferred_standby(self, group: pb.Group) -> str:
         holder = group.status.assignment.node
         ready = [
-            one for one in group.spec.nodes
-            if one.name != holder and one.name in self._cache.nodes
-            and self._cache.nodes[one.name].status.state == NodeState.READY
+            candidate for candidate in group.spec.nodes
+            if candidate.name != holder and candidate.name in self._cache.nodes
+            and self._cache.nodes[candidate.name].status.state == NodeState.READY
         ]  # fmt: skip
-        return min(ready, key=lambda one: (-one.priority, one.name)).name if ready else ""
+        return min(ready, key=lambda candidate: (-candidate.priority, candidate.name)).name if ready else ""
 
-    async def _once(self, group: pb.Group) -> None:
+    async def _run_drill(self, group: pb.Group) -> None:
         name = group.metadata.name
-        self._tried[name] = time.time()
+        self._attempted_at[name] = time.time()
         try:
-            told = await self._drill([name], seconds_of(group.spec.drill, "limit"))
-            if not told.HasField("began"):
-                told.began.CopyFrom(stamp())
-            await self._report(Report(drills=(told,)))
+            result = await self._drill([name], seconds_of(group.spec.drill, "limit"))
+            if not result.HasField("began"):
+                result.began.CopyFrom(event_time())
+            await self._report(AgentReport(drills=(result,)))
         except HasysError as e:  # what is overdue is seen in the status
             log.warning("%s: no drill: %s", name, e)
             return
-        self._tried.pop(name)
-        reason, took = ("DrillFailed", None) if told.trouble else ("DrillPassed", seconds(told.took))
-        self._event(reason, Ref("Group", "", name), group.status.assignment.epoch, told.trouble, took)
+        self._attempted_at.pop(name)
+        reason, took = ("DrillFailed", None) if result.trouble else ("DrillPassed", seconds(result.took))
+        self._record_event(reason, Ref("Group", "", name), group.status.assignment.epoch, result.trouble, took)

@@ -11,77 +11,77 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.model.errors import HasysError
-from hasys.model.lines import about
-from hasys.resources.port import Permanent
+from hasys.model.lines import set_log_context
+from hasys.resources.port import PermanentError
 
 log = logging.getLogger(__name__)
 
 FORGET: Final = -1.0
 """Result of a reconcile whose key means nothing any more: its worker ends."""
-RESYNC: Final = 30.0
+RESYNC_SECONDS: Final = 30.0
 """Seconds after which a key is looked at though nothing happened: events are hints."""
-BACKOFF_FIRST, BACKOFF_MAX = 0.1, 5.0
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.1, 5.0
 """Seconds between repetitions of what failed; doubled each time, with jitter so that many groups do not beat as one."""
 
-Reconcile = Callable[[str], Awaitable[float | None]]
+ReconcileFunction = Callable[[str], Awaitable[float | None]]
 """Gets a key; returns the seconds after which to look again, None for the usual resync, or :data:`FORGET`."""
 
 
-class Runtime:
+class WorkQueue:
     """See the module. ``wake`` may be called at any time from the same event loop."""
 
-    def __init__(self, reconcile: Reconcile, *, jitter: Callable[[], float] = random.random) -> None:
+    def __init__(self, reconcile: ReconcileFunction, *, jitter: Callable[[], float] = random.random) -> None:
         self._reconcile = reconcile
         self._jitter = jitter
-        self._news: dict[str, anyio.Event] = {}
-        self._early: list[str] = []
+        self._wakeups: dict[str, anyio.Event] = {}
+        self._queued_before_start: list[str] = []
         self._tasks: TaskGroup | None = None
 
     def wake(self, key: str) -> None:
         """Look at this key soon; many calls before the look are one."""
-        news = self._news.get(key)
-        if news is not None:
-            news.set()
+        wakeup = self._wakeups.get(key)
+        if wakeup is not None:
+            wakeup.set()
             return
-        self._news[key] = anyio.Event()
+        self._wakeups[key] = anyio.Event()
         if self._tasks is None:
-            self._early.append(key)
+            self._queued_before_start.append(key)
         else:
-            self._tasks.start_soon(self._work, key)
+            self._tasks.start_soon(self._run_key, key)
 
     def wake_all(self) -> None:
         """Look at every key that has a worker."""
-        for news in self._news.values():
-            news.set()
+        for wakeup in self._wakeups.values():
+            wakeup.set()
 
     async def run(self) -> None:
         """Work until cancelled."""
         async with anyio.create_task_group() as self._tasks:
-            early, self._early = self._early, []
-            for key in early:
-                self._tasks.start_soon(self._work, key)
+            queued, self._queued_before_start = self._queued_before_start, []
+            for key in queued:
+                self._tasks.start_soon(self._run_key, key)
             await anyio.sleep_forever()
 
-    async def _work(self, key: str) -> None:
-        about(key)
+    async def _run_key(self, key: str) -> None:
+        set_log_context(key)
         failures = 0
         while True:
-            news = self._news[key] = anyio.Event()
-            wait, failures = await self._once(key, failures)
-            if wait == FORGET and not news.is_set():
-                del self._news[key]
+            wakeup = self._wakeups[key] = anyio.Event()
+            delay, failures = await self._reconcile_once(key, failures)
+            if delay == FORGET and not wakeup.is_set():
+                del self._wakeups[key]
                 return
-            with anyio.move_on_after(max(wait, 0.0)):
-                await news.wait()
+            with anyio.move_on_after(max(delay, 0.0)):
+                await wakeup.wait()
 
-    async def _once(self, key: str, failures: int) -> tuple[float, int]:
+    async def _reconcile_once(self, key: str, failures: int) -> tuple[float, int]:
         """The seconds to wait, and the failures in a row."""
         try:
-            again = await self._reconcile(key)
-            return (RESYNC if again is None else again), 0
-        except Permanent as e:
+            delay = await self._reconcile(key)
+            return (RESYNC_SECONDS if delay is None else delay), 0
+        except PermanentError as e:
             log.error("%s: %s", key, e)
-            return RESYNC, 0
+            return RESYNC_SECONDS, 0
         except HasysError as e:
             log.warning("%s: %s", key, e)
             return self._backoff(failures), failures + 1
@@ -90,4 +90,4 @@ class Runtime:
             return self._backoff(failures), failures + 1
 
     def _backoff(self, failures: int) -> float:
-        return min(BACKOFF_FIRST * 2.0**failures, BACKOFF_MAX) * (0.5 + 0.5 * self._jitter())
+        return min(MIN_BACKOFF_SECONDS * 2.0**failures, MAX_BACKOFF_SECONDS) * (0.5 + 0.5 * self._jitter())

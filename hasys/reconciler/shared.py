@@ -9,31 +9,31 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
 from hasys.groupstates import GroupState
-from hasys.reconciler.beside import Copies
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.gates import Gates
-from hasys.reconciler.link import GuardLink
+from hasys.reconciler.beside import ReplicaManager
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.gates import AddressRegistrar
+from hasys.reconciler.link import GuardConnection
 from hasys.reconciler.reporter import Reporter
-from hasys.resources.leftovers import Leftovers
-from hasys.resources.port import Driver, Surroundings
+from hasys.resources.leftovers import OrphanCleaner
+from hasys.resources.port import Driver, DriverContext
 
 
 @dataclass(frozen=True, slots=True)
-class Shared:
+class NodeContext:
     """Made once by the agent."""
 
     node: str
-    cache: Cache
-    guard: GuardLink
-    gates: Gates
+    cache: ObjectCache
+    guard: GuardConnection
+    registrar: AddressRegistrar
     reporter: Reporter
-    leftovers: Leftovers
-    copies: Copies
-    driver: Callable[[Resource, Surroundings], Driver]
+    cleaner: OrphanCleaner
+    replicas: ReplicaManager
+    create_driver: Callable[[Resource, DriverContext], Driver]
     """Makes the driver of a resource."""
     tasks: TaskGroup
     wake: Callable[[str], None]
-    begins: Callable[[str], None] = lambda group: None
+    on_group_start: Callable[[str], None] = lambda group: None
     """A group begins on this node."""
     has_leader: Callable[[], bool] = lambda: True
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True

@@ -11,35 +11,35 @@ from hasys.model.errors import HasysError
 
 log = logging.getLogger(__name__)
 
-AGAIN = 1.0
+RETRY_SECONDS = 1.0
 """Seconds until what was not told is told again."""
 
 
-class Telling(ABC):
-    """One per thing to tell. ``untold`` says in the log what did not get there; ``linger``: seconds to collect news."""
+class ChangeSender(ABC):
+    """One per thing to tell. ``failure_message`` says in the log what did not get there; ``debounce``: seconds to collect news."""
 
-    def __init__(self, untold: str, linger: float = 0.0) -> None:
-        self._untold = untold
-        self._linger = linger
-        self._news = anyio.Event()
+    def __init__(self, failure_message: str, debounce: float = 0.0) -> None:
+        self._failure_message = failure_message
+        self._debounce = debounce
+        self._wakeup = anyio.Event()
 
-    def look(self) -> None:
+    def notify(self) -> None:
         """Something may be different."""
-        self._news.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Tell until cancelled."""
         while True:
-            await self._news.wait()
-            await anyio.sleep(self._linger)
-            self._news = anyio.Event()
+            await self._wakeup.wait()
+            await anyio.sleep(self._debounce)
+            self._wakeup = anyio.Event()
             try:
-                await self._tell()
+                await self._send()
             except HasysError as e:
-                log.info("%s: %s", self._untold, e)
-                self._news.set()
-                await anyio.sleep(AGAIN)
+                log.info("%s: %s", self._failure_message, e)
+                self._wakeup.set()
+                await anyio.sleep(RETRY_SECONDS)
 
     @abstractmethod
-    async def _tell(self) -> None:
+    async def _send(self) -> None:
         """Tell what differs from what was told. Raises HasysError: to be tried again."""

@@ -15,16 +15,16 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-STOP_RETRY_FIRST, STOP_RETRY_MAX = 0.05, 1.0
+MIN_STOP_RETRY_SECONDS, MAX_STOP_RETRY_SECONDS = 0.05, 1.0
 """Seconds between attempts to stop what does not stop."""
 
-_PROGRESS = {
+_PROGRESS_BY_STATE = {
     State.RUNNING: Progress.UP,
     State.FAILED: Progress.FAILED,
 }
 
 
-class Unit:
+class ResourceRunner:
     """Waiting -> started -> stopping -> gone. A unit that is gone is thrown away; a new one starts anew."""
 
     def __init__(self, resource: Resource, driver: Driver, tasks: TaskGroup) -> None:
@@ -37,9 +37,9 @@ class Unit:
         """Nothing of it is left on this machine."""
         self.adopted = False
         self.prepared = False
-        self.told_state: State | None = None
+        self.reported_state: State | None = None
         """The state that the last event spoke of."""
-        self._begun = 0.0
+        self._began_at = 0.0
         """When the present start, or stop, began."""
         self._force = False
         self._tasks = tasks
@@ -54,26 +54,26 @@ class Unit:
             return Progress.WAITING if self.gone else Progress.BUSY
         if not self.started:
             return Progress.WAITING
-        return _PROGRESS.get(self.driver.condition.state, Progress.BUSY)
+        return _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY)
 
     @property
-    def up(self) -> bool:
+    def is_up(self) -> bool:
         """It runs, or its failure is tolerated."""
         tolerated = self.resource.spec.on_start_failure == pb.Continue and self.progress is Progress.FAILED
         return tolerated or self.progress is Progress.UP
 
     @property
-    def took(self) -> float:
+    def elapsed(self) -> float:
         """Seconds since its start, or its stop, began."""
-        return anyio.current_time() - self._begun
+        return anyio.current_time() - self._began_at
 
     @property
-    def present(self) -> bool:
+    def is_present(self) -> bool:
         """Something of it may be on this machine."""
         return not self.gone and (self.started or self.adopted or self.prepared or self.stopping)
 
     @property
-    def given_up(self) -> bool:
+    def has_given_up(self) -> bool:
         """It failed, and its driver tries no more."""
         return self.started and self._idle.is_set() and self.driver.condition.state is State.FAILED
 
@@ -95,12 +95,12 @@ class Unit:
         assert not self.stopping, "a unit that stops is not started again"
         assert self._idle.is_set(), "it runs already"
         self.started = True
-        self._begun = anyio.current_time()
+        self._began_at = anyio.current_time()
         self._launch()
 
     def replace(self, resource: Resource, driver: Driver) -> None:
         """Carry on with a driver made from a changed spec, without a stop."""
-        running = self.started and not self.given_up
+        running = self.started and not self.has_given_up
         self._scope.cancel()
         driver.take_over(self.driver)
         self.resource, self.driver = resource, driver
@@ -113,57 +113,59 @@ class Unit:
             return
         self._force = force
         self.stopping = True
-        self._begun = anyio.current_time()
+        self._began_at = anyio.current_time()
         if force:
             self.driver.kill()
         self._scope.cancel()
         self._scope = anyio.CancelScope()
-        idle, self._idle = self._idle, anyio.Event()
-        self._tasks.start_soon(self._stop, self._scope, idle, self._idle)
+        previous_done, self._idle = self._idle, anyio.Event()
+        self._tasks.start_soon(self._stop, self._scope, previous_done, self._idle)
 
-    def leave(self) -> None:
+    def abandon(self) -> None:
         """Stop no more: it stays as it is."""
         self._scope.cancel()
 
     def _launch(self) -> None:
         self._scope = anyio.CancelScope()
-        idle, self._idle = self._idle, anyio.Event()
-        self._tasks.start_soon(self._run, self.driver, self._scope, idle, self._idle)
+        previous_done, self._idle = self._idle, anyio.Event()
+        self._tasks.start_soon(self._run, self.driver, self._scope, previous_done, self._idle)
 
-    async def _run(self, driver: Driver, scope: anyio.CancelScope, idle: anyio.Event, done: anyio.Event) -> None:
-        await idle.wait()
+    async def _run(
+        self, driver: Driver, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event
+    ) -> None:
+        await previous_done.wait()
         with scope:
             try:
                 await driver.run()
             except HasysError as e:
-                driver.become(State.FAILED, str(e))
+                driver.set_state(State.FAILED, str(e))
             except Exception as e:
                 log.exception("%s: driver failed", self.resource.metadata.name)
-                driver.become(State.FAILED, f"internal error: {type(e).__name__}: {e}")
+                driver.set_state(State.FAILED, f"internal error: {type(e).__name__}: {e}")
         done.set()
 
-    async def _stop(self, scope: anyio.CancelScope, idle: anyio.Event, done: anyio.Event) -> None:
-        await idle.wait()
+    async def _stop(self, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event) -> None:
+        await previous_done.wait()
         with scope:
             await self._stop_until_gone()
         done.set()
 
     async def _stop_until_gone(self) -> None:
-        self.driver.become(State.STOPPING)
-        delay = STOP_RETRY_FIRST
+        self.driver.set_state(State.STOPPING)
+        delay = MIN_STOP_RETRY_SECONDS
         while True:
             try:
                 await self.driver.stop(force=self._force)
                 break
             except HasysError as e:
-                self.driver.become(State.STOPPING, str(e))
+                self.driver.set_state(State.STOPPING, str(e))
             except Exception as e:
                 log.exception("%s: driver failed to stop", self.resource.metadata.name)
-                self.driver.become(State.STOPPING, f"internal error: {type(e).__name__}: {e}")
+                self.driver.set_state(State.STOPPING, f"internal error: {type(e).__name__}: {e}")
             await anyio.sleep(delay)
-            delay = min(delay * 2, STOP_RETRY_MAX)
+            delay = min(delay * 2, MAX_STOP_RETRY_SECONDS)
         self.gone = True
         if (self.started or self.adopted) and not self._force:
-            self.driver.around.record("ResourceStopped", "", took=self.took)
-        self.driver.become(State.STOPPED)
-        self.driver.around.changed()
+            self.driver.context.record_event("ResourceStopped", "", took=self.elapsed)
+        self.driver.set_state(State.STOPPED)
+        self.driver.context.on_change()

@@ -15,215 +15,221 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.convert import seconds
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.monitors import watched
+from hasys.api.schema.monitors import monitor_type
 from hasys.model.errors import HasysError
 from hasys.model.farms import farm_of
-from hasys.monitors.catalogue import Catalogue, complete, pace_of, settings_of
-from hasys.monitors.commands import Commands
-from hasys.monitors.evaluation import State, Verdict
-from hasys.monitors.facts import Gauges
-from hasys.monitors.machine import Machine
-from hasys.monitors.port import Surroundings
-from hasys.monitors.watcher import Outside, Watcher
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Cluster, Report
+from hasys.monitors.catalogue import CheckFactory, check_schedule, evaluation_policy, with_defaults
+from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.evaluation import MonitorState, Verdict
+from hasys.monitors.facts import HostMetrics
+from hasys.monitors.machine import AgentState
+from hasys.monitors.port import CheckContext
+from hasys.monitors.watcher import MonitorCallbacks, MonitorTask
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import AgentReport, StoreClient
 from hasys.reconciler.reporter import Reporter
 from hasys.resources import port
-from hasys.resources.cgroup import AGENT, GROUPS, Cgroup
+from hasys.resources.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-ASKS_THE_SERVICE = ("tcp", "http", "script")
+SERVICE_CHECKS = ("tcp", "http", "script")
 """What a monitor watches when its good look means that clients are answered."""
-TELL = 3.0
+METRICS_INTERVAL_SECONDS = 3.0
 """Seconds between two reports of live figures."""
-CONFIRM, AGAIN = 0.5, 0.1
+CONFIRM_TIMEOUT_SECONDS, CONFIRM_RETRY_SECONDS = 0.5, 0.1
 """Seconds for one attempt to confirm what the store says of this node, and until the next one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Neighbours:
+class MonitorDependencies:
     """What watchers touch beside the machine."""
 
     node: str
-    cache: Cache
+    cache: ObjectCache
     reporter: Reporter
-    cluster: Cluster
-    base: Cgroup
+    store: StoreClient
+    base_cgroup: Cgroup
     """Directory of this node's cgroups."""
     restart: Callable[[str, str], str]
     """Group and resource: begin to stop and start it; returns what was begun. Raises ``HasysError``."""
-    permitted: Callable[[str, int], Awaitable[bool]]
+    request_permit: Callable[[str, int], Awaitable[bool]]
     """Group and epoch: does the guard allow effects?"""
-    own: Callable[[], Iterable[mpb.OwnProcess]] = tuple
+    own_processes: Callable[[], Iterable[mpb.OwnProcess]] = tuple
     """hasys's own processes here, now."""
     addresses: Callable[[], Mapping[str, str]] = dict
     """This machine's own addresses, with their interfaces."""
-    unable: Callable[[], Mapping[str, str]] = dict
+    standby_problems: Callable[[], Mapping[str, str]] = dict
     """Groups that this machine could not run now, and what it lacks."""
-    readdressed: Callable[[], Awaitable[None]] = anyio.sleep_forever
+    wait_for_address_change: Callable[[], Awaitable[None]] = anyio.sleep_forever
     """Returns when they are others."""
 
 
 @dataclass(slots=True)
-class _Running:
+class _RunningMonitor:
     key: tuple[str, int, int]
     """Uid, generation and epoch that it was made for."""
     scope: anyio.CancelScope
     since: float
-    watcher: Watcher | None = None
+    task: MonitorTask | None = None
 
 
-class Watching:
+class MonitorManager:
     """One per agent."""
 
-    def __init__(self, neighbours: Neighbours, machine: Machine, tasks: TaskGroup) -> None:
-        self._n = neighbours
-        self._machine = machine
+    def __init__(self, deps: MonitorDependencies, agent_state: AgentState, tasks: TaskGroup) -> None:
+        self._deps = deps
+        self._agent_state = agent_state
         self._tasks = tasks
-        self._catalogue = Catalogue()
-        self._running: dict[tuple[str, str], _Running] = {}
-        self._figures: dict[tuple[str, str], mpb.MonitorFigure] = {}
-        self._gauges = Gauges()
-        self._confirming = False
-        self._seen = 0
+        self._check_factory = CheckFactory()
+        self._running: dict[tuple[str, str], _RunningMonitor] = {}
+        self._metrics: dict[tuple[str, str], mpb.MonitorFigure] = {}
+        self._host_metrics = HostMetrics()
+        self._is_confirming = False
+        self._confirmed_version = 0
         """Version of this node's own object that the leader was told of last."""
 
-    def look(self, group: str, serving: int) -> None:
-        """Make it so for one group; ``serving``: the epoch under which it has come up here, or 0."""
-        monitors = self._n.cache.monitors(group)
-        wanted = {name: key for name, m in monitors.items() if (key := self._key(group, m, serving)) is not None}
-        for of_group, name in [one for one in self._running if one[0] == group]:
-            if wanted.get(name) != self._running[of_group, name].key:
-                self._running.pop((of_group, name)).scope.cancel()
-                self._figures.pop((of_group, name), None)
+    def reconcile(self, group: str, serving_epoch: int) -> None:
+        """Make it so for one group; ``serving_epoch``: the epoch under which it has come up here, or 0."""
+        monitors = self._deps.cache.monitors(group)
+        desired = {
+            name: key
+            for name, monitor in monitors.items()
+            if (key := self._desired_key(group, monitor, serving_epoch)) is not None
+        }
+        for owner, name in [running_key for running_key in self._running if running_key[0] == group]:
+            if desired.get(name) != self._running[owner, name].key:
+                self._running.pop((owner, name)).scope.cancel()
+                self._metrics.pop((owner, name), None)
         for name, monitor in monitors.items():
-            if name not in wanted:
-                self._idle(monitor)
+            if name not in desired:
+                self._report_idle(monitor)
             elif (group, name) not in self._running:
-                self._begin(monitor, wanted[name])
+                self._start(monitor, desired[name])
             else:
-                self._say(monitor, wanted[name])  # the store was read anew, perhaps
+                self._report_current(monitor, desired[name])  # the store was read anew, perhaps
 
     async def run(self) -> None:
         """Tell the leader the live figures until cancelled."""
         while True:
-            with anyio.move_on_after(max(TELL, self._n.cluster.pause)):
-                await self._n.readdressed()  # told at once: no virtual IP may take one of them
-            await self.tell()
+            with anyio.move_on_after(max(METRICS_INTERVAL_SECONDS, self._deps.store.metrics_interval)):
+                await self._deps.wait_for_address_change()  # told at once: no virtual IP may take one of them
+            await self.send_metrics()
 
-    def follow(self) -> None:
+    def on_nodes_changed(self) -> None:
         """The store said something of nodes. What it says of this one is confirmed at once: after a silence that is the
         proof that it would hear of a group to take over."""
-        if self._own_version() != self._seen and not self._confirming:
-            self._confirming = True
-            self._tasks.start_soon(self._confirm)
+        if self._node_version() != self._confirmed_version and not self._is_confirming:
+            self._is_confirming = True
+            self._tasks.start_soon(self._confirm_version)
 
-    async def _confirm(self) -> None:
+    async def _confirm_version(self) -> None:
         """Until it got there: after a silence the first attempts may go over a connection that hangs."""
-        while self._own_version() != self._seen:
-            if not await self.tell(CONFIRM):
-                await anyio.sleep(AGAIN)
-        self._confirming = False
+        while self._node_version() != self._confirmed_version:
+            if not await self.send_metrics(CONFIRM_TIMEOUT_SECONDS):
+                await anyio.sleep(CONFIRM_RETRY_SECONDS)
+        self._is_confirming = False
 
-    def _own_version(self) -> int:
-        node = self._n.cache.nodes.get(self._n.node)
+    def _node_version(self) -> int:
+        node = self._deps.cache.nodes.get(self._deps.node)
         return node.metadata.resource_version if node is not None else 0
 
-    async def tell(self, patience: float = TELL) -> bool:
+    async def send_metrics(self, timeout: float = METRICS_INTERVAL_SECONDS) -> bool:
         """Tell them now. Did it get there?"""
-        figures = self._gauges.read()
-        figures.monitors.extend(self._figures.values())
-        figures.own.extend(self._n.own())
-        figures.addresses.update(self._n.addresses())
-        figures.unable.update(self._n.unable())
-        figures.seen = version = self._own_version()
+        metrics = self._host_metrics.read()
+        metrics.monitors.extend(self._metrics.values())
+        metrics.own.extend(self._deps.own_processes())
+        metrics.addresses.update(self._deps.addresses())
+        metrics.unable.update(self._deps.standby_problems())
+        metrics.seen = version = self._node_version()
         try:
-            with anyio.fail_after(patience):
-                await self._n.cluster.report(Report(figures=figures))
+            with anyio.fail_after(timeout):
+                await self._deps.store.report(AgentReport(metrics=metrics))
         except (HasysError, TimeoutError) as e:
             log.debug("live figures not told: %s", e)
             return False
-        self._seen = version
+        self._confirmed_version = version
         return True
 
-    def _key(self, group: str, monitor: pb.Monitor, serving: int) -> tuple[str, int, int] | None:
+    def _desired_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
         """Identity of the watcher that should run; None: none should."""
-        known = self._n.cache.groups.get(group)
-        if known is None or known.metadata.HasField("deleting"):
+        stored = self._deps.cache.groups.get(group)
+        if stored is None or stored.metadata.HasField("deleting"):
             return None
-        if all(one.name != self._n.node for one in known.spec.nodes):
+        if all(candidate.name != self._deps.node for candidate in stored.spec.nodes):
             return None
-        where = monitor.spec.on
-        if where == mpb.MonitorSpec.Standby and known.status.assignment.node == self._n.node:
+        placement = monitor.spec.on
+        if placement == mpb.MonitorSpec.Standby and stored.status.assignment.node == self._deps.node:
             return None
-        everywhere = where != mpb.MonitorSpec.Active
-        if not everywhere and not serving:
+        runs_without_group = placement != mpb.MonitorSpec.Active
+        if not runs_without_group and not serving_epoch:
             return None
-        return monitor.metadata.uid, monitor.metadata.generation, 0 if everywhere else serving
+        return monitor.metadata.uid, monitor.metadata.generation, 0 if runs_without_group else serving_epoch
 
-    def _begin(self, monitor: pb.Monitor, key: tuple[str, int, int]) -> None:
-        running = _Running(key, anyio.CancelScope(), anyio.current_time())
+    def _start(self, monitor: pb.Monitor, key: tuple[str, int, int]) -> None:
+        running = _RunningMonitor(key, anyio.CancelScope(), anyio.current_time())
         self._running[monitor.metadata.group, monitor.metadata.name] = running
-        self._tasks.start_soon(self._watch, monitor, running)
+        self._tasks.start_soon(self._run_monitor, monitor, running)
 
-    async def _watch(self, monitor: pb.Monitor, running: _Running) -> None:
+    async def _run_monitor(self, monitor: pb.Monitor, running: _RunningMonitor) -> None:
         group, name, epoch = monitor.metadata.group, monitor.metadata.name, running.key[2]
         ref = Ref("Monitor", group, name)
-        spec = complete(monitor.spec)
-        environment = {"HASYS_NODE": self._n.node, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
-        looks = Commands(Cgroup(self._n.base.path / AGENT / f"monitor.{group}.{name}"))
-        around = Surroundings(group, name, looks, self._machine, self._n.node, environment)
-        outside = Outside(
-            said=lambda verdict: self._said(ref, running),
-            record=lambda reason, cause: self._n.reporter.event(reason, ref, epoch, cause),
-            answered=lambda: self._answered(ref, monitor, running),
-            figure=lambda value, unit: self._figure(ref, value, unit),
+        spec = with_defaults(monitor.spec)
+        environment = {"HASYS_NODE": self._deps.node, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
+        commands = MonitorCommandRunner(Cgroup(self._deps.base_cgroup.path / AGENT_DIR / f"monitor.{group}.{name}"))
+        check_context = CheckContext(group, name, commands, self._agent_state, self._deps.node, environment)
+        callbacks = MonitorCallbacks(
+            on_verdict=lambda verdict: self._report_verdict(ref, running),
+            record_event=lambda reason, cause: self._deps.reporter.record_event(reason, ref, epoch, cause),
+            on_first_success=lambda: self._on_first_success(ref, monitor, running),
+            on_value=lambda value, unit: self._record_metric(ref, value, unit),
             restart=lambda: self._restart(ref, epoch, spec.restart, environment),
-            starting=lambda: self._starting(group, spec.restart.resource, epoch),
+            is_starting=lambda: self._is_starting(group, spec.restart.resource, epoch),
         )
         with running.scope:
             try:
-                check = self._catalogue.make(spec, around)
+                check = self._check_factory.create(spec, check_context)
             except (ValueError, OSError) as e:
                 log.error("%s: %s", ref, e)
-                self._n.reporter.status(
-                    ref, self._result(Verdict(State.WAITING, str(e)), running.key), self._stored(ref)
+                self._deps.reporter.set_status(
+                    ref, self._to_result(Verdict(MonitorState.WAITING, str(e)), running.key), self._stored_result(ref)
                 )
                 return
-            running.watcher = Watcher(check, settings_of(spec), pace_of(spec), outside)
-            await running.watcher.run()
+            running.task = MonitorTask(check, evaluation_policy(spec), check_schedule(spec), callbacks)
+            await running.task.run()
 
     # ------------------------------------------------------------ what becomes of a finding
 
-    def _said(self, ref: Ref, running: _Running) -> None:
-        if running.watcher is not None and self._running.get((ref.group, ref.name)) is running:
-            self._n.reporter.status(ref, self._result(running.watcher.verdict, running.key), self._stored(ref))
+    def _report_verdict(self, ref: Ref, running: _RunningMonitor) -> None:
+        if running.task is not None and self._running.get((ref.group, ref.name)) is running:
+            self._deps.reporter.set_status(
+                ref, self._to_result(running.task.verdict, running.key), self._stored_result(ref)
+            )
 
-    def _answered(self, ref: Ref, monitor: pb.Monitor, running: _Running) -> None:
+    def _on_first_success(self, ref: Ref, monitor: pb.Monitor, running: _RunningMonitor) -> None:
         """For the history of a start: the service itself answered. Not after a mere restart of this agent."""
-        epoch, stored = running.key[2], self._stored(ref)
-        known = (stored.epoch, stored.state) == (epoch, State.OK.value)
-        if epoch and watched(monitor.spec) in ASKS_THE_SERVICE and not known:
+        epoch, stored = running.key[2], self._stored_result(ref)
+        is_already_reported = (stored.epoch, stored.state) == (epoch, MonitorState.OK.value)
+        if epoch and monitor_type(monitor.spec) in SERVICE_CHECKS and not is_already_reported:
             took = anyio.current_time() - running.since
-            self._n.reporter.event("FirstAnswer", ref, epoch, "", took)
+            self._deps.reporter.record_event("FirstAnswer", ref, epoch, "", took)
 
-    def _say(self, monitor: pb.Monitor, key: tuple[str, int, int]) -> None:
+    def _report_current(self, monitor: pb.Monitor, key: tuple[str, int, int]) -> None:
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
         running = self._running[ref.group, ref.name]
-        self._said(ref, running)
+        self._report_verdict(ref, running)
 
-    def _idle(self, monitor: pb.Monitor) -> None:
+    def _report_idle(self, monitor: pb.Monitor) -> None:
         """It does not look here; say so if the store believes otherwise."""
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
-        stored = self._stored(ref)
-        if stored.state and self._n.cache.synced and not self._n.cache.stale:
-            idle = mpb.MonitorResult(state=State.IDLE.value, observed_generation=stored.observed_generation)
-            self._n.reporter.status(ref, idle, stored)
+        stored = self._stored_result(ref)
+        if stored.state and self._deps.cache.synced and not self._deps.cache.stale:
+            idle = mpb.MonitorResult(state=MonitorState.IDLE.value, observed_generation=stored.observed_generation)
+            self._deps.reporter.set_status(ref, idle, stored)
 
-    def _result(self, verdict: Verdict, key: tuple[str, int, int]) -> mpb.MonitorResult:
+    def _to_result(self, verdict: Verdict, key: tuple[str, int, int]) -> mpb.MonitorResult:
         return mpb.MonitorResult(
             state=verdict.state.value,
             message=verdict.message,
@@ -233,32 +239,36 @@ class Watching:
             observed_generation=key[1],
         )
 
-    def _stored(self, ref: Ref) -> mpb.MonitorResult:
-        monitor = self._n.cache.monitors(ref.group).get(ref.name)
-        found = monitor.status.nodes.get(self._n.node) if monitor is not None else None
-        return found if found is not None else mpb.MonitorResult()
+    def _stored_result(self, ref: Ref) -> mpb.MonitorResult:
+        monitor = self._deps.cache.monitors(ref.group).get(ref.name)
+        result = monitor.status.nodes.get(self._deps.node) if monitor is not None else None
+        return result if result is not None else mpb.MonitorResult()
 
-    def _figure(self, ref: Ref, value: float, unit: str) -> None:
-        self._figures[ref.group, ref.name] = mpb.MonitorFigure(group=ref.group, name=ref.name, value=value, unit=unit)
+    def _record_metric(self, ref: Ref, value: float, unit: str) -> None:
+        self._metrics[ref.group, ref.name] = mpb.MonitorFigure(group=ref.group, name=ref.name, value=value, unit=unit)
 
-    def _starting(self, group: str, resource: str, epoch: int) -> bool:
+    def _is_starting(self, group: str, resource: str, epoch: int) -> bool:
         """As the store has it, while that is heard."""
-        found = self._n.cache.resources(group).get(resource) if resource and not self._n.cache.stale else None
-        return found is not None and (found.status.epoch, found.status.state) == (epoch, port.State.STARTING)
+        stored = self._deps.cache.resources(group).get(resource) if resource and not self._deps.cache.stale else None
+        return stored is not None and (stored.status.epoch, stored.status.state) == (epoch, port.State.STARTING)
 
     async def _restart(self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]) -> str:
-        if not await self._n.permitted(ref.group, epoch):
+        if not await self._deps.request_permit(ref.group, epoch):
             raise HasysError("the guard does not permit it now")
         if spec.resource:
-            return self._n.restart(ref.group, spec.resource)
-        commands = Commands(Cgroup(self._n.base.path / GROUPS / ref.group / ref.name), keep=True)
-        limit = seconds(spec.timeout)
+            return self._deps.restart(ref.group, spec.resource)
+        commands = MonitorCommandRunner(
+            Cgroup(self._deps.base_cgroup.path / GROUPS_DIR / ref.group / ref.name), keep_processes=True
+        )
+        timeout = seconds(spec.timeout)
         try:
-            with anyio.fail_after(limit):
-                ended = await commands.run(tuple(spec.command), user=spec.user or "root", env=environment)
+            with anyio.fail_after(timeout):
+                result = await commands.run(tuple(spec.command), user=spec.user or "root", env=environment)
         except TimeoutError:
-            raise HasysError(f"{spec.command[0]} did not end within {limit:g} s") from None
-        if ended.code != 0:
-            said = ended.output.strip().splitlines()
-            raise HasysError(f"{spec.command[0]}: exit status {ended.code}" + (f": {said[-1][:200]}" if said else ""))
+            raise HasysError(f"{spec.command[0]} did not end within {timeout:g} s") from None
+        if result.exit_code != 0:
+            lines = result.output.strip().splitlines()
+            raise HasysError(
+                f"{spec.command[0]}: exit status {result.exit_code}" + (f": {lines[-1][:200]}" if lines else "")
+            )
         return f"{spec.command[0]} ended well"

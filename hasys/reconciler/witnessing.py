@@ -11,66 +11,66 @@ from anyio import to_thread
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref
-from hasys.guard.client import Note, OathReport
-from hasys.guard.protocol import ADOPTED
+from hasys.guard.client import FenceReport, OverrideReport
+from hasys.guard.protocol import ADOPTED_CAUSE
 from hasys.model import events
-from hasys.reconciler.aside import Aside
-from hasys.reconciler.cluster import Report
-from hasys.reconciler.link import GuardLink
-from hasys.reconciler.telling import Telling
+from hasys.reconciler.aside import SplitBrainRecorder
+from hasys.reconciler.cluster import AgentReport
+from hasys.reconciler.link import GuardConnection
+from hasys.reconciler.telling import ChangeSender
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 
-class Witnessing(Telling):
-    """One per agent. ``look`` when the store was read anew, or the guard said something about an oath."""
+class GuardReporter(ChangeSender):
+    """One per agent. ``notify`` when the store was read anew, or the guard said something about an oath."""
 
     def __init__(
         self,
-        guard: GuardLink,
-        report: Callable[[Report], Awaitable[Sequence[str]]],
+        guard: GuardConnection,
+        report: Callable[[AgentReport], Awaitable[Sequence[str]]],
         node: str,
-        aside: Aside | None = None,
+        recorder: SplitBrainRecorder | None = None,
     ) -> None:
         super().__init__("what the guard has to say is not reported yet")
         self._guard = guard
         self._report = report
         self._node = node
-        self._aside = aside
+        self._recorder = recorder
         """None: nothing is kept aside."""
 
-    async def _tell(self) -> None:
-        if not self._guard.untold:
+    async def _send(self) -> None:
+        if not self._guard.has_unreported:
             return
-        reports = await self._guard.reports()
-        notes = await self._guard.notes()
+        reports = await self._guard.fetch_override_reports()
+        notes = await self._guard.fetch_notes()
         if reports or notes:
-            events = [self._event(await self._keep_aside(r)) for r in reports]
-            events += [event_of(n, self._node) for n in notes]
-            await self._report(Report(events=tuple(events)))
+            events = [self._override_event(await self._record_split_brain(report)) for report in reports]
+            events += [note_to_event(note, self._node) for note in notes]
+            await self._report(AgentReport(events=tuple(events)))
         if notes:
-            await self._guard.noted(notes[-1].serial)
-        await self._guard.told(reports[-1].serial if reports else 0)
+            await self._guard.ack_notes(notes[-1].serial)
+        await self._guard.ack_override_reports(reports[-1].serial if reports else 0)
 
-    async def _keep_aside(self, report: OathReport) -> OathReport:
+    async def _record_split_brain(self, report: OverrideReport) -> OverrideReport:
         """What did not become the cluster's history is written down first; the report then says where."""
-        if report.begun or self._aside is None or report.cause.startswith(ADOPTED):
+        if report.begun or self._recorder is None or report.cause.startswith(ADOPTED_CAUSE):
             return report
-        path = self._aside.path(report)
+        path = self._recorder.path_for(report)
         try:
-            await to_thread.run_sync(self._aside.write, report)
+            await to_thread.run_sync(self._recorder.write, report)
         except OSError as e:
             log.warning("%s: not kept aside: %s", path, e.strerror)
             return report
         return replace(report, cause=f"{report.cause}; what ran there meanwhile: {path} on {self._node}")
 
-    def _event(self, report: OathReport) -> pb.Event:
+    def _override_event(self, report: OverrideReport) -> pb.Event:
         reason = "OathSworn" if report.begun else "OathEnded"
         return pb.Event(
-            type=events.reason(reason).grade.value,
+            type=events.get_reason(reason).severity.value,
             reason=reason,
-            message=events.text(reason, group=report.group, node=self._node, cause=report.cause),
+            message=events.format_message(reason, group=report.group, node=self._node, cause=report.cause),
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=Ref("Group", "", report.group).key(),
@@ -79,13 +79,15 @@ class Witnessing(Telling):
         )
 
 
-def event_of(note: Note, node: str) -> pb.Event:
+def note_to_event(note: FenceReport, node: str) -> pb.Event:
     """What the guard of a node noted, for the store."""
-    row = events.CATALOGUE.get(note.reason, events.reason("GuardFenced"))  # a newer guard may have more reasons
+    definition = events.CATALOG.get(
+        note.reason, events.get_reason("GuardFenced")
+    )  # a newer guard may have more reasons
     return pb.Event(
-        type=row.grade.value,
-        reason=row.name,
-        message=events.text(row.name, group=note.groups, node=node, cause=note.cause),
+        type=definition.severity.value,
+        reason=definition.name,
+        message=events.format_message(definition.name, group=note.groups, node=node, cause=note.cause),
         actor=f"guard/{node}",
         node=node,
         regarding=Ref("Node", "", node).key(),

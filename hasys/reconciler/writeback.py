@@ -16,21 +16,21 @@ class WriteBack:
     def __init__(self, tasks: TaskGroup, wake: Callable[[], None]) -> None:
         self._tasks = tasks
         self._wake = wake
-        self._begun = self._done = False
+        self._is_started = self._is_done = False
 
-    def done(self, drivers: Iterable[Driver]) -> bool:
+    def poll(self, drivers: Iterable[Driver]) -> bool:
         """True once it is over; begins it at the first call."""
-        if not self._begun:
-            self._begun = True
-            disks = [driver for driver in drivers if driver.flushes]
-            self._done = not disks
+        if not self._is_started:
+            self._is_started = True
+            disks = [driver for driver in drivers if driver.supports_flush]
+            self._is_done = not disks
             if disks:
-                self._tasks.start_soon(self._run, disks)
-        return self._done
+                self._tasks.start_soon(self._flush, disks)
+        return self._is_done
 
-    async def _run(self, disks: list[Driver]) -> None:
+    async def _flush(self, disks: list[Driver]) -> None:
         with anyio.move_on_after(max(driver.flush_timeout for driver in disks)):
             for driver in disks:
                 await driver.flush()
-        self._done = True
+        self._is_done = True
         self._wake()

@@ -4,37 +4,44 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.replication import messages as said
-from hasys.replication.outside import Lists, Mark
+from hasys.replication import messages
+from hasys.replication.outside import Checkpoint, WriteIntentLog
 from hasys.replication.peer import Peer
-from hasys.replication.rounds import Rounds
-from hasys.replication.stream import Stream
+from hasys.replication.rounds import AsyncSender
+from hasys.replication.stream import ChangeStream
 
 
-class Afar:
+class RemoteCheckpoints:
     """Of one writer."""
 
-    def __init__(self, rounds: Mapping[str, Rounds], lists: Lists, stream: Stream) -> None:
-        self._rounds = rounds
-        self._lists = lists
+    def __init__(self, senders: Mapping[str, AsyncSender], log: WriteIntentLog, stream: ChangeStream) -> None:
+        self._senders = senders
+        self._log = log
         self._stream = stream
 
-    def kept(self) -> frozenset[bytes]:
+    def retained_segments(self) -> frozenset[bytes]:
         """Names of lists that must not go."""
-        return frozenset(mark.name for rounds in self._rounds.values() for mark in rounds.states())
+        return frozenset(
+            checkpoint.name for sender in self._senders.values() for checkpoint in sender.possible_checkpoints()
+        )
 
-    def _marks(self) -> list[Mark]:
-        known = {mark.name for mark in self._lists.marks()}
-        return [mark for rounds in self._rounds.values() for mark in rounds.states() if mark.name in known]
+    def _checkpoints(self) -> list[Checkpoint]:
+        local_names = {checkpoint.name for checkpoint in self._log.durable_checkpoints()}
+        return [
+            checkpoint
+            for sender in self._senders.values()
+            for checkpoint in sender.possible_checkpoints()
+            if checkpoint.name in local_names
+        ]
 
-    def tell(self, peer: Peer) -> None:
+    def send_segments(self, peer: Peer) -> None:
         """A copy that is about to be whole gets the lists."""
-        for mark in self._marks():
-            self._stream.tell(peer, said.Opened(mark))
-            for records in said.listed(tuple(self._lists.since(mark.name))):
-                self._stream.tell(peer, records)
+        for checkpoint in self._checkpoints():
+            self._stream.send_to(peer, messages.OpenSegment(checkpoint))
+            for records in messages.chunk_records(tuple(self._log.records_since(checkpoint.name))):
+                self._stream.send_to(peer, records)
 
     def name(self, peer: Peer) -> None:
         """One that is whole hears which of its lists they are."""
-        if marks := self._marks():
-            self._stream.tell(peer, said.Known(tuple(mark.name for mark in marks)))
+        if checkpoints := self._checkpoints():
+            self._stream.send_to(peer, messages.SegmentsDurable(tuple(checkpoint.name for checkpoint in checkpoints)))

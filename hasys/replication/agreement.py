@@ -6,157 +6,165 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from hasys.model.copyset import Add, Begin, Change, CopySet, Drop, Report, Settle, alone
+from hasys.model.copyset import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
 from hasys.model.errors import Refused
-from hasys.replication.outside import Answer, Copy, Done, Store
+from hasys.replication.outside import Callback, InSyncStore, LocalReplica, StoreResponse
 
 
-class Agreement:
+class InSyncSet:
     """What counts is what the store answered last; what was asked and not answered may still come true."""
 
-    def __init__(self, copy: Copy, store: Store, changed: Done, ended: Callable[[str], None]) -> None:
-        """``changed``: the set is another one, or may be asked for again; ``ended``: this node writes no more."""
-        self._copy = copy
+    def __init__(
+        self, replica: LocalReplica, store: InSyncStore, on_changed: Callback, on_ended: Callable[[str], None]
+    ) -> None:
+        """``on_changed``: the set is another one, or may be asked for again; ``on_ended``: this node writes no more."""
+        self._replica = replica
         self._store = store
-        self._changed = changed
-        self._ended = ended
-        self.copies = CopySet()
-        self.noted = 0
+        self._on_changed = on_changed
+        self._on_ended = on_ended
+        self.record = CopySet()
+        self.stored_generation = 0
         """The generation that stands in this copy's own notes."""
-        self.busy = False
+        self.request_pending = False
         self.unsure = False
         """Something was asked for and not answered: the store may have another set than this."""
         self._epoch = 0
-        self.begun = 0
+        self.start_generation = 0
         """The generation that this writer's begin made; 0: it does not write yet."""
-        self._asked: dict[str, int] = {}
+        self._pending_adds: dict[str, int] = {}
         """Nodes that may have been added, and the generation for which that was asked."""
-        self._since: int | None = None
+        self._base_start: int | None = None
         """What was decided without the store goes on from the record that began then."""
-        self._fork = 0
+        self._base_generation = 0
         """The generation of that record; see :attr:`Notes.since`."""
 
-    def begin(self, known: CopySet, epoch: int, begin: Begin, then: Done) -> None:
+    def begin(self, record: CopySet, epoch: int, begin: Begin, on_started: Callback) -> None:
         """Become the one that writes. Before that is asked for, the notes say that nobody older is served."""
-        self.copies, self._epoch = known, epoch
-        notes = self._copy.keeper.notes
-        floor = max(notes.floor, known.generation + 1)
-        ask = partial(self._store.ask, begin, known.generation, partial(self._answered_begin, begin, then))
-        if known.kept and self._decided_more(known):
-            report = Report(notes.copies, known.begun)
-            ask = partial(self._store.ask, report, known.generation, partial(self._told_first, begin, then))
-        self._copy.keeper.write(replace(notes, floor=floor), ask)
-
-    def _decided_more(self, known: CopySet) -> bool:
-        """An earlier worker of this node went on alone, and the store may not have heard of it."""
-        noted = self._copy.keeper.notes
-        return noted.copies.writer == self._copy.node and noted.newest(known) is not known
-
-    def _newest(self, known: CopySet) -> CopySet:
-        """The last set that this copy heard of, from whoever wrote. Raises ``Refused`` when it is good for nothing."""
-        notes = self._copy.keeper.notes
-        if notes.joining:
-            raise Refused(
-                f"the copy on {self._copy.node} is a mixture of old and new files: it was being brought up to date"
+        self.record, self._epoch = record, epoch
+        metadata = self._replica.metadata_store.metadata
+        min_generation = max(metadata.floor, record.generation + 1)
+        send_request = partial(
+            self._store.request, begin, record.generation, partial(self._on_begin_response, begin, on_started)
+        )
+        if record.kept and self._has_unreported_changes(record):
+            report = Report(metadata.copies, record.begun)
+            send_request = partial(
+                self._store.request, report, record.generation, partial(self._on_report_response, begin, on_started)
             )
-        return notes.newest(known)
+        self._replica.metadata_store.write(replace(metadata, floor=min_generation), send_request)
 
-    def _told_first(self, begin: Begin, then: Done, answer: Answer) -> None:
+    def _has_unreported_changes(self, record: CopySet) -> bool:
+        """An earlier worker of this node went on alone, and the store may not have heard of it."""
+        metadata = self._replica.metadata_store.metadata
+        return metadata.copies.writer == self._replica.node and metadata.newest_set(record) is not record
+
+    def _latest_record(self, record: CopySet) -> CopySet:
+        """The last set that this copy heard of, from whoever wrote. Raises ``Refused`` when it is good for nothing."""
+        metadata = self._replica.metadata_store.metadata
+        if metadata.joining:
+            raise Refused(
+                f"the copy on {self._replica.node} is a mixture of old and new files: it was being brought up to date"
+            )
+        return metadata.newest_set(record)
+
+    def _on_report_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
         # The leader may have read the same decision in this replica's status, and then refuses the report as old.
-        is_newer = answer.copies is not None and answer.copies.generation > self.copies.generation
-        if answer.alone or (answer.refused and not is_newer):
-            return self._answered_begin(begin, then, answer)
-        return self.begin(answer.copies or self.copies, self._epoch, begin, then)
+        is_newer = response.record is not None and response.record.generation > self.record.generation
+        if response.decide_locally or (response.refusal and not is_newer):
+            return self._on_begin_response(begin, on_started, response)
+        return self.begin(response.record or self.record, self._epoch, begin, on_started)
 
-    def _answered_begin(self, begin: Begin, then: Done, answer: Answer) -> None:
-        known, node = self.copies, self._copy.node
-        if answer.alone:
+    def _on_begin_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
+        record, node = self.record, self._replica.node
+        if response.decide_locally:
             try:
-                self.copies = alone(self._newest(known), begin, node, self._epoch)
+                self.record = apply_offline(self._latest_record(record), begin, node, self._epoch)
             except Refused as e:
-                return self._ended(str(e))
-            self._since, self._fork = known.begun, known.generation
-        elif answer.copies is None or answer.refused:
-            newer = answer.copies or known
-            if answer.refused and (newer.generation <= known.generation or not newer.may_serve(node, begin.life)):
-                return self._ended(answer.refused)
-            return self.begin(newer, self._epoch, begin, then)
+                return self._on_ended(str(e))
+            self._base_start, self._base_generation = record.begun, record.generation
+        elif response.record is None or response.refusal:
+            newer = response.record or record
+            if response.refusal and (newer.generation <= record.generation or not newer.can_serve(node, begin.life)):
+                return self._on_ended(response.refusal)
+            return self.begin(newer, self._epoch, begin, on_started)
         else:
-            self.copies = answer.copies
-        self.begun = self.copies.begun
-        self._note()
-        return then()
+            self.record = response.record
+        self.start_generation = self.record.begun
+        self._persist()
+        return on_started()
 
     def needed(self) -> set[str]:
         """The nodes without whose copies nothing is confirmed."""
-        return {*self.copies.members, *self._asked} - {self._copy.node}
+        return {*self.record.members, *self._pending_adds} - {self._replica.node}
 
-    def ask(self, change: Add | Drop | Settle) -> None:
+    def request(self, change: Add | Drop | Settle) -> None:
         """Ask for it, for the set as it is known now. What was decided alone is reported first."""
-        if self.busy:
+        if self.request_pending:
             return
-        self.busy = True
+        self.request_pending = True
         if isinstance(change, Add):
-            self._asked[change.node] = self.copies.generation
-        self._store.ask(change, self.copies.generation, partial(self._answered, change))
+            self._pending_adds[change.node] = self.record.generation
+        self._store.request(change, self.record.generation, partial(self._on_response, change))
 
-    def report(self) -> bool:
+    def report_local_changes(self) -> bool:
         """Tell the store what was decided without it; False: nothing was."""
-        if self._since is None:
+        if self._base_start is None:
             return False
-        if not self.busy:
-            self.busy = True
-            report = Report(self.copies, self._since)
-            self._store.ask(report, self.copies.generation, partial(self._answered, report))
+        if not self.request_pending:
+            self.request_pending = True
+            report = Report(self.record, self._base_start)
+            self._store.request(report, self.record.generation, partial(self._on_response, report))
         return True
 
-    def _answered(self, change: Change, answer: Answer) -> None:
-        self.busy = False
-        if answer.alone:
-            self._decide(change)
-        elif answer.copies is not None and answer.copies.generation > self.copies.generation:
-            self._learn(answer.copies)
-        elif answer.copies is not None and isinstance(change, Report):
-            return self._ended(answer.refused)
+    def _on_response(self, change: Change, response: StoreResponse) -> None:
+        self.request_pending = False
+        if response.decide_locally:
+            self._decide_locally(change)
+        elif response.record is not None and response.record.generation > self.record.generation:
+            self._adopt(response.record)
+        elif response.record is not None and isinstance(change, Report):
+            return self._on_ended(response.refusal)
         else:
-            self.unsure |= answer.copies is None
-            if answer.copies is not None:
-                self.report()
+            self.unsure |= response.record is None
+            if response.record is not None:
+                self.report_local_changes()
             return None  # asked again at the next tick
-        return self._changed()
+        return self._on_changed()
 
-    def _decide(self, change: Change) -> None:
+    def _decide_locally(self, change: Change) -> None:
         if isinstance(change, Add | Report):
             return
-        if self._since is None:
-            self._since, self._fork = self.copies.begun, self.copies.generation
-        self.copies = alone(self.copies, change, self._copy.node, self._epoch)
+        if self._base_start is None:
+            self._base_start, self._base_generation = self.record.begun, self.record.generation
+        self.record = apply_offline(self.record, change, self._replica.node, self._epoch)
         self.unsure = False
-        self._asked.clear()  # nobody else can start while this node has the right to go on alone
-        self._note()
+        self._pending_adds.clear()  # nobody else can start while this node has the right to go on alone
+        self._persist()
 
-    def _learn(self, copies: CopySet) -> None:
-        if copies.begun != self.begun:
-            return self._ended(f"{copies.writer} writes now")
-        self._since, self._fork = None, 0
-        self.copies, self.unsure = copies, False
-        self._asked = {node: at for node, at in self._asked.items() if at >= copies.generation}
-        return self._note()
+    def _adopt(self, record: CopySet) -> None:
+        if record.begun != self.start_generation:
+            return self._on_ended(f"{record.writer} writes now")
+        self._base_start, self._base_generation = None, 0
+        self.record, self.unsure = record, False
+        self._pending_adds = {
+            node: generation for node, generation in self._pending_adds.items() if generation >= record.generation
+        }
+        return self._persist()
 
-    def _note(self) -> None:
-        keeper, copies = self._copy.keeper, self.copies
-        notes = replace(
-            keeper.notes,
-            copies=copies,
-            line=copies.line,
-            floor=max(keeper.notes.floor, copies.generation),
+    def _persist(self) -> None:
+        metadata_store, record = self._replica.metadata_store, self.record
+        metadata = replace(
+            metadata_store.metadata,
+            copies=record,
+            line=record.line,
+            floor=max(metadata_store.metadata.floor, record.generation),
             joining=False,
-            since=self._fork,
+            since=self._base_generation,
             until=0,
             clock="",
         )
-        keeper.write(notes, partial(self._written, copies.generation))
+        metadata_store.write(metadata, partial(self._on_persisted, record.generation))
 
-    def _written(self, generation: int) -> None:
-        self.noted = max(self.noted, generation)
-        self._changed()
+    def _on_persisted(self, generation: int) -> None:
+        self.stored_generation = max(self.stored_generation, generation)
+        self._on_changed()

@@ -9,143 +9,143 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.replication import states
-from hasys.replication.changes import ROOT, Allocated, Changed, Id, Written
-from hasys.replication.messages import Every, Gone, Located, Whole
-from hasys.replication.mixture import NOT_HERE, Found, Mixture
-from hasys.replication.outside import Parcel
-from hasys.replication.port import Cannot, Objects
+from hasys.replication.changes import ROOT, Allocated, AttributesChanged, ObjectId, Written
+from hasys.replication.messages import AbsentNames, FullListing, Located, PutObject
+from hasys.replication.mixture import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+from hasys.replication.outside import Spool
+from hasys.replication.port import ApplyError, ObjectStore
 
-_NOTHING: Id = b""
-TOGETHER = 64
+_NO_OBJECT: ObjectId = b""
+ITEMS_PER_STEP = 64
 """Names, or messages, in one turn."""
 
 
-class Applying:
+class BatchApplier:
     """Of one parcel."""
 
-    def __init__(self, objects: Objects, found: Found, mixture: Mixture, parcel: Parcel) -> None:
+    def __init__(self, objects: ObjectStore, located: LocatedObjects, resync: ResyncReceiver, spool: Spool) -> None:
         self._objects = objects
-        self._found = found
-        self._mixture = mixture
-        self._parcel = parcel
-        self._names: dict[Id, dict[bytes, Id]] = {}
-        self._every: set[Id] = set()
-        self._whole: dict[Id, Whole] = {}
+        self._located = located
+        self._resync = resync
+        self._spool = spool
+        self._names: dict[ObjectId, dict[bytes, ObjectId]] = {}
+        self._fully_listed: set[ObjectId] = set()
+        self._final_states: dict[ObjectId, PutObject] = {}
         """How each object is in the end."""
-        self._new: set[Id] = set()
+        self._creatable: set[ObjectId] = set()
         """It may never have been here."""
-        self._places: dict[Id, tuple[Id, bytes]] = {}
-        self._why = ""
+        self._locations: dict[ObjectId, tuple[ObjectId, bytes]] = {}
+        self._last_error = ""
         self._steps = self._run()
 
     def step(self) -> bool:
-        """Do a little; False: it is done. Raises :class:`Cannot`: then it has to be done again from the beginning."""
+        """Do a little; False: it is done. Raises :class:`ApplyError`: then it has to be done again from the beginning."""
         return next(self._steps, True) is None
 
     def _run(self) -> Iterator[None]:
-        for at, message in enumerate(self._parcel.read()):
-            self._learn(message)
-            if at % TOGETHER == 0:
+        for index, message in enumerate(self._spool.read()):
+            self._index_message(message)
+            if index % ITEMS_PER_STEP == 0:
                 yield
-        self._places = {
+        self._locations = {
             id: (directory, name) for directory, names in self._names.items() for name, id in names.items() if id
         }
         yield
-        yield from self._clear()
-        yield from self._fill()
-        yield from self._write()
-        for id, whole in self._whole.items():
-            if id in self._places:
-                for change in states.correcting(self._objects.present(id), whole.present):
+        yield from self._stage_conflicts()
+        yield from self._fill_names()
+        yield from self._write_data()
+        for id, put in self._final_states.items():
+            if id in self._locations:
+                for change in states.corrections(self._objects.get_state(id), put.state):
                     self._objects.apply(change)
                 yield
 
-    def _learn(self, message: object) -> None:
+    def _index_message(self, message: object) -> None:
         """What comes later counts."""
         match message:
-            case Every(directory):
-                self._every.add(directory)
+            case FullListing(directory):
+                self._fully_listed.add(directory)
                 self._names[directory] = {}
-            case Gone(directory, names):
-                self._names.setdefault(directory, {}).update(dict.fromkeys(names, _NOTHING))
+            case AbsentNames(directory, names):
+                self._names.setdefault(directory, {}).update(dict.fromkeys(names, _NO_OBJECT))
             case Located(id, parent, name):
                 self._names.setdefault(parent, {})[name] = id
-            case Whole(parent, name, present):
-                self._names.setdefault(parent, {})[name] = present.id
-                self._whole[present.id] = message
-                if message.missing:
-                    self._new.add(present.id)
+            case PutObject(parent, name, state):
+                self._names.setdefault(parent, {})[name] = state.id
+                self._final_states[state.id] = message
+                if message.may_create:
+                    self._creatable.add(state.id)
 
     # ---- names ----
 
-    def _reach(self, id: Id) -> bool:
+    def _locate(self, id: ObjectId) -> bool:
         """Is it found: where it belongs, or aside?"""
-        chain: dict[Id, tuple[Id, bytes]] = {}
-        above = id
-        while above and above != ROOT and above not in self._found and above not in chain:
-            chain[above] = self._places.get(above, (_NOTHING, b""))
-            above = chain[above][0]
-        for each, (parent, name) in reversed(chain.items()):
-            self._mixture.locate(each, parent, name)
-        return id == ROOT or id in self._found
+        chain: dict[ObjectId, tuple[ObjectId, bytes]] = {}
+        current = id
+        while current and current != ROOT and current not in self._located and current not in chain:
+            chain[current] = self._locations.get(current, (_NO_OBJECT, b""))
+            current = chain[current][0]
+        for link_id, (parent, name) in reversed(chain.items()):
+            self._resync.locate(link_id, parent, name)
+        return id == ROOT or id in self._located
 
-    def _clear(self) -> Iterator[None]:
+    def _stage_conflicts(self) -> Iterator[None]:
         """What lies in a directory that has to move is reached once that is aside. What never is was not here."""
-        left, wanted = list(self._names), self._places.keys()
-        while left:
-            late = []
-            for directory in left:
-                if self._reach(directory):
-                    self._clear_one(directory)
+        remaining, wanted = list(self._names), self._locations.keys()
+        while remaining:
+            deferred = []
+            for directory in remaining:
+                if self._locate(directory):
+                    self._stage_conflicts_in(directory)
                     yield
                 else:
-                    late.append(directory)
-            if len(late) == len(left) and not self._mixture.dig(wanted):
+                    deferred.append(directory)
+            if len(deferred) == len(remaining) and not self._resync.extract_wanted(wanted):
                 return
-            left = late
-        self._mixture.dig(wanted)
+            remaining = deferred
+        self._resync.extract_wanted(wanted)
 
-    def _clear_one(self, directory: Id) -> None:
+    def _stage_conflicts_in(self, directory: ObjectId) -> None:
         names = self._names[directory]
-        if directory in self._every:
-            names = dict.fromkeys(self._objects.names(directory), _NOTHING) | names
-        self._mixture.clear(directory, names)
+        if directory in self._fully_listed:
+            names = dict.fromkeys(self._objects.list_names(directory), _NO_OBJECT) | names
+        self._resync.stage_conflicts(directory, names)
 
-    def _fill(self) -> Iterator[None]:
+    def _fill_names(self) -> Iterator[None]:
         """What is here finds its place first: whatever is missing then is new."""
-        left = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
-        may_make = False
-        while left:
-            late = []
-            for at, (directory, name) in enumerate(left):
-                if not self._put(directory, name, may_make):
-                    late.append((directory, name))
-                if at % TOGETHER == 0:
+        remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
+        may_create = False
+        while remaining:
+            deferred = []
+            for index, (directory, name) in enumerate(remaining):
+                if not self._place_object(directory, name, may_create):
+                    deferred.append((directory, name))
+                if index % ITEMS_PER_STEP == 0:
                     yield
-            if len(late) == len(left) and may_make:
-                raise Cannot(self._why or NOT_HERE)
-            left, may_make = late, may_make or len(late) == len(left)
+            if len(deferred) == len(remaining) and may_create:
+                raise ApplyError(self._last_error or OBJECT_MISSING)
+            remaining, may_create = deferred, may_create or len(deferred) == len(remaining)
 
-    def _put(self, directory: Id, name: bytes, may_make: bool) -> bool:
+    def _place_object(self, directory: ObjectId, name: bytes, may_create: bool) -> bool:
         id = self._names[directory][name]
-        whole = self._whole.get(id)
-        if not self._reach(directory):
+        put = self._final_states.get(id)
+        if not self._locate(directory):
             return False
         entry = self._objects.entry(directory, name)
-        here = entry is not None and entry.id == id
-        if whole is None:  # it was only named because of what lies in it
-            return here or self._mixture.take(id, directory, name)
+        in_place = entry is not None and entry.id == id
+        if put is None:  # it was only named because of what lies in it
+            return in_place or self._resync.take(id, directory, name)
         try:
-            self._mixture.whole(Whole(directory, name, whole.present, may_make and id in self._new))
-        except Cannot as e:
-            self._why = str(e)
+            self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
+        except ApplyError as e:
+            self._last_error = str(e)
             return False
         return True
 
     # ---- bytes ----
 
-    def _write(self) -> Iterator[None]:
-        for message in self._parcel.read():
-            if isinstance(message, Written | Changed | Allocated) and message.id in self._places:
+    def _write_data(self) -> Iterator[None]:
+        for message in self._spool.read():
+            if isinstance(message, Written | AttributesChanged | Allocated) and message.id in self._locations:
                 self._objects.apply(message)
                 yield

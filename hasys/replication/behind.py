@@ -12,177 +12,194 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from hasys.replication.applying import Applying
-from hasys.replication.messages import Located, Taken, ToReceiver
-from hasys.replication.mixture import NOT_HERE, Found, Mixture
-from hasys.replication.outside import Copy, Done, Parcel
-from hasys.replication.port import Cannot
+from hasys.replication.applying import BatchApplier
+from hasys.replication.messages import CommitBatch, Located, ToReceiver
+from hasys.replication.mixture import OBJECT_MISSING, LocatedObjects, ResyncReceiver
+from hasys.replication.outside import Callback, LocalReplica, Spool
+from hasys.replication.port import ApplyError
 
-TRIES = 10
+MAX_APPLY_ATTEMPTS = 10
 """After so many a round is given up for which files are missing."""
 
 
-class Behind:
+class AsyncReceiver:
     """The rounds of one copy, as long as its worker does not write."""
 
     def __init__(
-        self, copy: Copy, parcel: Parcel, kept: Callable[[Sequence[str]], None], failed: Callable[[str], None]
+        self,
+        replica: LocalReplica,
+        spool: Spool,
+        on_backup: Callable[[Sequence[str]], None],
+        on_failed: Callable[[str], None],
     ) -> None:
-        """``kept``: see :attr:`hasys.replication.receiver.Receiver.kept`; ``failed``: so is the disk."""
-        self.collects = False
-        self.trouble = ""
+        """``on_backup``: see :attr:`hasys.replication.receiver.Receiver.on_backup`; ``on_failed``: so is the disk."""
+        self.spooling = False
+        self.apply_error = ""
         """Why the round that is here cannot be made the copy's state."""
-        self._copy = copy
-        self._parcel = parcel
-        self._kept = kept
-        self._failed = failed
-        self._found = Found(copy.objects)
-        self._name, self._count = b"", 0
+        self._replica = replica
+        self._spool = spool
+        self._on_backup = on_backup
+        self._on_failed = on_failed
+        self._located = LocatedObjects(replica.objects)
+        self._batch_name, self._message_count = b"", 0
         """Of the round that is collected, and how many messages of it are here."""
-        self._joined: Mixture | None = None
-        self._applying: Applying | None = None
+        self._resync: ResyncReceiver | None = None
+        self._applier: BatchApplier | None = None
         self._failures = 0
-        self._taken: Taken | None = None
-        self._waiting: list[Done] = []
+        self._commit: CommitBatch | None = None
+        self._idle_callbacks: list[Callback] = []
 
     @property
-    def busy(self) -> bool:
+    def is_applying(self) -> bool:
         """A whole round is being made the copy's state: nobody else may use the copy meanwhile."""
-        return self._taken is not None
+        return self._commit is not None
 
-    def when_idle(self, then: Done) -> None:
+    def when_idle(self, on_done: Callback) -> None:
         """Now, or once that is done."""
-        if self.busy:
-            self._waiting.append(then)
+        if self.is_applying:
+            self._idle_callbacks.append(on_done)
         else:
-            then()
+            on_done()
 
     # ---- collecting ----
 
-    def begin(self, name: bytes, joined: Mixture | None) -> int:
-        """A round comes: how many of its messages are here? ``joined``: this is all that the copy still lacks of its
+    def begin(self, name: bytes, resync: ResyncReceiver | None) -> int:
+        """A round comes: how many of its messages are here? ``resync``: this is all that the copy still lacks of its
         first whole state."""
-        self.collects, self._joined = True, joined or self._joined
-        if name != self._name:
-            self._name, self._count = name, 0
-            self._parcel.clear()
-        return self._count
+        self.spooling, self._resync = True, resync or self._resync
+        if name != self._batch_name:
+            self._batch_name, self._message_count = name, 0
+            self._spool.clear()
+        return self._message_count
 
     def add(self, message: ToReceiver) -> bool:
         """False: there is no room for it, and the copy stays as it is."""
-        self._count += 1
+        self._message_count += 1
         if isinstance(message, Located):
-            with suppress(Cannot):  # it lies elsewhere here: the writer asks about bytes of what is in its place
-                self._found.locate(message.id, message.parent, message.name)
-        self.collects = self._parcel.add(message)
-        if not self.collects:
-            self._name = b""
-            self._parcel.clear()
-        return self.collects
+            with suppress(ApplyError):  # it lies elsewhere here: the writer asks about bytes of what is in its place
+                self._located.locate(message.id, message.parent, message.name)
+        self.spooling = self._spool.add(message)
+        if not self.spooling:
+            self._batch_name = b""
+            self._spool.clear()
+        return self.spooling
 
     def pause(self) -> None:
         """The connection broke: the rest may come by another one."""
-        self.collects = False
-        if not self.busy:
-            self._found.clear()
+        self.spooling = False
+        if not self.is_applying:
+            self._located.clear()
 
-    def taken(self, message: Taken, then: Done) -> bool:
-        """All of it is here. ``then``: the copy is like this. False: there is no room."""
+    def commit(self, message: CommitBatch, on_done: Callback) -> bool:
+        """All of it is here. ``on_done``: the copy is like this. False: there is no room."""
         if not self.add(message):
             return False
-        self.collects, self._taken, self._name = False, message, b""
-        self._waiting.append(then)
-        if self._joined is None:
-            self._parcel.seal(self._begin)
+        self.spooling, self._commit, self._batch_name = False, message, b""
+        self._idle_callbacks.append(on_done)
+        if self._resync is None:
+            self._spool.seal(self._start_apply)
         else:
-            self._copy.objects.sync(self._seal)
+            self._replica.objects.sync(self._seal_after_resync)
         return True
 
-    def _seal(self, error: str) -> None:
+    def _seal_after_resync(self, error: str) -> None:
         """What the join brought is on the disk: after a crash the round alone is done again."""
         if error:
-            return self._failed(error)
-        return self._parcel.seal(self._begin)
+            return self._on_failed(error)
+        return self._spool.seal(self._start_apply)
 
     # ---- applying ----
 
     def resume(self) -> None:
         """An earlier worker may have collected a whole round."""
-        if not self._parcel.whole:
-            return self._parcel.clear()
-        (last,) = deque(self._parcel.read(), maxlen=1) or (None,)
-        notes = self._copy.keeper.notes
-        if not isinstance(last, Taken) or last.generation < notes.floor:
-            return self._parcel.clear()  # somebody newer has had this copy since
-        self._taken = last
-        return self._begin()
+        if not self._spool.sealed:
+            return self._spool.clear()
+        (last,) = deque(self._spool.read(), maxlen=1) or (None,)
+        metadata = self._replica.metadata_store.metadata
+        if not isinstance(last, CommitBatch) or last.generation < metadata.floor:
+            return self._spool.clear()  # somebody newer has had this copy since
+        self._commit = last
+        return self._start_apply()
 
-    def _begin(self) -> None:
+    def _start_apply(self) -> None:
         """Nothing of the copy changes before its notes say that it is a mixture."""
-        keeper = self._copy.keeper
-        keeper.write(replace(keeper.notes, joining=True), self._again)
+        metadata_store = self._replica.metadata_store
+        metadata_store.write(replace(metadata_store.metadata, joining=True), self._create_applier)
 
-    def _again(self) -> None:
-        self._found.clear()
-        notes, mixture = self._copy.keeper.notes, Mixture(self._copy.objects, self._found, keep=False)
-        if self._joined is None:  # its worker ended meanwhile: what that has set aside is kept all the same
-            self._joined = Mixture(self._copy.objects, self._found, keep=notes.line != notes.copies.line)
-        self._applying = Applying(self._copy.objects, self._found, mixture, self._parcel)
+    def _create_applier(self) -> None:
+        self._located.clear()
+        metadata, resync = (
+            self._replica.metadata_store.metadata,
+            ResyncReceiver(self._replica.objects, self._located, preserve_all=False),
+        )
+        if self._resync is None:  # its worker ended meanwhile: what that has set aside is kept all the same
+            self._resync = ResyncReceiver(
+                self._replica.objects, self._located, preserve_all=metadata.line != metadata.copies.line
+            )
+        self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool)
 
     def work(self) -> bool:
         """Do a little; False: there is nothing to do before something arrives."""
-        if self._applying is None:
+        if self._applier is None:
             return False
         try:
-            if self._applying.step():
+            if self._applier.step():
                 return True
-        except Cannot as e:
-            self.trouble, self._applying = str(e), None
+        except ApplyError as e:
+            self.apply_error, self._applier = str(e), None
             return False
-        self.trouble, self._applying, self._failures = "", None, 0
-        self._copy.objects.sync(self._made)
+        self.apply_error, self._applier, self._failures = "", None, 0
+        self._replica.objects.sync(self._on_applied)
         return False
 
     def retry(self) -> None:
         """There may be room now. If files are missing that should be here, the copy has to join anew."""
-        if not self.trouble or self._applying is not None:
+        if not self.apply_error or self._applier is not None:
             return
-        self._failures += self.trouble == NOT_HERE
-        if self._failures < TRIES:
-            self._again()
+        self._failures += self.apply_error == OBJECT_MISSING
+        if self._failures < MAX_APPLY_ATTEMPTS:
+            self._create_applier()
         else:
-            self._parcel.clear(partial(self._failed, f"its next state cannot be made: {self.trouble}"))
+            self._spool.clear(partial(self._on_failed, f"its next state cannot be made: {self.apply_error}"))
 
-    def _made(self, error: str) -> None:
+    def _on_applied(self, error: str) -> None:
         """All of it is on the disk: what is left aside belongs to nobody."""
-        assert self._taken is not None
-        assert self._joined is not None
+        assert self._commit is not None
+        assert self._resync is not None
         if error:
-            return self._failed(error)
-        self._found.clear()
+            return self._on_failed(error)
+        self._located.clear()
         try:
-            kept = self._joined.finish(self._copy.keeper.notes.line)
-        except Cannot as e:
-            self.trouble = str(e)
+            backups = self._resync.finish(self._replica.metadata_store.metadata.line)
+        except ApplyError as e:
+            self.apply_error = str(e)
             return None
-        if kept:
-            self._kept(kept)
-        self._joined = None
-        self._copy.lists.clear(lambda: None)
-        self._copy.lists.open(self._taken.mark)
-        return self._copy.objects.sync(self._synced)
+        if backups:
+            self._on_backup(backups)
+        self._resync = None
+        self._replica.log.clear(lambda: None)
+        self._replica.log.open(self._commit.checkpoint)
+        return self._replica.objects.sync(self._on_cleanup_synced)
 
-    def _synced(self, error: str) -> None:
+    def _on_cleanup_synced(self, error: str) -> None:
         if error:
-            return self._failed(error)
-        assert self._taken is not None
-        taken, keeper = self._taken, self._copy.keeper
-        notes = replace(keeper.notes, joining=False, line=keeper.notes.copies.line, until=taken.time, clock=taken.node)
-        good = partial(self._copy.lists.good, taken.mark.name, partial(self._parcel.clear, self._done))
-        return keeper.write(notes, good)
+            return self._on_failed(error)
+        assert self._commit is not None
+        commit, metadata_store = self._commit, self._replica.metadata_store
+        metadata = replace(
+            metadata_store.metadata,
+            joining=False,
+            line=metadata_store.metadata.copies.line,
+            until=commit.time,
+            clock=commit.node,
+        )
+        mark_durable = partial(
+            self._replica.log.mark_durable, commit.checkpoint.name, partial(self._spool.clear, self._finish)
+        )
+        return metadata_store.write(metadata, mark_durable)
 
-    def _done(self) -> None:
-        self._taken = None
-        waiting, self._waiting = self._waiting, []
-        for then in waiting:
-            then()
+    def _finish(self) -> None:
+        self._commit = None
+        callbacks, self._idle_callbacks = self._idle_callbacks, []
+        for callback in callbacks:
+            callback()

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TypeAlias
 
-Id: TypeAlias = bytes
+ObjectId: TypeAlias = bytes
 """16 bytes that grow with time: the writer's generation, what it drew at random, and a number (:mod:`.ids`)."""
-ROOT: Id = bytes(16)
+ROOT: ObjectId = bytes(16)
 """The directory itself. A group with several has one tree: then the root lies on no disk, and they are its entries."""
-ASIDE: Id = bytes(15) + b"\1"
+STAGING: ObjectId = bytes(15) + b"\1"
 """A directory of the copy's own, hidden: what a join finds in the wrong place waits there. It is reached by renames."""
 
 
@@ -31,12 +31,12 @@ class Attributes:
 
 
 @dataclass(frozen=True, slots=True)
-class Made:
+class Created:
     """A new object, with all that it began with."""
 
-    parent: Id
+    parent: ObjectId
     name: bytes
-    id: Id
+    id: ObjectId
     mode: int
     """Type and permissions."""
     uid: int
@@ -45,7 +45,7 @@ class Made:
     device: int = 0
     target: bytes = b""
     """Of a symbolic link."""
-    tags: tuple[tuple[bytes, bytes], ...] = ()
+    xattrs: tuple[tuple[bytes, bytes], ...] = ()
     """Extended attributes that it got at once: an inherited ACL."""
 
 
@@ -53,8 +53,8 @@ class Made:
 class Linked:
     """One more name for an object."""
 
-    id: Id
-    parent: Id
+    id: ObjectId
+    parent: ObjectId
     name: bytes
 
 
@@ -62,9 +62,9 @@ class Linked:
 class Removed:
     """A name is gone, and its object with it, if that was the last one."""
 
-    parent: Id
+    parent: ObjectId
     name: bytes
-    id: Id
+    id: ObjectId
     """Of what had the name: a copy that is being joined may have something else there."""
 
 
@@ -72,13 +72,13 @@ class Removed:
 class Renamed:
     """What was at the new place is gone, or with ``exchange`` at the old one."""
 
-    parent: Id
+    parent: ObjectId
     name: bytes
-    to: Id
+    to: ObjectId
     new: bytes
-    id: Id
+    id: ObjectId
     """Of what had the name."""
-    over: Id = b""
+    replaced: ObjectId = b""
     """Of what was at the new place, if anything was."""
     exchange: bool = False
 
@@ -87,7 +87,7 @@ class Renamed:
 class Written:
     """Bytes of a file."""
 
-    id: Id
+    id: ObjectId
     offset: int
     data: bytes | memoryview
     mtime: int = 0
@@ -98,7 +98,7 @@ class Written:
 class Allocated:
     """As fallocate(2) has it: room, holes, zeros."""
 
-    id: Id
+    id: ObjectId
     mode: int
     offset: int
     length: int
@@ -106,20 +106,20 @@ class Allocated:
 
 
 @dataclass(frozen=True, slots=True)
-class Changed:
+class AttributesChanged:
     """Attributes of an object."""
 
-    id: Id
+    id: ObjectId
     attributes: Attributes
 
 
 @dataclass(frozen=True, slots=True)
-class Tagged:
+class XattrChanged:
     """An extended attribute has a new value; None: it is gone."""
 
-    id: Id
+    id: ObjectId
     name: bytes
     value: bytes | None
 
 
-Change: TypeAlias = Made | Linked | Removed | Renamed | Written | Allocated | Changed | Tagged
+Change: TypeAlias = Created | Linked | Removed | Renamed | Written | Allocated | AttributesChanged | XattrChanged

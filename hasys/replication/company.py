@@ -7,407 +7,426 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.model.copyset import Add, Drop, Settle
-from hasys.replication import messages as said
-from hasys.replication.afar import Afar
-from hasys.replication.agreement import Agreement
-from hasys.replication.checkpoints import Checkpoints
-from hasys.replication.ids import Ids
-from hasys.replication.join import Join
-from hasys.replication.look import SAME, Look
-from hasys.replication.outside import Copy, Link, Mark, Record
-from hasys.replication.peer import Limits, Peer, State
-from hasys.replication.pending import Pending
-from hasys.replication.rounds import UNKNOWN, Rounds
-from hasys.replication.stream import Stream
-from hasys.replication.tired import Tired
-from hasys.replication.work import FEW, NAMES
+from hasys.replication import messages
+from hasys.replication.afar import RemoteCheckpoints
+from hasys.replication.agreement import InSyncSet
+from hasys.replication.checkpoints import CheckpointManager
+from hasys.replication.ids import IdGenerator
+from hasys.replication.join import ResyncSender
+from hasys.replication.look import VERIFIED_SUFFIX, Verifier
+from hasys.replication.outside import Checkpoint, IntentRecord, Link, LocalReplica
+from hasys.replication.peer import Peer, PeerState, ReplicationLimits
+from hasys.replication.pending import PendingWrites
+from hasys.replication.rounds import UNKNOWN_CHECKPOINT, AsyncSender
+from hasys.replication.stream import ChangeStream
+from hasys.replication.tired import DropBackoff
+from hasys.replication.work import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 
-SLOW = "its disk kept the application waiting; it joins again after a rest"
+SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after a rest"
 
 
-class Company:
+class ReplicaSet:
     """All links of one writer."""
 
     def __init__(
         self,
-        copy: Copy,
-        agreement: Agreement,
-        stream: Stream,
-        pending: Pending,
-        limits: Limits,
-        told: Callable[[str], None],
-        waits: Callable[[], bool],
-        settled: Callable[[], None],
+        replica: LocalReplica,
+        in_sync_set: InSyncSet,
+        stream: ChangeStream,
+        pending: PendingWrites,
+        limits: ReplicationLimits,
+        on_event: Callable[[str], None],
+        is_app_waiting: Callable[[], bool],
+        on_required_updated: Callable[[], None],
     ) -> None:
-        """``waits``: does the application wait for anything? ``settled``: look again who is needed."""
+        """``is_app_waiting``: does the application wait for anything? ``on_required_updated``: look again who is needed."""
         self.peers: dict[str, Peer] = {}
         self.missing: frozenset[str] = frozenset()
         """Needed nodes from which nothing can come."""
-        self.checkpoints: Checkpoints
-        self.ids: Ids
+        self.checkpoints: CheckpointManager
+        self.id_generator: IdGenerator
         self.now = 0.0
-        self.rounds: dict[str, Rounds] = {}
+        self.async_senders: dict[str, AsyncSender] = {}
         """Of copies at another site: they are never in the set."""
-        self._afar = Afar(self.rounds, copy.lists, stream)
-        self._copy = copy
-        self._agreement = agreement
+        self._remote_checkpoints = RemoteCheckpoints(self.async_senders, replica.log, stream)
+        self._replica = replica
+        self._in_sync_set = in_sync_set
         self._stream = stream
         self._pending = pending
         self.limits = limits
-        self._told = told
-        self._waits = waits
-        self._settled = settled
-        self._gone: dict[str, float] = {}
+        self._on_event = on_event
+        self._is_app_waiting = is_app_waiting
+        self._on_required_updated = on_required_updated
+        self._last_contact: dict[str, float] = {}
         """Since when nothing was heard of a node."""
-        self._tired = Tired(limits.pause)
-        self._why: dict[str, str] = {}
+        self._backoff = DropBackoff(limits.initial_backoff)
+        self._drop_reasons: dict[str, str] = {}
         """Why a copy got out of step, until it takes part again."""
-        self._differences: dict[str, dict[Record, None]] = {}
+        self._mismatches: dict[str, dict[IntentRecord, None]] = {}
         """What comparisons have found, by node, until a resync has repaired it. A checkpoint does not clear it."""
 
     # ---- links ----
 
-    def connected(self, node: str, link: Link) -> None:
+    def on_connected(self, node: str, link: Link) -> None:
         """A new link, in place of an earlier one."""
         if node in self.peers:
-            self.broken(node, self.peers[node].link)
-        self._gone.setdefault(node, self.now)
-        peer = self.peers[node] = Peer(node, link, self.now, rounds=self.rounds.get(node))
-        marks = tuple(reversed(self._copy.lists.marks()))
-        self._stream.tell(peer, said.Hello(self._copy.keeper.notes.identity, self._agreement.copies, marks))
+            self.on_disconnected(node, self.peers[node].link)
+        self._last_contact.setdefault(node, self.now)
+        peer = self.peers[node] = Peer(node, link, self.now, async_sender=self.async_senders.get(node))
+        checkpoints = tuple(reversed(self._replica.log.durable_checkpoints()))
+        self._stream.send_to(
+            peer, messages.Hello(self._replica.metadata_store.metadata.identity, self._in_sync_set.record, checkpoints)
+        )
 
-    def broken(self, node: str, link: Link) -> None:
+    def on_disconnected(self, node: str, link: Link) -> None:
         """Nothing comes from there any more, and nothing arrives."""
         peer = self.peers.get(node)
         if peer is not None and peer.link is link:
             del self.peers[node]
             if peer.join is not None:
                 peer.join.close()
-            if isinstance(peer.join, Look):
-                self._remember(peer, peer.join)
-            if peer.rounds is not None:
-                peer.rounds.lost()
-            if peer.state >= State.JOINING:  # a link alone is no sign of life
-                self._gone[node] = peer.seen
-            self.look_around()
+            if isinstance(peer.join, Verifier):
+                self._remember_mismatches(peer, peer.join)
+            if peer.async_sender is not None:
+                peer.async_sender.on_disconnected()
+            if peer.state >= PeerState.RESYNCING:  # a link alone is no sign of life
+                self._last_contact[node] = peer.last_seen
+            self.update_required()
 
-    def absent(self, node: str) -> None:
+    def mark_dead(self, node: str) -> None:
         """It is known to be dead."""
-        self._gone[node] = -self.limits.silent
-        self.decide()
+        self._last_contact[node] = -self.limits.loss_timeout
+        self.reconcile_membership()
 
-    def close(self, why: str) -> None:
+    def close(self, reason: str) -> None:
         """This node writes no more."""
         for peer in self.peers.values():
-            peer.link.close(why)
+            peer.link.close(reason)
         self.peers.clear()
         self._stream.receivers = self._pending.needed = self._pending.followed = ()
 
     def tick(self, now: float) -> None:
         """Who has been silent for too long, or slow? Such a link is closed; whether the copy is given up is another
         question."""
-        passed, self.now = now - self.now, now
+        elapsed, self.now = now - self.now, now
         for peer in list(self.peers.values()):
             if peer.heard:
-                peer.seen, peer.heard = now, False
-            elif now - peer.seen >= peer.may_be_silent(self.limits):
-                self.part(peer, "no sign of life")
+                peer.last_seen, peer.heard = now, False
+            elif now - peer.last_seen >= peer.loss_timeout(self.limits):
+                self.disconnect(peer, "no sign of life")
                 continue
-            peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, passed)
-            stutters = peer.stalls.seconds >= 2 * self.limits.slow
-            if peer.followed and (stutters or self._pending.is_slow(peer, now, self.limits)):
-                self._tired.tire(peer.node, now)
-                self._lose(peer, SLOW)
-                self._gone[peer.node] = now - self.limits.silent  # it was waited for long enough
+            peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, elapsed)
+            stalls_often = peer.stalls.seconds >= 2 * self.limits.slow_timeout
+            if peer.followed and (stalls_often or self._pending.is_slow(peer, now, self.limits)):
+                self._backoff.record_drop(peer.node, now)
+                self._drop(peer, SLOW_DISK_REASON)
+                self._last_contact[peer.node] = now - self.limits.loss_timeout  # it was waited for long enough
                 continue
-            if peer.state == State.MET:
+            if peer.state == PeerState.WAITING:
                 self._admit(peer)
-            elif peer.state == State.ROUNDS and peer.rounds is not None:
-                peer.rounds.tick(now, self.limits)
-            peer.allow(passed, self.limits)
-            if now - peer.pinged >= self.limits.silent / 4:
-                peer.pinged = now
-                self._stream.tell(peer, said.Ping())
+            elif peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                peer.async_sender.tick(now, self.limits)
+            peer.refill_budget(elapsed, self.limits)
+            if now - peer.last_ping >= self.limits.loss_timeout / 4:
+                peer.last_ping = now
+                self._stream.send_to(peer, messages.Ping())
 
-    def why(self, node: str) -> str:
+    def drop_reason(self, node: str) -> str:
         """Why it does not take part, if that was decided here."""
-        return self._why.get(node, "")
+        return self._drop_reasons.get(node, "")
 
-    def part(self, peer: Peer, why: str) -> None:
+    def disconnect(self, peer: Peer, reason: str) -> None:
         """End a link."""
-        peer.link.close(why)
-        self.broken(peer.node, peer.link)
+        peer.link.close(reason)
+        self.on_disconnected(peer.node, peer.link)
 
-    def _lose(self, peer: Peer, why: str) -> None:
-        self._why[peer.node] = why
-        self._told(f"the copy on {peer.node} is out of step: {why}")
-        self.part(peer, why)
+    def _drop(self, peer: Peer, reason: str) -> None:
+        self._drop_reasons[peer.node] = reason
+        self._on_event(f"the copy on {peer.node} is out of step: {reason}")
+        self.disconnect(peer, reason)
 
     # ---- what receivers say ----
 
-    def heard(self, peer: Peer, number: int, message: said.ToWriter) -> None:
+    def heard(self, peer: Peer, number: int, message: messages.ToPrimary) -> None:
         """All but ``Applied`` and ``Flushed``."""
         match message:
-            case said.Listed(records):
+            case messages.IntentRecords(records):
                 peer.records += records
-            case said.Here():
-                self._met(peer, message)
-            case said.TooOld(floor):
-                self.part(peer, "it served a newer writer")
-                if self._agreement.copies.generation < floor:
-                    self._agreement.ask(Settle(above=floor))
-            case said.Noted(generation):
-                peer.noted = max(peer.noted, generation)
-                self.look_around()
-            case said.Good(name):
-                if peer.rounds is not None:
-                    peer.rounds.good(name)
-                self.checkpoints.good(peer.node, name)
-                if peer.state == State.LAST and name == peer.last:
-                    peer.state = State.READY
-                    self._differences.pop(peer.node, None)
-                    self._afar.name(peer)
-                    self.decide()
-            case said.Unable():
-                self._unable(peer, message)
-            case said.Same() if peer.state == State.ROUNDS and peer.rounds is not None:
-                peer.rounds.compared(message)
-            case said.Wanted() | said.Same() if peer.join is not None:
-                peer.join.answered(message)
-            case said.Collected() if peer.rounds is not None:
-                peer.rounds.collected(message)
-            case said.Lost(why):
-                self._lose(peer, why)
+            case messages.HelloReply():
+                self._on_hello_reply(peer, message)
+            case messages.StaleGeneration(min_generation):
+                self.disconnect(peer, "it served a newer writer")
+                if self._in_sync_set.record.generation < min_generation:
+                    self._in_sync_set.request(Settle(above=min_generation))
+            case messages.SetStored(generation):
+                peer.stored_generation = max(peer.stored_generation, generation)
+                self.update_required()
+            case messages.CheckpointDurable(name):
+                if peer.async_sender is not None:
+                    peer.async_sender.on_durable(name)
+                self.checkpoints.on_durable(peer.node, name)
+                if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
+                    peer.state = PeerState.READY
+                    self._mismatches.pop(peer.node, None)
+                    self._remote_checkpoints.name(peer)
+                    self.reconcile_membership()
+            case messages.ApplyFailed():
+                self._on_apply_failed(peer, message)
+            case messages.CompareReply() if peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                peer.async_sender.on_compare_reply(message)
+            case messages.ListingReply() | messages.CompareReply() if peer.join is not None:
+                peer.join.on_reply(message)
+            case messages.BatchProgress() if peer.async_sender is not None:
+                peer.async_sender.on_progress(message)
+            case messages.ReplicaFailed(reason):
+                self._drop(peer, reason)
 
-    def _unable(self, peer: Peer, message: said.Unable) -> None:
-        peer.unable += 1
-        if peer.state == State.ROUNDS and peer.rounds is not None and not message.records:
-            return peer.rounds.refused(message.why)
-        joins = peer.state in (State.JOINING, State.LAST) and peer.node not in self._agreement.needed()
-        if joins and peer.join is not None:
-            peer.state, peer.since = State.JOINING, 0
-            peer.join.unable(message.records, message.why)
-            self.look_around()
+    def _on_apply_failed(self, peer: Peer, message: messages.ApplyFailed) -> None:
+        peer.failure_count += 1
+        if peer.state == PeerState.ASYNC and peer.async_sender is not None and not message.records:
+            return peer.async_sender.on_rejected(message.reason)
+        resyncing = (
+            peer.state in (PeerState.RESYNCING, PeerState.FINALIZING) and peer.node not in self._in_sync_set.needed()
+        )
+        if resyncing and peer.join is not None:
+            peer.state, peer.required_from = PeerState.RESYNCING, 0
+            peer.join.on_apply_failed(message.records, message.reason)
+            self.update_required()
         else:
-            self._lose(peer, message.why)
+            self._drop(peer, message.reason)
         return None
 
     # ---- taking part ----
 
-    def _met(self, peer: Peer, here: said.Here) -> None:
+    def _on_hello_reply(self, peer: Peer, reply: messages.HelloReply) -> None:
         """A receiver has said how its copy is: is it equal, or what may differ?"""
-        peer.life, peer.line, peer.common, peer.joins = here.life, here.line, here.common, here.joining
-        common, records = self._differ(peer)
-        peer.equal = common is not None and not records and not here.joining
-        peer.state = State.MET
+        peer.incarnation, peer.timeline, peer.common_checkpoint, peer.inconsistent = (
+            reply.incarnation,
+            reply.timeline,
+            reply.common_checkpoint,
+            reply.inconsistent,
+        )
+        common, records = self._differences(peer)
+        peer.identical = common is not None and not records and not reply.inconsistent
+        peer.state = PeerState.WAITING
         self._admit(peer)
 
-    def _differ(self, peer: Peer) -> tuple[Mark | None, list[Record]]:
-        common, records = peer.differs(self._copy.lists)
-        return common, [*records, *self._differences.get(peer.node, ())] if common else []
+    def _differences(self, peer: Peer) -> tuple[Checkpoint | None, list[IntentRecord]]:
+        common, records = peer.differences(self._replica.log)
+        return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
 
-    def _remember(self, peer: Peer, look: Look) -> None:
+    def _remember_mismatches(self, peer: Peer, verifier: Verifier) -> None:
         """Remember what a comparison has found. A replica of an earlier release does not record that itself."""
-        if look.found:
-            self._differences.setdefault(peer.node, {}).update(look.found)
+        if verifier.mismatches:
+            self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
 
     def _admit(self, peer: Peer) -> None:
         """Let it take part: as a member, if it is whole and equal, else by a join, which needs that it is no member."""
-        copies = self._agreement.copies
-        if self._tired.rests(peer.node, self.now):
-            return self.decide()
-        if peer.rounds is not None and not peer.joins and not peer.records:
-            common, _ = self._differ(peer)
-            if common is not None or peer.line == copies.line:
-                return self._go_round(peer, common or UNKNOWN)
-        if peer.equal and peer.rounds is None and copies.members.get(peer.node) == peer.life:
-            peer.state, peer.since, peer.done = State.MEMBER, self._stream.number + 1, self._stream.number
-        elif (peer.equal and peer.rounds is None) or peer.node not in self._agreement.needed():
-            common, records = self._differ(peer)
-            self._stream.tell(peer, said.Join(common is None, peer.line != copies.line))
-            send, located = partial(self._stream.tell, peer), self._stream.located
-            strange = common is None and not peer.line
-            peer.join = Join(self._copy.objects, send, located, common, records, self.ids.mark(), strange)
-            peer.state, peer.records = State.JOINING, []
+        record = self._in_sync_set.record
+        if self._backoff.is_delayed(peer.node, self.now):
+            return self.reconcile_membership()
+        if peer.async_sender is not None and not peer.inconsistent and not peer.records:
+            common, _ = self._differences(peer)
+            if common is not None or peer.timeline == record.line:
+                return self._resume_async(peer, common or UNKNOWN_CHECKPOINT)
+        if peer.identical and peer.async_sender is None and record.members.get(peer.node) == peer.incarnation:
+            peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
+        elif (peer.identical and peer.async_sender is None) or peer.node not in self._in_sync_set.needed():
+            common, records = self._differences(peer)
+            self._stream.send_to(peer, messages.StartResync(common is None, peer.timeline != record.line))
+            send, located = partial(self._stream.send_to, peer), self._stream.located
+            foreign = common is None and not peer.timeline
+            peer.join = ResyncSender(
+                self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign
+            )
+            peer.state, peer.records = PeerState.RESYNCING, []
         else:
-            return self.decide()
-        self._gone.pop(peer.node, None)
-        self._why.pop(peer.node, None)
+            return self.reconcile_membership()
+        self._last_contact.pop(peer.node, None)
+        self._drop_reasons.pop(peer.node, None)
         self._stream.located.clear()  # it has to hear of all places
-        peer.agreed = copies.generation
-        self._stream.tell(peer, said.Agreed(copies))
-        return self.look_around()
+        peer.sent_generation = record.generation
+        self._stream.send_to(peer, messages.SetChanged(record))
+        return self.update_required()
 
-    def _go_round(self, peer: Peer, common: Mark) -> None:
+    def _resume_async(self, peer: Peer, common: Checkpoint) -> None:
         """It has a whole state, and goes on to the next one."""
-        assert peer.rounds is not None
-        peer.state, copies = State.ROUNDS, self._agreement.copies
-        peer.agreed = copies.generation
-        self._stream.tell(peer, said.Agreed(copies))
-        self._stream.watch(peer.rounds)
-        peer.rounds.met(peer, common)
-        self._why.pop(peer.node, None)
-        return self.decide()
+        assert peer.async_sender is not None
+        peer.state, record = PeerState.ASYNC, self._in_sync_set.record
+        peer.sent_generation = record.generation
+        self._stream.send_to(peer, messages.SetChanged(record))
+        self._stream.add_watcher(peer.async_sender)
+        peer.async_sender.on_connected(peer, common)
+        self._drop_reasons.pop(peer.node, None)
+        return self.reconcile_membership()
 
-    def _end_first(self, peer: Peer, rounds: Rounds) -> None:
+    def _finish_async_resync(self, peer: Peer, sender: AsyncSender) -> None:
         """It has everything that it was sent. When it has said so, the rest comes in rounds."""
-        if not peer.since:
+        if not peer.required_from:
             self._stream.number += 1
-            peer.since = self._stream.number
-            return self._stream.tell(peer, said.Agreed(self._agreement.copies))
-        if peer.done >= peer.since:
+            peer.required_from = self._stream.number
+            return self._stream.send_to(peer, messages.SetChanged(self._in_sync_set.record))
+        if peer.done >= peer.required_from:
             assert peer.join is not None
             peer.join.close()
-            peer.join, peer.state, peer.since = None, State.ROUNDS, 0
+            peer.join, peer.state, peer.required_from = None, PeerState.ASYNC, 0
             self._stream.located.clear()
-            self._stream.watch(rounds)
-            rounds.joined(peer, self.ids.mark())
-            self.look_around()
+            self._stream.add_watcher(sender)
+            sender.on_resynced(peer, self.id_generator.max_id())
+            self.update_required()
         return None
 
-    def work(self, gently: bool) -> bool:
+    def work(self, under_load: bool) -> bool:
         """Do one piece of each join; False: nothing can be done before something arrives, or the next tick."""
         busy = False
         for peer in self.peers.values():
-            if peer.state == State.ROUNDS and peer.rounds is not None:
-                busy = bool(peer.rounds.step(self.limits)) or busy
+            if peer.state == PeerState.ASYNC and peer.async_sender is not None:
+                busy = bool(peer.async_sender.step(self.limits)) or busy
         for peer in self._stream.receivers:
-            if peer.join is None or peer.state not in (State.JOINING, State.MEMBER) or not peer.may_send(self.limits):
+            if (
+                peer.join is None
+                or peer.state not in (PeerState.RESYNCING, PeerState.IN_SYNC)
+                or not peer.can_send(self.limits)
+            ):
                 continue
-            peer.join.names = FEW if gently else NAMES
+            peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
             followed, sent = peer.followed, peer.join.step()
-            if sent is None and isinstance(peer.join, Look):
-                self._end_look(peer, peer.join)
-            elif sent is None and peer.rounds is not None:
-                self._end_first(peer, peer.rounds)
+            if sent is None and isinstance(peer.join, Verifier):
+                self._finish_verification(peer, peer.join)
+            elif sent is None and peer.async_sender is not None:
+                self._finish_async_resync(peer, peer.async_sender)
             elif sent is None:
-                self._end_join(peer)
+                self._finish_resync(peer)
             elif sent:
-                peer.allowance -= sent
+                peer.byte_budget -= sent
                 busy = True
             if peer.followed != followed:
-                self.look_around()
+                self.update_required()
         return busy
 
-    def _end_join(self, peer: Peer) -> None:
+    def _finish_resync(self, peer: Peer) -> None:
         """Nothing is left to do: from now on it is needed, and what it still has to confirm is this checkpoint."""
         self._stream.located.clear()
-        peer.since, peer.state = self._stream.number + 1, State.LAST
-        self._afar.tell(peer)
-        self.look_around()
-        peer.last = self.checkpoint(peer)
+        peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
+        self._remote_checkpoints.send_segments(peer)
+        self.update_required()
+        peer.final_checkpoint = self.checkpoint(peer)
 
-    def look(self) -> None:
+    def verify(self) -> None:
         """Compare everything with all copies of the set."""
         for peer in self._pending.needed:
-            if peer.state == State.MEMBER and peer.join is None:
-                send = partial(self._stream.tell, peer)
-                peer.join = Look(self._copy.objects, send, self._stream.located, self.ids.mark())
+            if peer.state == PeerState.IN_SYNC and peer.join is None:
+                send = partial(self._stream.send_to, peer)
+                peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
 
-    def _end_look(self, peer: Peer, look: Look) -> None:
+    def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
         """A copy that differs leaves, and what differs is on the list of what its join has to do."""
         peer.join = None
-        look.close()
-        if not look.found:
-            return self._told(f"the copy on {peer.node} {SAME}")
-        self._remember(peer, look)
-        self.checkpoints.listed = True
-        count = len(look.found)
-        lose = partial(self._lose, peer, f"it differs in {count} place{'s' if count > 1 else ''}")
-        return self._copy.lists.add(tuple(look.found), lose)
+        verifier.close()
+        if not verifier.mismatches:
+            return self._on_event(f"the copy on {peer.node} {VERIFIED_SUFFIX}")
+        self._remember_mismatches(peer, verifier)
+        self.checkpoints.dirty = True
+        count = len(verifier.mismatches)
+        drop = partial(self._drop, peer, f"it differs in {count} place{'s' if count > 1 else ''}")
+        return self._replica.log.add(tuple(verifier.mismatches), drop)
 
-    def checkpoint(self, joiner: Peer | None = None) -> bytes:
+    def checkpoint(self, resynced: Peer | None = None) -> bytes:
         """At this point of the order, on all copies that are equal to this one."""
 
-        def order(message: said.Checkpoint) -> None:
+        def broadcast(message: messages.StartCheckpoint) -> None:
             for peer in self._pending.needed:
-                self._stream.tell(peer, replace(message, joined=peer.unable) if peer is joiner else message)
+                self._stream.send_to(
+                    peer, replace(message, resync_failures=peer.failure_count) if peer is resynced else message
+                )
 
         self._stream.number += 1
-        return self.checkpoints.open(self.ids.mark(), order)
+        return self.checkpoints.open(self.id_generator.max_id(), broadcast)
 
-    def checkpoint_for_round(self) -> Mark:
+    def checkpoint_for_batch(self) -> Checkpoint:
         """The same for copies at another site, which have it later than all others."""
         self.checkpoint()
-        return self.checkpoints.last
+        return self.checkpoints.latest
 
-    def checkpoint_again(self) -> None:
+    def repeat_checkpoint(self) -> None:
         """A copy of the set was not there at the last one."""
-        if not self.checkpoints.syncs:
+        if not self.checkpoints.is_syncing:
             self.checkpoint()
 
-    def kept(self) -> frozenset[bytes]:
-        """See :attr:`Checkpoints.kept`."""
-        return self._afar.kept()
+    def retained_segments(self) -> frozenset[bytes]:
+        """See :attr:`CheckpointManager.retained_segments`."""
+        return self._remote_checkpoints.retained_segments()
 
-    def is_good(self, name: bytes) -> bool:
+    def is_durable(self, name: bytes) -> bool:
         """Is that list good on all copies of the set?"""
-        nodes = {self._copy.node, *self._agreement.needed()}
-        return not self._pending.blocked and all(self.checkpoints.has(node, name) for node in nodes)
+        nodes = {self._replica.node, *self._in_sync_set.needed()}
+        return not self._pending.blocked and all(self.checkpoints.is_durable_on(node, name) for node in nodes)
 
     # ---- the set ----
 
-    def set_changed(self) -> None:
+    def on_set_changed(self) -> None:
         """The store has answered."""
-        copies = self._agreement.copies
-        for node in copies.members:
-            self._gone.setdefault(node, self.now)
+        record = self._in_sync_set.record
+        for node in record.members:
+            self._last_contact.setdefault(node, self.now)
         for peer in list(self.peers.values()):
-            if peer.state >= State.JOINING and peer.agreed != copies.generation:
-                peer.agreed = copies.generation
-                self._stream.tell(peer, said.Agreed(copies))
-            inside = copies.members.get(peer.node) == peer.life
-            if peer.state == State.MET:
+            if peer.state >= PeerState.RESYNCING and peer.sent_generation != record.generation:
+                peer.sent_generation = record.generation
+                self._stream.send_to(peer, messages.SetChanged(record))
+            is_member = record.members.get(peer.node) == peer.incarnation
+            if peer.state == PeerState.WAITING:
                 self._admit(peer)
-            elif peer.state == State.MEMBER and not inside:
+            elif peer.state == PeerState.IN_SYNC and not is_member:
                 if peer.join is not None:
                     peer.join.close()
                     peer.join = None
-                peer.state = State.READY  # it came back equal while it was being dropped: it still has everything
-            elif peer.state == State.READY and inside:
+                peer.state = PeerState.READY  # it came back equal while it was being dropped: it still has everything
+            elif peer.state == PeerState.READY and is_member:
                 if peer.join is not None:
                     peer.join.close()
-                peer.state, peer.join = State.MEMBER, None
-                self._told(f"the copy on {peer.node} has everything")
-        self.look_around()
+                peer.state, peer.join = PeerState.IN_SYNC, None
+                self._on_event(f"the copy on {peer.node} has everything")
+        self.update_required()
 
-    def look_around(self) -> None:
+    def update_required(self) -> None:
         """Who is needed, and can anything be confirmed?"""
-        copies, pending = self._agreement.copies, self._pending
-        self._stream.receivers = tuple(peer for peer in self.peers.values() if peer.state >= State.JOINING)
+        record, pending = self._in_sync_set.record, self._pending
+        self._stream.receivers = tuple(peer for peer in self.peers.values() if peer.state >= PeerState.RESYNCING)
         pending.needed = tuple(peer for peer in self._stream.receivers if peer.needed)
         pending.followed = tuple(peer for peer in self._stream.receivers if peer.followed)
-        self.missing = frozenset(self._agreement.needed() - {peer.node for peer in pending.needed})
-        noted = min([self._agreement.noted, *(peer.noted for peer in pending.needed)])
-        pending.blocked = bool(self.missing) or noted < copies.generation
-        self._settled()
+        self.missing = frozenset(self._in_sync_set.needed() - {peer.node for peer in pending.needed})
+        stored_generation = min(
+            [self._in_sync_set.stored_generation, *(peer.stored_generation for peer in pending.needed)]
+        )
+        pending.blocked = bool(self.missing) or stored_generation < record.generation
+        self._on_required_updated()
 
-    def decide(self) -> None:
+    def reconcile_membership(self) -> None:
         """Ask for another set when that is what something waits for."""
-        agreement = self._agreement
-        if agreement.busy or not agreement.begun:
+        in_sync_set = self._in_sync_set
+        if in_sync_set.request_pending or not in_sync_set.start_generation:
             return None
-        lost = tuple(sorted(node for node in agreement.needed() if self._is_lost(node)))
+        lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop(node)))
         if lost:
-            self._told(f"goes on without the copy on {', '.join(lost)}")
-            return agreement.ask(Drop(lost))
-        ready = next((peer for peer in self.peers.values() if peer.state == State.READY), None)
+            self._on_event(f"goes on without the copy on {', '.join(lost)}")
+            return in_sync_set.request(Drop(lost))
+        ready = next((peer for peer in self.peers.values() if peer.state == PeerState.READY), None)
         if ready is not None:
-            return agreement.ask(Add(ready.node, ready.life))
-        if agreement.unsure:
-            return agreement.ask(Settle())
+            return in_sync_set.request(Add(ready.node, ready.incarnation))
+        if in_sync_set.unsure:
+            return in_sync_set.request(Settle())
         return None
 
-    def _is_lost(self, node: str) -> bool:
+    def _should_drop(self, node: str) -> bool:
         peer = self.peers.get(node)
-        if peer is not None and peer.state == State.MET:
+        if peer is not None and peer.state == PeerState.WAITING:
             return True  # it is there and not equal: it has to join, and until then nobody may start there
         if node not in self.checkpoints.nodes:
             return True  # it has left the group
-        if node in self.rounds:
+        if node in self.async_senders:
             return True  # it is at another site
-        if not self._waits():
+        if not self._is_app_waiting():
             return False
-        if peer is not None and peer.state >= State.JOINING:
+        if peer is not None and peer.state >= PeerState.RESYNCING:
             return False
-        return self.checkpoints.listed or self.now - self._gone.get(node, self.now) >= self.limits.silent
+        return self.checkpoints.dirty or self.now - self._last_contact.get(node, self.now) >= self.limits.loss_timeout

@@ -17,37 +17,37 @@ from dataclasses import replace
 from stat import S_ISREG
 
 from hasys.replication import listing
-from hasys.replication.changes import ROOT, Id
-from hasys.replication.messages import Listing, Wanted
-from hasys.replication.outside import Record
-from hasys.replication.port import Objects
-from hasys.replication.work import ALL
+from hasys.replication.changes import ROOT, ObjectId
+from hasys.replication.messages import Listing, ListingReply
+from hasys.replication.outside import IntentRecord
+from hasys.replication.port import ObjectStore
+from hasys.replication.work import ALL_EXTENTS
 
-DISPUTED = ALL + 1
-"""The ``Record.count`` that marks a dispute. Earlier releases read it as "every extent", and compare the object."""
+MISMATCH_MARKER = ALL_EXTENTS + 1
+"""The ``IntentRecord.extent_count`` that marks a dispute. Earlier releases read it as "every extent", and compare the object."""
 
 
-def disputed_ids(records: Iterable[Record]) -> set[Id]:
+def mismatched_ids(records: Iterable[IntentRecord]) -> set[ObjectId]:
     """Return the objects that these records mark as disputed."""
-    return {record.id for record in records if record.count == DISPUTED}
+    return {record.id for record in records if record.extent_count == MISMATCH_MARKER}
 
 
-def record_for(objects: Objects, id: Id) -> Record:
+def record_for(objects: ObjectStore, id: ObjectId) -> IntentRecord:
     """Return the record that disputes a located file, or the entries of a located directory. Raises ``Cannot``."""
     # The object can be renamed before the resync starts. A resync searches the whole tree for a linked object.
-    return replace(listing.record(objects, id, 0, DISPUTED), linked=True)
+    return replace(listing.build_record(objects, id, 0, MISMATCH_MARKER), hard_linked=True)
 
 
-def records_for_listing(objects: Objects, question: Listing, answer: Wanted) -> list[Record]:
+def records_for_listing(objects: ObjectStore, request: Listing, reply: ListingReply) -> list[IntentRecord]:
     """Return the records that dispute what one part of a directory listing found to differ. Raises ``Cannot``."""
-    if not answer.missing and not answer.different:
+    if not reply.missing and not reply.different:
         return []
-    directory = record_for(objects, question.directory)
-    above = () if directory.id == ROOT else (*directory.above, directory.id)
-    listed = {name: id for name, id, _ in question.entries}
+    directory = record_for(objects, request.directory)
+    ancestors = () if directory.id == ROOT else (*directory.ancestors, directory.id)
+    listed = {name: id for name, id, _ in request.entries}
     files = [
-        Record(entry.id, above, 0, DISPUTED, linked=True, name=entry.name)
-        for entry in objects.entries(directory.id, answer.different)
+        IntentRecord(entry.id, ancestors, 0, MISMATCH_MARKER, hard_linked=True, name=entry.name)
+        for entry in objects.entries(directory.id, reply.different)
         if S_ISREG(entry.mode) and listed.get(entry.name) == entry.id
     ]
-    return [*files, directory] if answer.missing or len(files) < len(answer.different) else files
+    return [*files, directory] if reply.missing or len(files) < len(reply.different) else files

@@ -5,29 +5,29 @@ So an id says whether its object is newer than a list, and such an object needs 
 
 from __future__ import annotations
 
-from hasys.replication.changes import Id
+from hasys.replication.changes import ObjectId
 
-_OWN = 4
+_NONCE_BYTES = 4
 
 
-class Ids:
+class IdGenerator:
     """Those that one writer gives."""
 
-    def __init__(self, generation: int, own: bytes) -> None:
-        """``generation`` is the one that its begin made; ``own``: four random bytes."""
-        self._begin = generation.to_bytes(4, "big") + own[:_OWN]
+    def __init__(self, generation: int, nonce: bytes) -> None:
+        """``generation`` is the one that its begin made; ``nonce``: four random bytes."""
+        self._prefix = generation.to_bytes(4, "big") + nonce[:_NONCE_BYTES]
         self._count = 0
 
-    def next(self) -> Id:
+    def next(self) -> ObjectId:
         """One that nobody has."""
         self._count += 1
-        return self._begin + self._count.to_bytes(8, "big")
+        return self._prefix + self._count.to_bytes(8, "big")
 
-    def mark(self) -> Id:
+    def max_id(self) -> ObjectId:
         """All later ids are greater, all earlier ones are not."""
-        return self._begin + self._count.to_bytes(8, "big")
+        return self._prefix + self._count.to_bytes(8, "big")
 
 
-def found(random: bytes) -> Id:
+def preexisting_id(random: bytes) -> ObjectId:
     """For an object that nobody gave one, since it lay there before hasys: older than every list."""
     return bytes(4) + b"\1" + random[:11]

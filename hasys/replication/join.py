@@ -13,411 +13,440 @@ from contextlib import suppress
 from stat import S_ISDIR, S_ISREG
 
 from hasys.replication import listing
-from hasys.replication.changes import ROOT, Attributes, Changed, Id, Renamed, Written
-from hasys.replication.messages import Listing, Same, Step, ToReceiver, Wanted, Whole, listed
-from hasys.replication.outside import Mark, Record
-from hasys.replication.pieces import Pieces
-from hasys.replication.places import Places
-from hasys.replication.port import SMALL, Cannot, Depth, Entry, Objects
-from hasys.replication.touching import touched
+from hasys.replication.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed, Written
+from hasys.replication.messages import (
+    CompareReply,
+    Listing,
+    ListingReply,
+    ListingStep,
+    PutObject,
+    ToReceiver,
+    chunk_records,
+)
+from hasys.replication.outside import Checkpoint, IntentRecord
+from hasys.replication.pieces import BlockResync
+from hasys.replication.places import ObjectLocations
+from hasys.replication.port import SMALL_FILE_BYTES, ApplyError, DigestDepth, DirEntry, ObjectStore
+from hasys.replication.touching import affected_records
 from hasys.replication.work import (
-    ALL,
-    NAMES,
-    SENT,
-    SET_ASIDE,
-    WINDOW,
-    Count,
-    Directory,
-    File,
-    Part,
-    Plan,
-    Work,
+    ALL_EXTENTS,
+    BACKED_UP_REASON,
+    FILES_PER_STEP,
+    LISTING_SIZE,
+    MAX_PENDING_REQUESTS,
+    DirectoryScan,
+    EntryChunk,
+    FileTransfer,
+    ObjectWork,
+    ResyncCounters,
+    ResyncPlan,
 )
 
-ERROR_LIFETIME = 30.0
+ERROR_DISPLAY_SECONDS = 30.0
 """Seconds for which the status shows the last error of a resync."""
 
 
-class Join:
+class ResyncSender:
     """The work that is left for one copy."""
 
-    window, names = WINDOW, NAMES  # questions on their way, and names in each
+    window, listing_size = MAX_PENDING_REQUESTS, LISTING_SIZE  # questions on their way, and names in each
 
     def __init__(
         self,
-        objects: Objects,
+        objects: ObjectStore,
         send: Callable[[ToReceiver], None],
-        located: AbstractSet[Id],
-        common: Mark | None,
-        records: Iterable[Record],
-        newest: Id,
-        strange: bool = False,
+        located: AbstractSet[ObjectId],
+        common: Checkpoint | None,
+        records: Iterable[IntentRecord],
+        max_id: ObjectId,
+        foreign: bool = False,
     ) -> None:
         """``common``: the newest list that both copies have; ``records``: all in it and later, on either side;
-        ``located``: ids that the writer may name at any time; ``newest``: greater ids arrive as changes; ``strange``:
+        ``located``: ids that the writer may name at any time; ``max_id``: greater ids arrive as changes; ``foreign``:
         what lies there may never have been a part of a copy."""
-        self.count = Count()
-        self.rounds = 0
+        self.counters = ResyncCounters()
+        self.clean_passes = 0
         """Since something was impossible last."""
-        self.why = ""
+        self.last_error = ""
         """What the other copy could not do last."""
-        self.wait = 0.0
+        self.backoff = 0.0
         """Seconds until it makes sense to go on: a full disk does not get emptier by asking."""
-        self._failures = 0
+        self._failed_passes = 0
         """Rounds in which something was impossible, one after the other."""
-        self._failed = False
+        self._pass_failed = False
         self._since_failure = 0.0
         self._objects = objects
         self._send = send
-        self._places = Places(objects, send, located)
+        self._locations = ObjectLocations(objects, send, located)
         self._common = common
-        self._newest = newest
-        self._strange = strange
-        self._first = True
-        self._step = Step.CLEAR
-        self._search = False
+        self._max_id = max_id
+        self._foreign = foreign
+        self._first_pass = True
+        self._step = ListingStep.CLEAR
+        self._full_scan = False
         """Go through all directories: nobody knows where something lies."""
-        self._search_next = False
-        self.plan = Plan()
-        self._next: dict[Record, None] = {}
-        self._stack: list[Directory] = []
+        self._full_scan_next = False
+        self.plan = ResyncPlan()
+        self._next_records: dict[IntentRecord, None] = {}
+        self._stack: list[DirectoryScan] = []
         """Those at which names are still to be looked at, the deepest last."""
-        self._open: dict[Id, Directory] = {}
+        self._active: dict[ObjectId, DirectoryScan] = {}
         """These, and those at which something is left to do."""
-        self._filled: set[Id] = set()
-        self._parts: deque[Part] = deque()
+        self._filled: set[ObjectId] = set()
+        self._chunks: deque[EntryChunk] = deque()
         """What the other copy has answered for, or need not."""
-        self._asked = 0
-        self._pieces = Pieces(objects, send, self.count, self._done)
-        self._late: list[tuple[Directory, Entry]] = []
+        self._pending_listings = 0
+        self._blocks = BlockResync(objects, send, self.counters, self._on_file_done)
+        self._deferred_links: list[tuple[DirectoryScan, DirEntry]] = []
         """Further names of objects that may be there under another one: when all of them were looked at."""
-        self._kept: set[Id] = set()
+        self._pinned: set[ObjectId] = set()
         """Directories to which something is still to be added."""
-        self._begin(list(records))
+        self._start_pass(list(records))
 
     # ---- rounds ----
 
-    def _begin(self, records: Sequence[Record], lost: Mapping[Id, Work] | None = None) -> None:
+    def _start_pass(
+        self, records: Sequence[IntentRecord], not_found: Mapping[ObjectId, ObjectWork] | None = None
+    ) -> None:
         """What the join may change stands in the other copy's own lists first."""
         if self._common is not None:
-            self._list_there(records)
-        self.plan = Plan(records, lost)
-        self._moved: set[Id] = set()  # these got another name in this round
-        self._step = Step.CLEAR
+            self._send_records(records)
+        self.plan = ResyncPlan(records, not_found)
+        self._moved: set[ObjectId] = set()  # these got another name in this round
+        self._step = ListingStep.CLEAR
         self._push_root()
 
-    def _list_there(self, records: Sequence[Record]) -> None:
-        for part in listed(records):
-            self._send(part)
+    def _send_records(self, records: Sequence[IntentRecord]) -> None:
+        for message in chunk_records(records):
+            self._send(message)
 
     def _push_root(self) -> None:
-        deep = self._first and self._common is None
+        deep = self._first_pass and self._common is None
         compared = deep or ROOT in self.plan.work
-        self._push(Directory(ROOT, (), deep, compared, self._depth(deep, compared)))
+        self._push(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
 
-    def _depth(self, deep: bool, compared: bool, fresh: bool = False) -> Depth:
+    def _digest_depth(self, deep: bool, compared: bool, is_new: bool = False) -> DigestDepth:
         """How closely to look at the entries of such a directory."""
-        if self._step == Step.CLEAR:
-            return Depth.ATTRIBUTES if compared and self._strange else Depth.NOTHING
-        if not compared or fresh:
-            return Depth.NOTHING
-        return Depth.BYTES if deep else Depth.ATTRIBUTES
+        if self._step == ListingStep.CLEAR:
+            return DigestDepth.ATTRIBUTES if compared and self._foreign else DigestDepth.NONE
+        if not compared or is_new:
+            return DigestDepth.NONE
+        return DigestDepth.DATA if deep else DigestDepth.ATTRIBUTES
 
-    def _push(self, directory: Directory) -> None:
+    def _push(self, directory: DirectoryScan) -> None:
         self._stack.append(directory)
-        self._open[directory.id] = directory
+        self._active[directory.id] = directory
 
     def step(self) -> int | None:
         """Do a little. The bytes that were sent; 0: answers have to come first; None: nothing is left."""
-        may_ask = self._asked + self._pieces.asked < self.window
-        sent = self._pieces.step(may_ask)
+        may_request = self._pending_listings + self._blocks.pending_compares < self.window
+        sent = self._blocks.step(may_request)
         if sent is not None:
             return sent
-        if self._parts:
-            return self._work_on(self._parts[0])
-        if self._stack and may_ask:
-            self._look_into(self._stack[-1])
+        if self._chunks:
+            return self._process_chunk(self._chunks[0])
+        if self._stack and may_request:
+            self._scan_directory(self._stack[-1])
             return 1
-        return 0 if self._asked or self._pieces.asked else self._turn()
+        return 0 if self._pending_listings or self._blocks.pending_compares else self._advance_pass()
 
-    def _turn(self) -> int | None:
-        if self._step == Step.CLEAR:
-            self._step = Step.FILL
+    def _advance_pass(self) -> int | None:
+        if self._step == ListingStep.CLEAR:
+            self._step = ListingStep.FILL
             self._push_root()
             return 1
-        if self._failed:
-            self._places.doubt()
-        if self._late:
-            self._make_late()
+        if self._pass_failed:
+            self._locations.reset_hard_links()
+        if self._deferred_links:
+            self._create_deferred_links()
             return 1
-        self.rounds = 0 if self._failed else self.rounds + 1
-        self._failures, self._failed = self._failures + 1 if self._failed else 0, False
-        self.wait = min(0.01 * 2.0**self._failures, 2.0) if self._failures > 3 else self.wait
-        left = self.plan.work.items()
-        lost = {id: work for id, work in left if self._search_next or (work.linked and not self._search)}
-        if not lost and not self._next:
+        self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
+        self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
+        self.backoff = min(0.01 * 2.0**self._failed_passes, 2.0) if self._failed_passes > 3 else self.backoff
+        remaining = self.plan.work.items()
+        not_found = {
+            id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)
+        }
+        if not not_found and not self._next_records:
             return None
         self._filled = set()
-        self._first, self._search, self._search_next = False, self._search_next or bool(lost), False
-        records, self._next = list(self._next), {}
-        self._begin(records, lost)
+        self._first_pass, self._full_scan, self._full_scan_next = False, self._full_scan_next or bool(not_found), False
+        records, self._next_records = list(self._next_records), {}
+        self._start_pass(records, not_found)
         return 1
 
-    def _make_late(self) -> None:
+    def _create_deferred_links(self) -> None:
         """What has other names that nobody has come across may be there under one of these: look everywhere first."""
-        late, self._late = self._late, []
-        missing = Counter(entry.id for _, entry in late)
-        for directory, entry in late:
-            if len(self._places.names.get(entry.id, ())) + missing[entry.id] < entry.links and not self._search:
-                self._search_next = True
-                self._next[listing.record(self._objects, directory.id)] = None
+        deferred, self._deferred_links = self._deferred_links, []
+        missing = Counter(entry.id for _, entry in deferred)
+        for directory, entry in deferred:
+            if (
+                len(self._locations.hard_links.get(entry.id, ())) + missing[entry.id] < entry.links
+                and not self._full_scan
+            ):
+                self._full_scan_next = True
+                self._next_records[listing.build_record(self._objects, directory.id)] = None
             else:
-                self._take_up(Part(directory, [entry], {entry.name}))
-                self._do_file(directory, entry, missing=True, different=False)
-                self._places.keep(directory.id, entry)
-        for id in dict.fromkeys(directory.id for directory, _ in late):
-            self._restore_time(id)
+                self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
+                self._process_file(directory, entry, missing=True, different=False)
+                self._locations.keep(directory.id, entry)
+        for id in dict.fromkeys(directory.id for directory, _ in deferred):
+            self._restore_mtime(id)
 
-    def _restore_time(self, id: Id) -> None:
+    def _restore_mtime(self, id: ObjectId) -> None:
         """Send a directory's modification time, which the replica's file system has changed with its entries."""
-        with suppress(Cannot):  # the application has removed the directory
-            if id != ROOT and self._objects.place(id) is not None:
-                self._send(Changed(id, Attributes(mtime=self._objects.present(id).attributes.mtime)))
+        with suppress(ApplyError):  # the application has removed the directory
+            if id != ROOT and self._objects.location(id) is not None:
+                self._send(AttributesChanged(id, Attributes(mtime=self._objects.get_state(id).attributes.mtime)))
 
-    def pass_time(self, seconds: float) -> None:
+    def advance_time(self, seconds: float) -> None:
         """Count down the backoff, and stop reporting an error that no longer occurs."""
-        self.wait -= seconds
+        self.backoff -= seconds
         self._since_failure += seconds
-        if self._since_failure >= ERROR_LIFETIME:
-            self.why = ""
+        if self._since_failure >= ERROR_DISPLAY_SECONDS:
+            self.last_error = ""
 
-    def holds(self, id: Id) -> bool:
+    def is_holding(self, id: ObjectId) -> bool:
         """The other copy has to go on finding it, whether the kernel here needs it or not."""
-        return id in self._pieces or id in self._places.names or id in self._open or id in self._kept
+        return id in self._blocks or id in self._locations.hard_links or id in self._active or id in self._pinned
 
-    def _names_it(self, id: Id) -> bool:
+    def _is_located(self, id: ObjectId) -> bool:
         """May messages name it without telling first where it lies?"""
-        return id in self._places.located or id in self._open or self.holds(id)
+        return id in self._locations.located or id in self._active or self.is_holding(id)
 
     def close(self) -> None:
         """The link is gone, or the join is over."""
-        for id in [*self._places.names, *self._kept, *self._pieces.close(), *self._open]:
+        for id in [*self._locations.hard_links, *self._pinned, *self._blocks.close(), *self._active]:
             if id != ROOT:
                 self._objects.forget(id)
-        for held in (self._places.names, self._kept, self._open, self._stack, self._parts):
+        for held in (self._locations.hard_links, self._pinned, self._active, self._stack, self._chunks):
             held.clear()
 
     # ---- directories ----
 
-    def _is_new(self, id: Id) -> bool:
+    def _is_created_since(self, id: ObjectId) -> bool:
         """Made since the common list, and before every change was sent."""
-        return self._first and id <= self._newest and (self._common is None or id > self._common.ids)
+        return self._first_pass and id <= self._max_id and (self._common is None or id > self._common.max_id)
 
-    def _look_into(self, directory: Directory) -> None:
+    def _scan_directory(self, directory: DirectoryScan) -> None:
         """Ask about some of its names, or find those that lead on."""
         first = directory.names is None
         try:
             if directory.names is None:
-                every = directory.compared or self._search
-                found = self._objects.names(directory.id) if every else self.plan.names(self._objects, directory.id)
-                directory.names = sorted(found, reverse=True)
-            names = directory.names[-self.names :]
-            del directory.names[-self.names :]
+                all_names = directory.compared or self._full_scan
+                candidates = (
+                    self._objects.list_names(directory.id)
+                    if all_names
+                    else self.plan.names_to_visit(self._objects, directory.id)
+                )
+                directory.names = sorted(candidates, reverse=True)
+            names = directory.names[-self.listing_size :]
+            del directory.names[-self.listing_size :]
             entries = self._objects.entries(directory.id, names[::-1], directory.depth)
-        except Cannot:  # removed meanwhile, there too
+        except ApplyError:  # removed meanwhile, there too
             self._stack.remove(directory)
             directory.names = []
-            self._end(directory)
+            self._finish_directory(directory)
             return
         if not directory.names:
             self._stack.remove(directory)
-        directory.parts += 1
+        directory.open_chunks += 1
         if directory.compared:
-            directory.asked.append(entries)
-            self._asked += 1
+            directory.awaiting_reply.append(entries)
+            self._pending_listings += 1
             listed = tuple([(entry.name, entry.id, entry.digest) for entry in entries])
             more = bool(directory.names)
             self._send(Listing(directory.id, self._step, directory.depth, listed, first, more))
         else:
-            self._parts.append(Part(directory, entries))
+            self._chunks.append(EntryChunk(directory, entries))
 
-    def _work_on(self, part: Part) -> int:
+    def _process_chunk(self, chunk: EntryChunk) -> int:
         """Some of its entries. The bytes that were sent, at least 1."""
-        if not part.at:
-            part.skim(self._step == Step.CLEAR, self.plan.work, self.count)
-            self._take_up(part)
-        entries, directory, sent, left = part.entries, part.directory, 1, SENT
-        while part.at < len(entries) and left:
-            entry = entries[part.at]
-            part.at += 1
-            done = self._do(part, entry, entry.name in part.missing, entry.name in part.different)
-            if done:
-                sent += done
-                left -= 1
-        if part.at == len(entries):
-            self._parts.popleft()
-            directory.parts -= 1
-            self._end(directory)
+        if not chunk.position:
+            chunk.drop_unchanged(self._step == ListingStep.CLEAR, self.plan.work, self.counters)
+            self._prepare_chunk(chunk)
+        entries, directory, sent, budget = chunk.entries, chunk.directory, 1, FILES_PER_STEP
+        while chunk.position < len(entries) and budget:
+            entry = entries[chunk.position]
+            chunk.position += 1
+            size = self._process_entry(chunk, entry, entry.name in chunk.missing, entry.name in chunk.different)
+            if size:
+                sent += size
+                budget -= 1
+        if chunk.position == len(entries):
+            self._chunks.popleft()
+            directory.open_chunks -= 1
+            self._finish_directory(directory)
         return sent
 
-    def _take_up(self, part: Part) -> None:
+    def _prepare_chunk(self, chunk: EntryChunk) -> None:
         """What the join may change stands in the other copy's own lists first."""
-        wanted = [entry for entry in part.entries if entry.name in part.missing or entry.id in self.plan.work]
-        small = [entry.name for entry in wanted if 0 < entry.size <= SMALL]
-        if self._step == Step.FILL and small:
-            self._objects.expect(part.directory.id, small)
-        if self._common is not None and self._step == Step.FILL:
-            self._list_there(part.doubtful(self._common.ids, self.plan.work))
+        wanted = [entry for entry in chunk.entries if entry.name in chunk.missing or entry.id in self.plan.work]
+        small = [entry.name for entry in wanted if 0 < entry.size <= SMALL_FILE_BYTES]
+        if self._step == ListingStep.FILL and small:
+            self._objects.prefetch(chunk.directory.id, small)
+        if self._common is not None and self._step == ListingStep.FILL:
+            self._send_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
 
-    def _end(self, directory: Directory) -> None:
+    def _finish_directory(self, directory: DirectoryScan) -> None:
         """If nothing is left to do at its names."""
-        if directory.parts or directory.names:
+        if directory.open_chunks or directory.names:
             return
         id = directory.id
-        del self._open[id]
-        if self._step == Step.FILL:
+        del self._active[id]
+        if self._step == ListingStep.FILL:
             self._filled.add(id)
             self.plan.work.pop(id, None)
             if directory.compared:
-                self._restore_time(id)
-        (self._kept.add if directory.late else self._places.leave)(id)
+                self._restore_mtime(id)
+        (self._pinned.add if directory.has_deferred_links else self._locations.release)(id)
 
-    def _do(self, part: Part, entry: Entry, missing: bool, different: bool) -> int:
+    def _process_entry(self, chunk: EntryChunk, entry: DirEntry, missing: bool, different: bool) -> int:
         """What there is to do at this entry. The bytes that were sent, or 1; 0: it was nothing."""
-        directory = part.directory
+        directory = chunk.directory
         if S_ISDIR(entry.mode):
-            if self._step == Step.CLEAR:
+            if self._step == ListingStep.CLEAR:
                 return 0 if missing else self._descend(directory, entry)
-            made = (missing or different) and self._make(directory, entry, missing)
-            return self._descend(directory, entry, missing) or int(made)
-        if self._step == Step.CLEAR:
+            sent = (missing or different) and self._send_state(directory, entry, missing)
+            return self._descend(directory, entry, missing) or int(sent)
+        if self._step == ListingStep.CLEAR:
             return 0
         if entry.links > 1:
             if missing:
-                self._late.append((directory, entry))
-                directory.late = True
+                self._deferred_links.append((directory, entry))
+                directory.has_deferred_links = True
                 return 0
-            self._places.keep(directory.id, entry)
-        return self._do_file(directory, entry, missing, different)
+            self._locations.keep(directory.id, entry)
+        return self._process_file(directory, entry, missing, different)
 
-    def _descend(self, directory: Directory, entry: Entry, fresh: bool = False) -> int:
+    def _descend(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
         """Into a directory in which there may be something to do."""
         work = self.plan.work.get(entry.id)
-        deep = fresh or directory.deep or (work is not None and work.deep)
-        compared = deep or work is not None or (directory.compared and self._is_new(entry.id))
-        if not compared and not self._search and entry.id not in self.plan.below:
+        deep = is_new or directory.recursive or (work is not None and work.recursive)
+        compared = deep or work is not None or (directory.compared and self._is_created_since(entry.id))
+        if not compared and not self._full_scan and entry.id not in self.plan.children:
             return 0
-        if entry.id in self._open or not self._places.reach(directory.id, entry):
+        if entry.id in self._active or not self._locations.locate(directory.id, entry):
             return 0
-        depth = self._depth(deep, compared, fresh)
-        self._push(Directory(entry.id, (*directory.above, entry.id), deep, compared, depth))
+        depth = self._digest_depth(deep, compared, is_new)
+        self._push(DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth))
         return 1
 
     # ---- files ----
 
-    def _do_file(self, directory: Directory, entry: Entry, missing: bool, different: bool) -> int:
-        known = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
-        if known and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
+    def _process_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
+        may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
+        if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
             return 0  # it went on, and is done under another name
         work = self.plan.work.pop(entry.id, None)
-        if directory.depth == Depth.BYTES and not missing and not different and entry.size <= SMALL:
-            self.count.passed(entry.size)
+        if directory.depth == DigestDepth.DATA and not missing and not different and entry.size <= SMALL_FILE_BYTES:
+            self.counters.add_completed(entry.size)
             return 0
-        whole = missing or directory.deep or (directory.compared and self._is_new(entry.id))
-        if S_ISREG(entry.mode) and (whole or work is not None):
-            sent = self._send_small(directory, entry, missing)
+        entire_file = missing or directory.recursive or (directory.compared and self._is_created_since(entry.id))
+        if S_ISREG(entry.mode) and (entire_file or work is not None):
+            sent = self._send_small_file(directory, entry, missing)
             if sent:
                 return sent
-            extents = [(0, ALL)] if whole or work is None else work.extents
+            extents = [(0, ALL_EXTENTS)] if entire_file or work is None else work.extents
             if missing or different or work is not None:
-                self._make(directory, entry, missing)
-            self._compare(directory, entry, extents, missing)
+                self._send_state(directory, entry, missing)
+            self._queue_blocks(directory, entry, extents, missing)
             return 1
-        return int((missing or different or work is not None) and self._make(directory, entry, missing))
+        return int((missing or different or work is not None) and self._send_state(directory, entry, missing))
 
-    def _send_small(self, directory: Directory, entry: Entry, missing: bool) -> int:
+    def _send_small_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> int:
         """All of it in one frame. 0: it is too large for that, or not there any more."""
-        found = self._objects.small(directory.id, entry)
-        if found is None:
+        result = self._objects.read_small_file(directory.id, entry)
+        if result is None:
             return 0
-        present, data = found
-        self._send(Whole(directory.id, entry.name, present, missing, self._names_it(entry.id), data))
-        self.count.passed(len(data))
+        state, data = result
+        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id), data))
+        self.counters.add_completed(len(data))
         return len(data) or 1
 
-    def _make(self, directory: Directory, entry: Entry, missing: bool) -> bool:
+    def _send_state(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> bool:
         """Say how all of it is but its bytes."""
         try:
             self._objects.locate(entry.id, directory.id, entry.name)
-        except Cannot:
+        except ApplyError:
             return False  # it went on, and so does the change that moved it
-        present = self._objects.present(entry.id)
-        self._send(Whole(directory.id, entry.name, present, missing, self._names_it(entry.id)))
+        state = self._objects.get_state(entry.id)
+        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id)))
         self._objects.forget(entry.id)
         return True
 
-    def _compare(self, directory: Directory, entry: Entry, extents: Iterable[tuple[int, int]], fresh: bool) -> None:
+    def _queue_blocks(
+        self, directory: DirectoryScan, entry: DirEntry, extents: Iterable[tuple[int, int]], is_new: bool
+    ) -> None:
         """The bytes of a file, or send them all."""
-        if entry.id not in self._pieces and self._places.reach(directory.id, entry):
-            size = self._objects.present(entry.id).attributes.size or 0
-            self._pieces.take(entry.id, extents, size, fresh and entry.links == 1, entry.links > 1)
+        if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
+            size = self._objects.get_state(entry.id).attributes.size or 0
+            self._blocks.take(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
 
-    def _done(self, file: File) -> None:
-        (self._objects.forget if file.linked else self._places.leave)(file.id)
+    def _on_file_done(self, file: FileTransfer) -> None:
+        (self._objects.forget if file.hard_linked else self._locations.release)(file.id)
 
     # ---- what the other copy says, and what happens meanwhile ----
 
-    def answered(self, message: Wanted | Same) -> None:
+    def on_reply(self, message: ListingReply | CompareReply) -> None:
         """An answer to something that was asked here."""
-        if isinstance(message, Same):
-            return self._pieces.answered(message)
-        directory = self._open.get(message.directory)
-        if directory is not None and directory.asked:
-            self._asked -= 1
-            entries = directory.asked.pop(0)
-            self._parts.append(Part(directory, entries, frozenset(message.missing), frozenset(message.different)))
+        if isinstance(message, CompareReply):
+            return self._blocks.on_reply(message)
+        directory = self._active.get(message.directory)
+        if directory is not None and directory.awaiting_reply:
+            self._pending_listings -= 1
+            entries = directory.awaiting_reply.pop(0)
+            self._chunks.append(
+                EntryChunk(directory, entries, frozenset(message.missing), frozenset(message.different))
+            )
         return None
 
-    def unable(self, records: Iterable[Record], why: str) -> None:
+    def on_apply_failed(self, records: Iterable[IntentRecord], reason: str) -> None:
         """The other copy could not do this: it lacks something, or its names are wrong there."""
-        self.why, self._failed = "" if why == SET_ASIDE else why, True
+        self.last_error, self._pass_failed = "" if reason == BACKED_UP_REASON else reason, True
         self._since_failure = 0.0
         for record in records:
             try:
-                place = self._objects.place(record.id)
-            except Cannot:  # nobody needed it any more
-                place = None
-            if place is None:
-                self._search_next |= record.id != ROOT
-                self._next[record] = None
+                location = self._objects.location(record.id)
+            except ApplyError:  # nobody needed it any more
+                location = None
+            if location is None:
+                self._full_scan_next |= record.id != ROOT
+                self._next_records[record] = None
             else:
-                self._next[listing.record(self._objects, place.parent)] = None
-                self._next[listing.record(self._objects, record.id, record.first, record.count)] = None
+                self._next_records[listing.build_record(self._objects, location.parent)] = None
+                self._next_records[
+                    listing.build_record(self._objects, record.id, record.first_extent, record.extent_count)
+                ] = None
 
-    def skip(self, change: Written) -> None:
+    def defer_write(self, change: Written) -> None:
         """It is not sent, since too much waits already: these bytes are compared later."""
-        (part,) = touched(change)
-        self._next[listing.record(self._objects, change.id, part.first, part.count)] = None
+        (record,) = affected_records(change)
+        self._next_records[listing.build_record(self._objects, change.id, record.first_extent, record.extent_count)] = (
+            None
+        )
 
-    def passing(self, change: Renamed) -> None:
+    def on_rename(self, change: Renamed) -> None:
         """Something moves while the join goes on: it must not slip from what is still to do to what was done."""
-        over = [(change.over, change.to, change.parent)] if change.exchange else []
-        for id, source, to in [(change.id, change.parent, change.to), *over]:
+        exchanged = [(change.replaced, change.to, change.parent)] if change.exchange else []
+        for id, source, destination in [(change.id, change.parent, change.to), *exchanged]:
             self._moved.add(id)
-            if id in self.plan.below:
-                self._search_next = True
-            elif source not in self._filled and (self._concerns(id) or self._concerns(source)):
-                own, deep = self._concerns(id), source in self._open and self._open[source].deep
-                if not self._will_list(to) or (deep and not own):
-                    self._next[listing.record(self._objects, id, 0, ALL if deep or own else 0)] = None
+            if id in self.plan.children:
+                self._full_scan_next = True
+            elif source not in self._filled and (self._has_work(id) or self._has_work(source)):
+                has_work, deep = self._has_work(id), source in self._active and self._active[source].recursive
+                if not self._will_list(destination) or (deep and not has_work):
+                    self._next_records[
+                        listing.build_record(self._objects, id, 0, ALL_EXTENTS if deep or has_work else 0)
+                    ] = None
 
-    def _will_list(self, id: Id) -> bool:
+    def _will_list(self, id: ObjectId) -> bool:
         """Are the names in this directory compared later in this round?"""
-        directory = self._open.get(id)
+        directory = self._active.get(id)
         if directory is not None:
-            return directory.compared and (self._step == Step.CLEAR or directory.names is None)
-        return id not in self._filled and (id in self.plan.work or self._is_new(id))
+            return directory.compared and (self._step == ListingStep.CLEAR or directory.names is None)
+        return id not in self._filled and (id in self.plan.work or self._is_created_since(id))
 
-    def _concerns(self, id: Id) -> bool:
+    def _has_work(self, id: ObjectId) -> bool:
         """Is there still something to do at it?"""
-        return id in self.plan.work or (id in self._open and self._open[id].compared) or self._is_new(id)
+        return id in self.plan.work or (id in self._active and self._active[id].compared) or self._is_created_since(id)

@@ -4,111 +4,115 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 
-from hasys.replication.changes import ROOT, Id
-from hasys.replication.outside import Record
-from hasys.replication.port import EXTENT, Bytes, Names, Objects, Place, Touched
+from hasys.replication.changes import ROOT, ObjectId
+from hasys.replication.outside import IntentRecord
+from hasys.replication.port import EXTENT_BYTES, Location, ObjectStore, Touched, TouchedDirectory, TouchedRange
 
-GROWING = 16
+SEQUENTIAL_EXTENTS = 16
 """So many extents are entered at once when a file is written from front to back."""
-_ATTRIBUTES = -1
+_ATTRIBUTES_KEY = -1
 
 
-class Cover:
+class IntentCache:
     """What one list covers. Entries come in batches, numbered by who writes them to the disk."""
 
-    __slots__ = ("_names", "extents", "newest")
+    __slots__ = ("_directories", "extents", "newest")
 
-    def __init__(self, newest: Id) -> None:
+    def __init__(self, newest: ObjectId) -> None:
         """Objects with greater ids are newer than the list, and need no entries."""
         self.newest = newest
-        self._names: dict[Id, int] = {}
-        self.extents: dict[Id, dict[int, int]] = {}
+        self._directories: dict[ObjectId, int] = {}
+        self.extents: dict[ObjectId, dict[int, int]] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._names or self.extents)
+        return bool(self._directories or self.extents)
 
-    def batch(self, touched: Sequence[Touched]) -> int:
+    def required_batch(self, touched: Sequence[Touched]) -> int:
         """The last batch that all of this stands in; 0: nothing needs an entry; -1: something has none."""
         last, newest = 0, self.newest
-        for what in touched:
-            if type(what) is Bytes:
-                if what.id > newest:
+        for item in touched:
+            if type(item) is TouchedRange:
+                if item.id > newest:
                     continue
-                known = self.extents.get(what.id)
-                if known is None:
+                batches = self.extents.get(item.id)
+                if batches is None:
                     return -1
-                last = max(last, known[_ATTRIBUTES])
-                if what.length:
-                    for extent in range(what.offset // EXTENT, (what.offset + what.length - 1) // EXTENT + 1):
-                        batch = known.get(extent)
+                last = max(last, batches[_ATTRIBUTES_KEY])
+                if item.length:
+                    for extent in range(
+                        item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES + 1
+                    ):
+                        batch = batches.get(extent)
                         if batch is None:
                             return -1
                         if batch > last:
                             last = batch
-            elif isinstance(what, Names) and what.directory <= newest:
-                batch = self._names.get(what.directory)
+            elif isinstance(item, TouchedDirectory) and item.directory <= newest:
+                batch = self._directories.get(item.directory)
                 if batch is None:
                     return -1
                 last = max(last, batch)
         return last
 
-    def enter(self, touched: Sequence[Touched], batch: int) -> list[tuple[Id, int, int]]:
+    def add_missing(self, touched: Sequence[Touched], batch: int) -> list[tuple[ObjectId, int, int]]:
         """Id, first extent and their count of what has no entry yet; it has one from now on."""
-        entered = []
-        for what in touched:
-            if isinstance(what, Names):
-                if what.directory <= self.newest and what.directory not in self._names:
-                    self._names[what.directory] = batch
-                    entered.append((what.directory, 0, 0))
-            elif what.id <= self.newest:
-                entered += self._enter_bytes(what, batch)
-        return entered
+        added = []
+        for item in touched:
+            if isinstance(item, TouchedDirectory):
+                if item.directory <= self.newest and item.directory not in self._directories:
+                    self._directories[item.directory] = batch
+                    added.append((item.directory, 0, 0))
+            elif item.id <= self.newest:
+                added += self._add_range(item, batch)
+        return added
 
-    def _enter_bytes(self, what: Bytes, batch: int) -> list[tuple[Id, int, int]]:
-        known = self.extents.setdefault(what.id, {})
-        isolated = _ATTRIBUTES not in known
-        known.setdefault(_ATTRIBUTES, batch)
-        if not what.length:
-            return [(what.id, 0, 0)] if isolated else []
-        first, last = what.offset // EXTENT, (what.offset + what.length - 1) // EXTENT
-        if first - 1 in known and first:
-            last = max(last, first + GROWING - 1)
-        new = [extent for extent in range(first, last + 1) if extent not in known]
+    def _add_range(self, item: TouchedRange, batch: int) -> list[tuple[ObjectId, int, int]]:
+        batches = self.extents.setdefault(item.id, {})
+        is_first_record = _ATTRIBUTES_KEY not in batches
+        batches.setdefault(_ATTRIBUTES_KEY, batch)
+        if not item.length:
+            return [(item.id, 0, 0)] if is_first_record else []
+        first, last = item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES
+        if first - 1 in batches and first:
+            last = max(last, first + SEQUENTIAL_EXTENTS - 1)
+        new = [extent for extent in range(first, last + 1) if extent not in batches]
         if not new:
             return []
         for extent in new:
-            known[extent] = batch
-        return [(what.id, new[0], new[-1] - new[0] + 1)]
+            batches[extent] = batch
+        return [(item.id, new[0], new[-1] - new[0] + 1)]
 
 
-def record(objects: Objects, id: Id, first: int = 0, count: int = 0) -> Record:
+def build_record(objects: ObjectStore, id: ObjectId, first: int = 0, count: int = 0) -> IntentRecord:
     """Of something that is found: where it lies now, and whether it has more names than this one."""
-    place = objects.place(id)
-    if place is None:
-        return Record(id, (), first, count)
-    above: list[Id] = []
-    parent: Place | None = place
+    location = objects.location(id)
+    if location is None:
+        return IntentRecord(id, (), first, count)
+    ancestors: list[ObjectId] = []
+    parent: Location | None = location
     while parent is not None and parent.parent != ROOT:
-        above.append(parent.parent)
-        parent = objects.place(parent.parent)
-    return Record(id, tuple(reversed(above)), first, count, place.links > 1, place.name)
+        ancestors.append(parent.parent)
+        parent = objects.location(parent.parent)
+    return IntentRecord(id, tuple(reversed(ancestors)), first, count, location.links > 1, location.name)
 
 
-def ancestry(objects: Objects, id: Id, known: Container[Id]) -> tuple[list[tuple[Id, Place]], bool]:
+def ancestry(
+    objects: ObjectStore, id: ObjectId, known_ids: Container[ObjectId]
+) -> tuple[list[tuple[ObjectId, Location]], bool]:
     """Return the places of a located object and of its ancestors, up to the first known one, the topmost first.
 
     The second result is False if the chain ends at an object that has no name. Raises ``Cannot``.
     """
-    chain: list[tuple[Id, Place]] = []
-    while id != ROOT and id not in known:
-        place = objects.place(id)
-        if place is None:
+    chain: list[tuple[ObjectId, Location]] = []
+    while id != ROOT and id not in known_ids:
+        location = objects.location(id)
+        if location is None:
             return chain[::-1], False
-        chain.append((id, place))
-        id = place.parent
+        chain.append((id, location))
+        id = location.parent
     return chain[::-1], True
 
 
-def records(objects: Objects, entered: Sequence[tuple[Id, int, int]]) -> tuple[Record, ...]:
+def build_records(objects: ObjectStore, added: Sequence[tuple[ObjectId, int, int]]) -> tuple[IntentRecord, ...]:
     """As they are written down."""
-    return tuple([record(objects, *one) for one in entered])
+    return tuple([build_record(objects, *item) for item in added])

@@ -12,13 +12,13 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from hasys.model.copyset import CopySet
-from hasys.replication.changes import Change, Id
-from hasys.replication.outside import Mark, Record
-from hasys.replication.port import Depth, Present
+from hasys.replication.changes import Change, ObjectId
+from hasys.replication.outside import Checkpoint, IntentRecord
+from hasys.replication.port import DigestDepth, ObjectState
 
-TOGETHER = 2048
+RECORDS_PER_FRAME = 2048
 """Records in one frame."""
-ANCESTORS = 1 << 14
+MAX_ANCESTORS_PER_FRAME = 1 << 14
 """A frame of records ends once they name this many directories above them. Each record of a deep tree is long."""
 
 # ---- the writer says ----
@@ -30,8 +30,8 @@ class Hello:
 
     identity: str
     """Of the group's directories."""
-    copies: CopySet
-    marks: tuple[Mark, ...]
+    in_sync_set: CopySet
+    checkpoints: tuple[Checkpoint, ...]
     """Of the writer's good lists, the newest first."""
 
 
@@ -39,8 +39,8 @@ class Hello:
 class Located:
     """Where an object lies that will be named."""
 
-    id: Id
-    parent: Id
+    id: ObjectId
+    parent: ObjectId
     name: bytes
 
 
@@ -48,23 +48,23 @@ class Located:
 class Forgotten:
     """It will not be named again before it is located."""
 
-    id: Id
+    id: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class IntentRecords:
     """Enter these before anything that comes later. The receiver says the same of its own lists after a ``Hello``."""
 
-    records: tuple[Record, ...]
+    records: tuple[IntentRecord, ...]
 
 
-def listed(records: Sequence[Record]) -> Iterator[Listed]:
+def chunk_records(records: Sequence[IntentRecord]) -> Iterator[IntentRecords]:
     """In frames that are not too long."""
     start = ancestors = 0
     for end, record in enumerate(records, 1):
-        ancestors += len(record.above)
-        if end == len(records) or end - start == TOGETHER or ancestors >= ANCESTORS:
-            yield Listed(tuple(records[start:end]))
+        ancestors += len(record.ancestors)
+        if end == len(records) or end - start == RECORDS_PER_FRAME or ancestors >= MAX_ANCESTORS_PER_FRAME:
+            yield IntentRecords(tuple(records[start:end]))
             start, ancestors = end, 0
 
 
@@ -72,84 +72,84 @@ def listed(records: Sequence[Record]) -> Iterator[Listed]:
 class Flush:
     """Write an object back, and answer with ``Flushed``."""
 
-    id: Id
+    id: ObjectId
     data_only: bool
 
 
 @dataclass(frozen=True, slots=True)
-class Checkpoint:
-    """Open a new list, write everything back, and answer with ``Good``."""
+class StartCheckpoint:
+    """Open a new list, write everything back, and answer with ``CheckpointDurable``."""
 
-    mark: Mark
-    joined: int = -1
-    """Nothing is left to do of a join whose receiver was ``Unable`` so often: the copy is no mixture any more."""
+    checkpoint: Checkpoint
+    resync_failures: int = -1
+    """Nothing is left to do of a join whose receiver was ``ApplyFailed`` so often: the copy is no mixture any more."""
 
 
 @dataclass(frozen=True, slots=True)
-class Over:
+class TruncateLog:
     """Every node has this list: forget the older ones."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Merge:
+class MergeSegment:
     """This list is nobody's newest: make it a part of the one before."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenSegment:
     """To a copy that joins: what comes now is listed since this list, which a copy at another site has."""
 
-    mark: Mark
+    checkpoint: Checkpoint
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class SegmentsDurable:
     """The join is over: these lists are good, too."""
 
     names: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
-    """The set has changed: write it down, and answer with ``Noted``."""
+class SetChanged:
+    """The set has changed: write it down, and answer with ``SetStored``."""
 
-    copies: CopySet
+    in_sync_set: CopySet
 
 
 @dataclass(frozen=True, slots=True)
-class Join:
+class StartResync:
     """A join begins: note that the copy is a mixture before anything of it changes."""
 
-    everything: bool
+    full: bool
     """There is no common list."""
     keep: bool
     """The copy went another way: set aside what would be overwritten."""
 
 
-class Step(IntEnum):
+class ListingStep(IntEnum):
     """What to do with a directory's names."""
 
     CLEAR = 0
     """Put aside what does not belong there."""
     FILL = 1
     """Take from aside what belongs there, and say what is missing."""
-    LOOK = 2
+    VERIFY = 2
     """Only say what is missing or too much."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """What a directory has, part by part. Answered with ``Wanted``."""
+    """What a directory has, part by part. Answered with ``ListingReply``."""
 
-    directory: Id
-    step: Step
-    depth: Depth
+    directory: ObjectId
+    step: ListingStep
+    depth: DigestDepth
     """What the digests speak for."""
-    entries: tuple[tuple[bytes, Id, bytes], ...]
+    entries: tuple[tuple[bytes, ObjectId, bytes], ...]
     """Name, id and digest, in the order of the names."""
     first: bool
     more: bool
@@ -157,25 +157,25 @@ class Listing:
 
 
 @dataclass(frozen=True, slots=True)
-class Whole:
+class PutObject:
     """An object is to be like this, and to have this name."""
 
-    parent: Id
+    parent: ObjectId
     name: bytes
-    present: Present
-    missing: bool = False
+    state: ObjectState
+    may_create: bool = False
     """It may be made: all of its bytes follow."""
-    named: bool = True
+    stays_located: bool = True
     """It may be named without being located anew."""
     data: bytes | None = None
     """All bytes of a small file."""
 
 
 @dataclass(frozen=True, slots=True)
-class Compare:
-    """Are these bytes the same? Answered with ``Same``."""
+class CompareBlock:
+    """Are these bytes the same? Answered with ``CompareReply``."""
 
-    id: Id
+    id: ObjectId
     offset: int
     size: int
     digest: bytes
@@ -183,34 +183,34 @@ class Compare:
 
 
 @dataclass(frozen=True, slots=True)
-class Round:
-    """This copy is behind, and a round begins: collect what comes, and change nothing. Answered with ``Collected``."""
+class BeginBatch:
+    """This copy is behind, and a round begins: collect what comes, and change nothing. Answered with ``BatchProgress``."""
 
     name: bytes
     """Random. What was collected of another one counts no more."""
 
 
 @dataclass(frozen=True, slots=True)
-class Every:
+class FullListing:
     """A directory may have lost names of which nobody knows: those that are not told from here on are gone."""
 
-    directory: Id
+    directory: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
-class Gone:
+class AbsentNames:
     """These names are not there."""
 
-    directory: Id
+    directory: ObjectId
     names: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class CommitBatch:
     """That was all of the round: it makes the copy as the writer's was when this list was opened, and every copy of the
-    set has that on its disk. Answered with ``Good`` when it was done here."""
+    set has that on its disk. Answered with ``CheckpointDurable`` when it was done here."""
 
-    mark: Mark
+    checkpoint: Checkpoint
     generation: int
     """Of the set under which it was taken."""
     node: str
@@ -219,7 +219,7 @@ class Taken:
 
 
 @dataclass(frozen=True, slots=True)
-class Still:
+class Unchanged:
     """Nothing has changed since the last round, until this time."""
 
     time: int
@@ -234,35 +234,35 @@ class Ping:
 
 
 @dataclass(frozen=True, slots=True)
-class Here:
+class HelloReply:
     """To ``Hello``, after the records since the common list."""
 
-    life: str
-    line: str
-    joining: bool
-    common: bytes
+    incarnation: str
+    timeline: str
+    inconsistent: bool
+    common_checkpoint: bytes
     """The newest of the writer's lists that is good here too; empty: none."""
 
 
 @dataclass(frozen=True, slots=True)
-class TooOld:
+class StaleGeneration:
     """To ``Hello``: this copy served somebody newer."""
 
-    floor: int
+    min_generation: int
 
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """Everything up to this number was done, or answered with ``Unable``."""
+    """Everything up to this number was done, or answered with ``ApplyFailed``."""
 
 
 @dataclass(frozen=True, slots=True)
-class Unable:
+class ApplyFailed:
     """Something could not be done here."""
 
-    records: tuple[Record, ...]
+    records: tuple[IntentRecord, ...]
     """What may be wrong now; without the directories above."""
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,24 +271,24 @@ class Flushed:
 
 
 @dataclass(frozen=True, slots=True)
-class Good:
-    """To ``Checkpoint``."""
+class CheckpointDurable:
+    """To ``StartCheckpoint``."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Noted:
-    """To ``Agreed``."""
+class SetStored:
+    """To ``SetChanged``."""
 
     generation: int
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ListingReply:
     """To each ``Listing``."""
 
-    directory: Id
+    directory: ObjectId
     missing: tuple[bytes, ...]
     """Names; when clearing, of what is not here at all."""
     different: tuple[bytes, ...]
@@ -296,23 +296,23 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True)
-class Same:
-    """To ``Compare``."""
+class CompareReply:
+    """To ``CompareBlock``."""
 
-    id: Id
+    id: ObjectId
     offset: int
     size: int
     same: bool
 
 
 @dataclass(frozen=True, slots=True)
-class Collected:
-    """To ``Round``."""
+class BatchProgress:
+    """To ``BeginBatch``."""
 
     name: bytes
     count: int
     """So many messages of it are here from an earlier connection."""
-    until: int
+    replicated_until: int
     """The copy is as the writer's was at this time; 0: it has no whole state yet."""
 
 
@@ -322,10 +322,10 @@ class Alive:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class ReplicaFailed:
     """This copy's life is over: its disk failed."""
 
-    why: str
+    reason: str
 
 
 ToReceiver: TypeAlias = (
@@ -333,26 +333,38 @@ ToReceiver: TypeAlias = (
     | Hello
     | Located
     | Forgotten
-    | Listed
+    | IntentRecords
     | Flush
-    | Checkpoint
-    | Over
-    | Merge
-    | Agreed
-    | Join
+    | StartCheckpoint
+    | TruncateLog
+    | MergeSegment
+    | SetChanged
+    | StartResync
     | Listing
-    | Whole
-    | Compare
-    | Round
-    | Every
-    | Gone
-    | Taken
-    | Still
-    | Opened
-    | Known
+    | PutObject
+    | CompareBlock
+    | BeginBatch
+    | FullListing
+    | AbsentNames
+    | CommitBatch
+    | Unchanged
+    | OpenSegment
+    | SegmentsDurable
     | Ping
 )
-ToWriter: TypeAlias = (
-    Listed | Here | TooOld | Applied | Unable | Flushed | Good | Noted | Wanted | Same | Collected | Alive | Lost
+ToPrimary: TypeAlias = (
+    IntentRecords
+    | HelloReply
+    | StaleGeneration
+    | Applied
+    | ApplyFailed
+    | Flushed
+    | CheckpointDurable
+    | SetStored
+    | ListingReply
+    | CompareReply
+    | BatchProgress
+    | Alive
+    | ReplicaFailed
 )
-Message: TypeAlias = ToReceiver | ToWriter
+Message: TypeAlias = ToReceiver | ToPrimary

@@ -11,64 +11,64 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from hasys.model.copyset import Change, CopySet, Notes
-from hasys.replication.changes import Id
-from hasys.replication.port import Objects
+from hasys.replication.changes import ObjectId
+from hasys.replication.port import ObjectStore
 
 if TYPE_CHECKING:
     from hasys.replication.messages import ToReceiver
 
-Done: TypeAlias = Callable[[], None]
+Callback: TypeAlias = Callable[[], None]
 Buffer: TypeAlias = bytes | bytearray | memoryview
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class Checkpoint:
     """Names a list, and says how old it is."""
 
     name: bytes
     """Random: two copies that know the same name were equal when it began."""
-    ids: Id
+    max_id: ObjectId
     """Objects with greater ids were made later."""
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class IntentRecord:
     """Something that may differ."""
 
-    id: Id
-    above: tuple[Id, ...] = ()
+    id: ObjectId
+    ancestors: tuple[ObjectId, ...] = ()
     """The directories from the root to it, when this was written; without the root."""
-    first: int = 0
-    count: int = 0
+    first_extent: int = 0
+    extent_count: int = 0
     """So many extents from the first on, and the attributes; 0: the attributes, and the names in a directory.
 
     For a directory more than 0 means: all that is below it.
     """
-    linked: bool = False
+    hard_linked: bool = False
     """The object had more names than one: it may lie elsewhere too."""
     name: bytes = b""
     """That it had then, so that nobody has to look for it; empty: not known."""
 
 
-class Lists(Protocol):
+class WriteIntentLog(Protocol):
     """Lists of what may differ from other copies, on this copy's own disk. They survive everything that it survives."""
 
-    def marks(self) -> Sequence[Mark]:
+    def durable_checkpoints(self) -> Sequence[Checkpoint]:
         """Of the lists that are good, the oldest first."""
 
-    def add(self, records: Sequence[Record], then: Done) -> None:
-        """To the newest list, good or not; ``then``: they are on the disk. Without any list nothing is written.
+    def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
+        """To the newest list, good or not; ``on_done``: they are on the disk. Without any list nothing is written.
 
         The callbacks come in the order of the calls.
         """
 
-    def since(self, name: bytes) -> Iterable[Record]:
+    def records_since(self, name: bytes) -> Iterable[IntentRecord]:
         """All in the list of that name and in every later one, also what is still on its way to the disk."""
 
-    def open(self, mark: Mark) -> None:
+    def open(self, checkpoint: Checkpoint) -> None:
         """A new list: whatever is added from now on stands there. It is not good yet."""
 
-    def good(self, name: bytes, then: Done) -> None:
+    def mark_durable(self, name: bytes, on_done: Callback) -> None:
         """All that was done before it was opened is on the disk: a copy that knows it too differs by it at most."""
 
     def drop_before(self, name: bytes) -> None:
@@ -77,22 +77,22 @@ class Lists(Protocol):
     def merge(self, name: bytes) -> None:
         """Nobody's newest list: what stands in it belongs to the one before, its name is forgotten."""
 
-    def clear(self, then: Done) -> None:
-        """Nothing is known any more; ``then``: the disk says so."""
+    def clear(self, on_done: Callback) -> None:
+        """Nothing is known any more; ``on_done``: the disk says so."""
 
 
-class Keeper(Protocol):
+class MetadataStore(Protocol):
     """The notes of a copy."""
 
     @property
-    def notes(self) -> Notes:
+    def metadata(self) -> Notes:
         """As they were last written, or are being written."""
 
-    def write(self, notes: Notes, then: Done) -> None:
-        """``then``: they are on the disk, and so is everything written before them."""
+    def write(self, metadata: Notes, on_done: Callback) -> None:
+        """``on_done``: they are on the disk, and so is everything written before them."""
 
 
-class Parcel(Protocol):
+class Spool(Protocol):
     """Messages of one round on this node's own disk: the writer packs them, a copy that is behind collects them."""
 
     @property
@@ -100,10 +100,10 @@ class Parcel(Protocol):
         """Bytes."""
 
     @property
-    def whole(self) -> bool:
+    def sealed(self) -> bool:
         """It was sealed, by this process or an earlier one."""
 
-    def room(self) -> int:
+    def free_bytes(self) -> int:
         """So many bytes more may be taken: the disk belongs to the application."""
 
     def add(self, message: ToReceiver) -> bool:
@@ -112,11 +112,11 @@ class Parcel(Protocol):
     def read(self) -> Iterator[ToReceiver]:
         """All of them, in their order."""
 
-    def seal(self, then: Done) -> None:
-        """Nothing more is added; ``then``: all of it is on the disk, and survives everything that the copy survives."""
+    def seal(self, on_done: Callback) -> None:
+        """Nothing more is added; ``on_done``: all of it is on the disk, and survives everything that the copy survives."""
 
-    def clear(self, then: Done = lambda: None) -> None:
-        """Nothing is there any more; ``then``: for sure."""
+    def clear(self, on_done: Callback = lambda: None) -> None:
+        """Nothing is there any more; ``on_done``: for sure."""
 
 
 class Link(Protocol):
@@ -128,26 +128,26 @@ class Link(Protocol):
     def backlog(self) -> int:
         """Bytes that did not go out yet."""
 
-    def close(self, why: str) -> None:
+    def close(self, reason: str) -> None:
         """Nothing arrives from it any more, and nobody is told that it broke."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class StoreResponse:
     """To a request for a change of the set."""
 
-    copies: CopySet | None = None
+    record: CopySet | None = None
     """The record after it, or the one for which it was refused. None: nobody knows whether it was carried out."""
-    refused: str = ""
+    refusal: str = ""
     """Why nothing was changed."""
-    alone: bool = False
+    decide_locally: bool = False
     """There is no majority, and this node has the right to go on alone: it decides the set itself."""
 
 
-class Store(Protocol):
+class InSyncStore(Protocol):
     """The group's record, by way of the agent."""
 
-    def ask(self, change: Change, generation: int, then: Callable[[Answer], None]) -> None:
+    def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
         """Called back in every case, at the latest after some seconds. Never answered from a record that was only read.
 
         Whether and when the guard gives away a right to go on alone depends on it: a smaller set first.
@@ -155,12 +155,12 @@ class Store(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Copy:
+class LocalReplica:
     """This node's copy, in this life."""
 
     node: str
-    life: str
+    incarnation: str
     """Boot, mount, and how often writing back failed since: another one after each of these."""
-    objects: Objects
-    lists: Lists
-    keeper: Keeper
+    objects: ObjectStore
+    log: WriteIntentLog
+    metadata_store: MetadataStore

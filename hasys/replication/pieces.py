@@ -5,124 +5,130 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from hasys.replication.changes import Id, Written
-from hasys.replication.messages import Compare, Same, ToReceiver
-from hasys.replication.port import PIECE, Objects
+from hasys.replication.changes import ObjectId, Written
+from hasys.replication.messages import CompareBlock, CompareReply, ToReceiver
+from hasys.replication.port import BLOCK_BYTES, ObjectStore
 from hasys.replication.sparse import split_at_holes
-from hasys.replication.states import restoring_capability
-from hasys.replication.work import Count, File, ranges, size_of
+from hasys.replication.states import capability_changes
+from hasys.replication.work import FileTransfer, ResyncCounters, extent_bytes, extent_ranges
 
 
-class Pieces:
+class BlockResync:
     """Of all files that are under way."""
 
     def __init__(
-        self, objects: Objects, send: Callable[[ToReceiver], None], count: Count, done: Callable[[File], None]
+        self,
+        objects: ObjectStore,
+        send: Callable[[ToReceiver], None],
+        counters: ResyncCounters,
+        on_file_done: Callable[[FileTransfer], None],
     ) -> None:
-        """``done``: nothing is left to do at it."""
-        self.asked = 0
+        """``on_file_done``: nothing is left to do at it."""
+        self.pending_compares = 0
         """Questions without an answer."""
         self._objects = objects
         self._send = send
-        self._count = count
-        self._done = done
-        self._files: deque[File] = deque()
-        self._open: dict[Id, File] = {}
-        self._unequal: deque[tuple[File, int]] = deque()
+        self._counters = counters
+        self._on_file_done = on_file_done
+        self._queue: deque[FileTransfer] = deque()
+        self._active: dict[ObjectId, FileTransfer] = {}
+        self._differing: deque[tuple[FileTransfer, int]] = deque()
 
-    def __contains__(self, id: Id) -> bool:
-        return id in self._open
+    def __contains__(self, id: ObjectId) -> bool:
+        return id in self._active
 
-    def take(self, id: Id, extents: Iterable[tuple[int, int]], size: int, fresh: bool, linked: bool) -> None:
-        """A file that both copies find. ``fresh``: the other one has none of its bytes; ``linked``: it stays found."""
-        self._count.took(size_of(extents, size))
-        parts = [(start, end, True) for start, end in ranges(extents, size)]
-        file = self._open[id] = File(id, parts[::-1], fresh, linked)
-        self._files.append(file)
+    def take(
+        self, id: ObjectId, extents: Iterable[tuple[int, int]], size: int, is_new: bool, hard_linked: bool
+    ) -> None:
+        """A file that both copies find. ``is_new``: the other one has none of its bytes; ``hard_linked``: it stays found."""
+        self._counters.add_found(extent_bytes(extents, size))
+        parts = [(start, end, True) for start, end in extent_ranges(extents, size)]
+        file = self._active[id] = FileTransfer(id, parts[::-1], is_new, hard_linked)
+        self._queue.append(file)
 
-    def step(self, may_ask: bool) -> int | None:
+    def step(self, may_request: bool) -> int | None:
         """Do a little. The bytes that were sent, at least 1; None: nothing can be done now."""
-        if self._unequal:
-            file, offset = self._unequal.popleft()
-            sent, file.written = self._send_piece(file.id, offset), True
-            self._finish(file)
+        if self._differing:
+            file, offset = self._differing.popleft()
+            sent, file.written = self._send_block(file.id, offset), True
+            self._complete_operation(file)
             return sent
-        return self._next(self._files[0]) if self._files and may_ask else None
+        return self._process_next_block(self._queue[0]) if self._queue and may_request else None
 
-    def _next(self, file: File) -> int:
+    def _process_next_block(self, file: FileTransfer) -> int:
         if not file.ranges:
-            self._files.popleft()
-            self._finish(file)
+            self._queue.popleft()
+            self._complete_operation(file)
             return 1
         start, end, sparse = file.ranges.pop()
-        bytes_at = min(self._objects.next_bytes(file.id, start), end) if sparse else start
-        if bytes_at - start >= PIECE or bytes_at == end:
-            self._pass_hole(file, start, bytes_at)
-            if bytes_at < end:
-                file.ranges.append((bytes_at, end, True))
+        data_start = min(self._objects.seek_data(file.id, start), end) if sparse else start
+        if data_start - start >= BLOCK_BYTES or data_start == end:
+            self._skip_hole(file, start, data_start)
+            if data_start < end:
+                file.ranges.append((data_start, end, True))
             return 1
-        stop = min(start + PIECE, end)
+        stop = min(start + BLOCK_BYTES, end)
         if stop < end:
             file.ranges.append((stop, end, sparse))
-        self._count.size += stop - start
-        if file.fresh:
+        self._counters.bytes_done += stop - start
+        if file.is_new:
             file.written = True
-            return self._send_piece(file.id, start, fresh=True)
-        self._ask(file, start, PIECE, self._objects.digest(file.id, start, PIECE))
+            return self._send_block(file.id, start, is_new=True)
+        self._request_compare(file, start, BLOCK_BYTES, self._objects.digest(file.id, start, BLOCK_BYTES))
         return 1
 
-    def _pass_hole(self, file: File, start: int, end: int) -> None:
-        self._count.size += end - start
-        if not file.fresh:
-            self._ask(file, start, end - start, b"")
+    def _skip_hole(self, file: FileTransfer, start: int, end: int) -> None:
+        self._counters.bytes_done += end - start
+        if not file.is_new:
+            self._request_compare(file, start, end - start, b"")
 
-    def _ask(self, file: File, offset: int, size: int, digest: bytes) -> None:
+    def _request_compare(self, file: FileTransfer, offset: int, size: int, digest: bytes) -> None:
         file.open += 1
-        self.asked += 1
-        self._send(Compare(file.id, offset, size, digest))
+        self.pending_compares += 1
+        self._send(CompareBlock(file.id, offset, size, digest))
 
-    def _send_piece(self, id: Id, offset: int, fresh: bool = False) -> int:
-        """``fresh``: there are only zeros yet."""
-        data = self._objects.read(id, offset, PIECE)
-        if data if not fresh else data.lstrip(b"\0"):
-            mtime = self._objects.present(id).attributes.mtime or 0
+    def _send_block(self, id: ObjectId, offset: int, is_new: bool = False) -> int:
+        """``is_new``: there are only zeros yet."""
+        data = self._objects.read(id, offset, BLOCK_BYTES)
+        if data if not is_new else data.lstrip(b"\0"):
+            mtime = self._objects.get_state(id).attributes.mtime or 0
             for change in split_at_holes(self._objects, id, offset, data, mtime):
-                if not fresh or isinstance(change, Written):
+                if not is_new or isinstance(change, Written):
                     self._send(change)
         return max(1, len(data))
 
-    def _finish(self, file: File) -> None:
+    def _complete_operation(self, file: FileTransfer) -> None:
         file.open -= 1
         if not file.open:
-            self._count.files += 1
+            self._counters.files_done += 1
             if file.written:
-                for change in restoring_capability(self._objects.present(file.id)):
+                for change in capability_changes(self._objects.get_state(file.id)):
                     self._send(change)
-            del self._open[file.id]
-            self._done(file)
+            del self._active[file.id]
+            self._on_file_done(file)
 
-    def answered(self, message: Same) -> None:
+    def on_reply(self, message: CompareReply) -> None:
         """To a question that was asked here."""
-        file = self._open.get(message.id)
+        file = self._active.get(message.id)
         if file is None:
             return
-        self.asked -= 1
+        self.pending_compares -= 1
         if message.same:
-            self._finish(file)
-        elif message.size <= PIECE:
-            self._unequal.append((file, message.offset))
+            self._complete_operation(file)
+        elif message.size <= BLOCK_BYTES:
+            self._differing.append((file, message.offset))
         else:  # no hole there: piece by piece
-            self._count.size -= message.size
+            self._counters.bytes_done -= message.size
             file.ranges.insert(0, (message.offset, message.offset + message.size, False))
-            if file not in self._files:
+            if file not in self._queue:
                 file.open += 1
-                self._files.append(file)
-            self._finish(file)
+                self._queue.append(file)
+            self._complete_operation(file)
 
-    def close(self) -> Iterable[Id]:
+    def close(self) -> Iterable[ObjectId]:
         """The join is over. What is still found."""
-        found = list(self._open)
-        self._open.clear()
-        self._files.clear()
-        self._unequal.clear()
-        return found
+        located = list(self._active)
+        self._active.clear()
+        self._queue.clear()
+        self._differing.clear()
+        return located

@@ -8,26 +8,28 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from stat import S_ISDIR, S_ISREG
 
-from hasys.replication.changes import ROOT, Attributes, Changed, Id, Renamed
-from hasys.replication.marks import Marks
-from hasys.replication.outside import Mark, Record
-from hasys.replication.port import Cannot, Entry, Objects
-from hasys.replication.work import ALL, Plan, ranges
+from hasys.replication.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed
+from hasys.replication.marks import DirtySet
+from hasys.replication.outside import Checkpoint, IntentRecord
+from hasys.replication.port import ApplyError, DirEntry, ObjectStore
+from hasys.replication.work import ALL_EXTENTS, ResyncPlan, extent_ranges
 
-TOGETHER = 64
+ITEMS_PER_STEP = 64
 """Entries of a directory in one turn."""
 
 
-class Seeding:
+class DirtySetRecovery:
     """Marks all of that, while the application goes on."""
 
-    def __init__(self, objects: Objects, marks: Marks, common: Mark, records: Iterable[Record]) -> None:
+    def __init__(
+        self, objects: ObjectStore, dirty: DirtySet, common: Checkpoint, records: Iterable[IntentRecord]
+    ) -> None:
         self._objects = objects
-        self._marks = marks
+        self._dirty = dirty
         self._common = common
-        self._plan = Plan(records)
-        self._seen: set[Id] = set()
-        self._left: list[tuple[Id, bool]] = []
+        self._plan = ResyncPlan(records)
+        self._seen: set[ObjectId] = set()
+        self._stack: list[tuple[ObjectId, bool]] = []
         """Directories to look into; and whether all that lies there is new."""
         self._steps = self._run()
 
@@ -35,87 +37,89 @@ class Seeding:
         """Do a little; None: nothing is left."""
         return next(self._steps, None)
 
-    def passing(self, change: Renamed) -> None:
+    def on_rename(self, change: Renamed) -> None:
         """Something moves while this goes on: it must not slip from what is still to be seen to what was."""
-        for id, parent, name in ((change.id, change.to, change.new), (change.over, change.parent, change.name)):
+        for id, parent, name in ((change.id, change.to, change.new), (change.replaced, change.parent, change.name)):
             if id and (change.exchange or id == change.id):
                 entry = self._objects.entry(parent, name)
                 if entry is not None and entry.id == id:
-                    self._look_at(parent, entry, fresh=False)
+                    self._visit_entry(parent, entry, is_new=False)
 
     def _run(self) -> Iterator[int]:
-        yield from self._look_into(ROOT, fresh=False)
-        while self._left:
-            yield from self._look_into(*self._left.pop())
-        lost = {id for id, work in self._plan.work.items() if work.linked and id not in self._seen}
-        if lost:  # it may lie where no list says
-            yield from self._search(lost)
+        yield from self._scan_directory(ROOT, is_new=False)
+        while self._stack:
+            yield from self._scan_directory(*self._stack.pop())
+        not_found = {id for id, work in self._plan.work.items() if work.hard_linked and id not in self._seen}
+        if not_found:  # it may lie where no list says
+            yield from self._search_tree(not_found)
 
-    def _look_into(self, directory: Id, fresh: bool) -> Iterator[int]:
+    def _scan_directory(self, directory: ObjectId, is_new: bool) -> Iterator[int]:
         work = self._plan.work.get(directory)
-        fresh |= work is not None and work.deep
-        every = fresh or work is not None
+        is_new |= work is not None and work.recursive
+        all_names = is_new or work is not None
         self._seen.add(directory)
         try:
-            if every:
-                self._marks.every.add(directory)
-                self._marks.names.setdefault(directory, {})
-                self._marks.hold(directory)
+            if all_names:
+                self._dirty.fully_listed.add(directory)
+                self._dirty.names.setdefault(directory, {})
+                self._dirty.pin(directory)
                 if directory != ROOT:
-                    self._marks.touch(directory)  # its modification time has changed with its entries
-                names = list(self._objects.names(directory))
+                    self._dirty.mark_object(directory)  # its modification time has changed with its entries
+                names = list(self._objects.list_names(directory))
             else:
-                names = list(self._plan.names(self._objects, directory))
-            for at in range(0, len(names), TOGETHER):
-                for entry in self._objects.entries(directory, names[at : at + TOGETHER]):
-                    if every:
-                        self._marks.name(directory, entry.name)
-                    self._look_at(directory, entry, fresh)
+                names = list(self._plan.names_to_visit(self._objects, directory))
+            for start in range(0, len(names), ITEMS_PER_STEP):
+                for entry in self._objects.entries(directory, names[start : start + ITEMS_PER_STEP]):
+                    if all_names:
+                        self._dirty.name(directory, entry.name)
+                    self._visit_entry(directory, entry, is_new)
                 yield 1
-        except Cannot:  # removed meanwhile
+        except ApplyError:  # removed meanwhile
             return
 
-    def _look_at(self, parent: Id, entry: Entry, fresh: bool) -> None:
+    def _visit_entry(self, parent: ObjectId, entry: DirEntry, is_new: bool) -> None:
         """Is there something to do at it, or below?"""
         id, work = entry.id, self._plan.work.get(entry.id)
-        fresh |= id > self._common.ids
-        if id in self._seen or not (fresh or work is not None or id in self._plan.below):
+        is_new |= id > self._common.max_id
+        if id in self._seen or not (is_new or work is not None or id in self._plan.children):
             return
         self._objects.locate(id, parent, entry.name)
-        self._marks.hold(id)
+        self._dirty.pin(id)
         if S_ISDIR(entry.mode):
-            self._left.append((id, fresh))
+            self._stack.append((id, is_new))
         else:
             self._seen.add(id)
-            file = self._marks.touch(id)
+            file = self._dirty.mark_object(id)
             if S_ISREG(entry.mode):
-                size = self._objects.present(id).attributes.size or 0
-                file.shaped.append(Changed(id, Attributes(size=size)))  # it may have been longer since
-                extents = [(0, ALL)] if fresh or work is None else work.extents
-                for start, end in ranges(extents, size):
-                    self._marks.span(id, start, end)
+                size = self._objects.get_state(id).attributes.size or 0
+                file.layout_changes.append(
+                    AttributesChanged(id, Attributes(size=size))
+                )  # it may have been longer since
+                extents = [(0, ALL_EXTENTS)] if is_new or work is None else work.extents
+                for start, end in extent_ranges(extents, size):
+                    self._dirty.mark_range(id, start, end)
         self._objects.forget(id)
 
-    def _search(self, lost: set[Id]) -> Iterator[int]:
+    def _search_tree(self, not_found: set[ObjectId]) -> Iterator[int]:
         """Everywhere."""
-        left, seen = [ROOT], set[Id]()
-        while left and lost:
-            directory = left.pop()
+        stack, seen = [ROOT], set[ObjectId]()
+        while stack and not_found:
+            directory = stack.pop()
             seen.add(directory)
             try:
                 entries = self._objects.entries(directory)
                 for entry in entries:
-                    if entry.id in lost:
-                        lost.discard(entry.id)
-                        self._look_at(directory, entry, fresh=False)
+                    if entry.id in not_found:
+                        not_found.discard(entry.id)
+                        self._visit_entry(directory, entry, is_new=False)
                     elif S_ISDIR(entry.mode) and entry.id not in seen:
                         self._objects.locate(entry.id, directory, entry.name)
-                        left.append(entry.id)
-            except Cannot:
+                        stack.append(entry.id)
+            except ApplyError:
                 pass
             if directory != ROOT:
                 self._objects.forget(directory)
             yield 1
-        for id in left:
+        for id in stack:
             if id != ROOT:
                 self._objects.forget(id)

@@ -15,174 +15,176 @@ from typing import Protocol, cast, get_args
 
 from hasys.model.copyset import CopySet, Notes
 from hasys.replication import disputes
-from hasys.replication.behind import Behind
-from hasys.replication.changes import Allocated, Change, Changed, Made, Written
+from hasys.replication.behind import AsyncReceiver
+from hasys.replication.changes import Allocated, AttributesChanged, Change, Created, Written
 from hasys.replication.messages import (
-    Agreed,
+    AbsentNames,
     Alive,
     Applied,
-    Checkpoint,
-    Collected,
-    Compare,
-    Every,
+    ApplyFailed,
+    BatchProgress,
+    BeginBatch,
+    CheckpointDurable,
+    CommitBatch,
+    CompareBlock,
+    CompareReply,
     Flush,
     Flushed,
     Forgotten,
-    Gone,
-    Good,
+    FullListing,
     Hello,
-    Here,
-    Join,
-    Known,
-    Listed,
+    HelloReply,
+    IntentRecords,
     Listing,
+    ListingReply,
+    ListingStep,
     Located,
-    Merge,
-    Noted,
-    Opened,
-    Over,
+    MergeSegment,
+    OpenSegment,
     Ping,
-    Round,
-    Same,
-    Step,
-    Still,
-    Taken,
-    TooOld,
+    PutObject,
+    SegmentsDurable,
+    SetChanged,
+    SetStored,
+    StaleGeneration,
+    StartCheckpoint,
+    StartResync,
+    ToPrimary,
     ToReceiver,
-    ToWriter,
-    Unable,
-    Wanted,
-    Whole,
-    listed,
+    TruncateLog,
+    Unchanged,
+    chunk_records,
 )
-from hasys.replication.mixture import Found, Mixture
-from hasys.replication.outside import Copy, Done, Link, Record
-from hasys.replication.port import PIECE, Cannot, Mismatch, NoRoom
-from hasys.replication.touching import extents, touched
+from hasys.replication.mixture import LocatedObjects, ResyncReceiver
+from hasys.replication.outside import Callback, IntentRecord, Link, LocalReplica
+from hasys.replication.port import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
+from hasys.replication.touching import affected_records, extent_record
 from hasys.replication.wire import pack
-from hasys.replication.work import ALL
+from hasys.replication.work import ALL_EXTENTS
 
-_CHANGES = frozenset(get_args(Change))
-_TOLD = frozenset((Located, Whole, Written, Changed, Allocated, Every, Gone, Taken))
+_CHANGE_TYPES = frozenset(get_args(Change))
+_BATCH_TYPES = frozenset(
+    (Located, PutObject, Written, AttributesChanged, Allocated, FullListing, AbsentNames, CommitBatch)
+)
 """Of what a round consists."""
-NO_ROOM = "there is no room for the next round"
+NO_SPOOL_SPACE_REASON = "there is no room for the next round"
 
 
-class Follower(Protocol):
+class SessionOwner(Protocol):
     """The copy, whichever writer it listens to."""
 
-    copy: Copy
-    behind: Behind | None
-    kept: Callable[[Sequence[str]], None]
+    replica: LocalReplica
+    async_receiver: AsyncReceiver | None
+    on_backup: Callable[[Sequence[str]], None]
 
-    def counts(self, session: Session) -> bool:
+    def is_active(self, session: ReceiverSession) -> bool:
         """Is it the one whose messages are carried out?"""
 
-    def take_over(self, session: Session) -> None:
+    def activate(self, session: ReceiverSession) -> None:
         """This session is the one that counts."""
 
-    def failed(self, why: str) -> None:
+    def on_failed(self, reason: str) -> None:
         """The disk failed: what was not written back may be gone."""
 
 
-class Session:
+class ReceiverSession:
     """What one writer does with this copy."""
 
-    def __init__(self, receiver: Follower, link: Link) -> None:
+    def __init__(self, owner: SessionOwner, link: Link) -> None:
         self.link = link
-        self._receiver = receiver
-        self._behind = receiver.behind
-        self._copy = receiver.copy
-        self._objects = receiver.copy.objects
-        self._found = Found(self._objects)
-        self._mixture: Mixture | None = None
+        self._owner = owner
+        self._async_receiver = owner.async_receiver
+        self._replica = owner.replica
+        self._objects = owner.replica.objects
+        self._located = LocatedObjects(self._objects)
+        self._resync: ResyncReceiver | None = None
         """Only during a join."""
-        self._hands: Mixture | None = None
+        self._helper: ResyncReceiver | None = None
         self._open = True
-        self._waits = False
+        self._paused = False
         """Something has to be on the disk before the next message is looked at."""
-        self._drains = False
+        self._draining = False
         self._queue: deque[tuple[int, ToReceiver]] = deque()
         self.done = 0
         self.confirmed = 0
-        self._unable = 0
-        self._writer_has_all = False
+        self._failure_count = 0
+        self._primary_has_all = False
         """All that this copy ever confirmed: there is nothing to set aside."""
-        self._writer_line = ""
-        self._no_room = ""
+        self._primary_timeline = ""
+        self._no_space_error = ""
         """The error of a full disk in this round of a resync. Later failures follow from it, and are reported as it."""
-        self._compares = False
+        self._verifying = False
         """Whether the writer has started a comparison on this connection."""
-        self._disputes: dict[Record, None] = {}
+        self._mismatches: dict[IntentRecord, None] = {}
         """The differences that comparisons on this connection have found."""
 
     # ---- the order of messages ----
 
-    def received(self, number: int, message: ToReceiver) -> None:
-        if self._waits or self._queue:
+    def on_message(self, number: int, message: ToReceiver) -> None:
+        if self._paused or self._queue:
             if type(message) is Ping:
-                self.say(Alive())
+                self.send(Alive())
             else:
                 self._queue.append((number, message))
         elif self._open:
-            self._do(number, message)
+            self._dispatch(number, message)
 
-    def is_plain(self) -> bool:
+    def can_use_fast_path(self) -> bool:
         """Nothing waits, and neither a join nor a round is under way."""
-        return self._open and not self._waits and not self._queue and self._mixture is None and not self._collects()
+        return self._open and not self._paused and not self._queue and self._resync is None and not self._is_spooling()
 
-    def _collects(self) -> bool:
-        return self._behind is not None and self._behind.collects
+    def _is_spooling(self) -> bool:
+        return self._async_receiver is not None and self._async_receiver.spooling
 
-    def _wait(self, then: Done | None = None) -> Done:
-        """Hold what follows until the answer of the disk; then ``then``."""
-        self._waits = True
-        return partial(self._go_on, then)
+    def _pause(self, on_resume: Callback | None = None) -> Callback:
+        """Hold what follows until the answer of the disk; then ``on_resume``."""
+        self._paused = True
+        return partial(self._resume, on_resume)
 
-    def _go_on(self, then: Done | None) -> None:
+    def _resume(self, on_resume: Callback | None) -> None:
         if not self._open:
             return
-        self._waits = False
-        if then is not None:
-            then()
-        if self._drains:
+        self._paused = False
+        if on_resume is not None:
+            on_resume()
+        if self._draining:
             return  # the disk answered at once
-        self._drains = True
-        while self._queue and not self._waits and self._open:
-            self._do(*self._queue.popleft())
-        self._drains = False
-        self.confirm()
+        self._draining = True
+        while self._queue and not self._paused and self._open:
+            self._dispatch(*self._queue.popleft())
+        self._draining = False
+        self.acknowledge()
 
-    def confirm(self) -> None:
+    def acknowledge(self) -> None:
         if self.done > self.confirmed and self._open:
             self.confirmed = self.done
-            self.say(Applied(), self.done)
+            self.send(Applied(), self.done)
 
-    def say(self, message: ToWriter, number: int = 0) -> None:
+    def send(self, message: ToPrimary, number: int = 0) -> None:
         self.link.send(pack(message, number))
 
-    def close(self, why: str) -> None:
+    def close(self, reason: str) -> None:
         if self._open:
-            self.link.close(why)
+            self.link.close(reason)
             self.end()
 
     def end(self) -> None:
         if self._open:
             self._open = False
             self._queue.clear()
-            self._found.clear()
-            if self._behind is not None and self._receiver.counts(self):
-                self._behind.pause()
+            self._located.clear()
+            if self._async_receiver is not None and self._owner.is_active(self):
+                self._async_receiver.pause()
 
     # ---- messages ----
 
-    def _do(self, number: int, message: ToReceiver) -> None:
-        if type(message) in _TOLD and self._collects():
-            self._collect(message)
-        elif type(message) in _CHANGES:
+    def _dispatch(self, number: int, message: ToReceiver) -> None:
+        if type(message) in _BATCH_TYPES and self._is_spooling():
+            self._spool_message(message)
+        elif type(message) in _CHANGE_TYPES:
             self._apply(number, cast(Change, message))
         else:
-            self._obey(number, message)
+            self._handle_control(number, message)
         if number > self.done:
             if type(message) is Flush and self.confirmed == self.done:
                 self.confirmed = number  # its own answer says it
@@ -190,252 +192,258 @@ class Session:
 
     def _apply(self, number: int, change: Change) -> None:
         try:
-            if self._mixture is not None:
-                self._mixture.apply(change)
+            if self._resync is not None:
+                self._resync.apply(change)
             else:
                 self._objects.apply(change)
-            if type(change) is Made:
-                self._found.made(change.id)
-        except Cannot as e:
-            self._cannot(number, touched(change), e)
+            if type(change) is Created:
+                self._located.add_created(change.id)
+        except ApplyError as e:
+            self._report_failure(number, affected_records(change), e)
 
-    def _cannot(self, number: int, records: tuple[Record, ...], why: Cannot) -> None:
-        self._unable += 1
-        if isinstance(why, NoRoom):
-            self._no_room = str(why)
-        self.say(Unable(records, self._no_room or str(why)), number)
-        if self._mixture is None:
-            if isinstance(why, Mismatch):  # no write explains this on an in-sync replica
+    def _report_failure(self, number: int, records: tuple[IntentRecord, ...], error: ApplyError) -> None:
+        self._failure_count += 1
+        if isinstance(error, NoSpaceError):
+            self._no_space_error = str(error)
+        self.send(ApplyFailed(records, self._no_space_error or str(error)), number)
+        if self._resync is None:
+            if isinstance(error, IdMismatchError):  # no write explains this on an in-sync replica
                 for record in records:
-                    with suppress(Cannot):
-                        self._copy.lists.add((disputes.record_for(self._objects, record.id),), lambda: None)
-            self.close(str(why))  # what comes later may need what is missing now
-        elif isinstance(why, NoRoom) and (kept := self._mixture.make_room(self._copy.keeper.notes.line)):
-            self._receiver.kept(kept)
+                    with suppress(ApplyError):
+                        self._replica.log.add((disputes.record_for(self._objects, record.id),), lambda: None)
+            self.close(str(error))  # what comes later may need what is missing now
+        elif isinstance(error, NoSpaceError) and (
+            backups := self._resync.free_space(self._replica.metadata_store.metadata.line)
+        ):
+            self._owner.on_backup(backups)
 
-    def _collect(self, message: ToReceiver) -> None:
+    def _spool_message(self, message: ToReceiver) -> None:
         """A part of a round."""
-        assert self._behind is not None
-        if isinstance(message, Taken):
-            held = self._behind.taken(message, self._wait(partial(self._say_good, message.mark.name)))
+        assert self._async_receiver is not None
+        if isinstance(message, CommitBatch):
+            stored = self._async_receiver.commit(
+                message, self._pause(partial(self._send_durable, message.checkpoint.name))
+            )
         else:
-            held = self._behind.add(message)
-        if not held:
-            self.say(Unable((), NO_ROOM))
-            self.close(NO_ROOM)
+            stored = self._async_receiver.add(message)
+        if not stored:
+            self.send(ApplyFailed((), NO_SPOOL_SPACE_REASON))
+            self.close(NO_SPOOL_SPACE_REASON)
 
-    def _still(self, time: int) -> None:
-        notes = self._copy.keeper.notes
-        if notes.until:
-            self._copy.keeper.write(replace(notes, until=time), lambda: None)
+    def _on_unchanged(self, time: int) -> None:
+        metadata = self._replica.metadata_store.metadata
+        if metadata.until:
+            self._replica.metadata_store.write(replace(metadata, until=time), lambda: None)
 
-    def _obey(self, number: int, message: ToReceiver) -> None:
-        lists, mixture = self._copy.lists, self._mixture
+    def _handle_control(self, number: int, message: ToReceiver) -> None:
+        log, resync = self._replica.log, self._resync
         match message:
             case Ping():
-                self.say(Alive())
+                self.send(Alive())
             case Located(id, parent, name):
-                if mixture is not None:
-                    mixture.locate(id, parent, name)
+                if resync is not None:
+                    resync.locate(id, parent, name)
                 else:
-                    self._try(number, (Record(parent),), partial(self._found.locate, id, parent, name))
+                    self._try(number, (IntentRecord(parent),), partial(self._located.locate, id, parent, name))
             case Forgotten(id):
-                self._found.forget(id)
-            case Listed(records):
-                if mixture is not None:
-                    mixture.dispute(disputes.disputed_ids(records))
-                lists.add(records, self._wait())
+                self._located.forget(id)
+            case IntentRecords(records):
+                if resync is not None:
+                    resync.add_mismatches(disputes.mismatched_ids(records))
+                log.add(records, self._pause())
             case Flush(id, data_only):
-                sync = partial(self._objects.sync_one, id, data_only, partial(self.flushed, number))
-                self._try(number, (Record(id),), sync)
-            case Checkpoint():
-                self._try(number, (), partial(self._checkpoint, message))
-            case Over(name):
-                lists.drop_before(name)
-            case Merge(name):
-                lists.merge(name)
-            case Agreed(copies):
-                notes = self._copy.keeper.notes
-                line = notes.line if notes.joining else copies.line
-                floor = max(notes.floor, copies.generation)
-                noted = partial(self._noted, copies.generation)
-                self._copy.keeper.write(replace(notes, copies=copies, line=line, floor=floor, since=0), noted)
+                sync = partial(self._objects.fsync, id, data_only, partial(self.flushed, number))
+                self._try(number, (IntentRecord(id),), sync)
+            case StartCheckpoint():
+                self._try(number, (), partial(self._on_checkpoint, message))
+            case TruncateLog(name):
+                log.drop_before(name)
+            case MergeSegment(name):
+                log.merge(name)
+            case SetChanged(in_sync_set):
+                metadata = self._replica.metadata_store.metadata
+                timeline = metadata.line if metadata.joining else in_sync_set.line
+                min_generation = max(metadata.floor, in_sync_set.generation)
+                on_stored = partial(self._on_set_stored, in_sync_set.generation)
+                self._replica.metadata_store.write(
+                    replace(metadata, copies=in_sync_set, line=timeline, floor=min_generation, since=0), on_stored
+                )
             case Hello():
-                self._greet(message)
-            case Join():
-                self._join(message)
-            case Round(name) if self._behind is not None:
-                count = self._behind.begin(name, self._mixture)
-                self._mixture = None
-                self.say(Collected(name, count, self._copy.keeper.notes.until))
-            case Opened(mark):
-                lists.open(mark)
-            case Known(names):
+                self._on_hello(message)
+            case StartResync():
+                self._start_resync(message)
+            case BeginBatch(name) if self._async_receiver is not None:
+                count = self._async_receiver.begin(name, self._resync)
+                self._resync = None
+                self.send(BatchProgress(name, count, self._replica.metadata_store.metadata.until))
+            case OpenSegment(checkpoint):
+                log.open(checkpoint)
+            case SegmentsDurable(names):
                 for name in names:
-                    lists.good(name, lambda: None)
-            case Still(time):
-                self._still(time)
-            case Listing(step=step) if mixture is not None or step == Step.LOOK:
-                self._list(number, mixture or self._plain(), message)
-            case Whole(parent, _, present):
-                make = partial((mixture or self._plain()).whole, message)
-                self._try(number, (Record(parent), Record(present.id, count=ALL)), make)
-            case Compare():
-                self._compare(number, message)
+                    log.mark_durable(name, lambda: None)
+            case Unchanged(time):
+                self._on_unchanged(time)
+            case Listing(step=step) if resync is not None or step == ListingStep.VERIFY:
+                self._on_listing(number, resync or self._resync_helper(), message)
+            case PutObject(parent, _, state):
+                put = partial((resync or self._resync_helper()).put_object, message)
+                self._try(number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put)
+            case CompareBlock():
+                self._on_compare(number, message)
 
-    def _plain(self) -> Mixture:
+    def _resync_helper(self) -> ResyncReceiver:
         """For what a whole copy does in the same way."""
-        if self._hands is None:
-            self._hands = Mixture(self._objects, self._found, keep=False)
-        return self._hands
+        if self._helper is None:
+            self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
+        return self._helper
 
-    def _try(self, number: int, records: tuple[Record, ...], action: Done) -> None:
+    def _try(self, number: int, records: tuple[IntentRecord, ...], action: Callback) -> None:
         try:
             action()
-        except Cannot as e:
-            self._cannot(number, records, e)
+        except ApplyError as e:
+            self._report_failure(number, records, e)
 
-    def _greet(self, hello: Hello) -> None:
-        notes = self._copy.keeper.notes
-        if hello.identity != notes.identity:
+    def _on_hello(self, hello: Hello) -> None:
+        metadata = self._replica.metadata_store.metadata
+        if hello.identity != metadata.identity:
             return self.close("this is a copy of other directories")
-        if hello.copies.generation < notes.floor:
-            self.say(TooOld(notes.floor))
+        if hello.in_sync_set.generation < metadata.floor:
+            self.send(StaleGeneration(metadata.floor))
             return None
-        self._receiver.take_over(self)
-        if self._behind is not None and self._behind.busy:
-            return self._behind.when_idle(self._wait(partial(self._greet, hello)))
-        self._writer_has_all = _has_all(hello.copies, notes)
-        self._writer_line = hello.copies.line
-        here = self._wait(partial(self._tell, hello))
-        return self._copy.keeper.write(replace(notes, floor=hello.copies.generation), here)
+        self._owner.activate(self)
+        if self._async_receiver is not None and self._async_receiver.is_applying:
+            return self._async_receiver.when_idle(self._pause(partial(self._on_hello, hello)))
+        self._primary_has_all = _primary_has_all_writes(hello.in_sync_set, metadata)
+        self._primary_timeline = hello.in_sync_set.line
+        on_stored = self._pause(partial(self._send_hello_reply, hello))
+        return self._replica.metadata_store.write(replace(metadata, floor=hello.in_sync_set.generation), on_stored)
 
-    def _tell(self, hello: Hello) -> None:
+    def _send_hello_reply(self, hello: Hello) -> None:
         """How this copy is, and what may differ from the writer's."""
-        notes, lists = self._copy.keeper.notes, self._copy.lists
-        mine = {mark.name for mark in lists.marks()}
-        common = next((mark.name for mark in hello.marks if mark.name in mine), b"")
-        for records in listed(tuple(lists.since(common)) if common else ()):
-            self.say(records)
-        self.say(Here(self._copy.life, notes.line, notes.joining, common))
+        metadata, log = self._replica.metadata_store.metadata, self._replica.log
+        local_names = {checkpoint.name for checkpoint in log.durable_checkpoints()}
+        common = next((checkpoint.name for checkpoint in hello.checkpoints if checkpoint.name in local_names), b"")
+        for records in chunk_records(tuple(log.records_since(common)) if common else ()):
+            self.send(records)
+        self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common))
 
-    def _join(self, join: Join) -> None:
+    def _start_resync(self, message: StartResync) -> None:
         """Nothing of this copy changes before its notes say that it is a mixture."""
-        keeper, lists = self._copy.keeper, self._copy.lists
-        keep, line = self._retention(join)
-        self._mixture = Mixture(self._objects, self._found, keep)
-        written = self._wait()
-        notes = replace(keeper.notes, joining=True, line=line)
-        if join.everything:
-            lists.clear(partial(keeper.write, notes, written))
+        metadata_store, log = self._replica.metadata_store, self._replica.log
+        preserve_all, timeline = self._decide_retention(message)
+        self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
+        on_stored = self._pause()
+        metadata = replace(metadata_store.metadata, joining=True, line=timeline)
+        if message.full:
+            log.clear(partial(metadata_store.write, metadata, on_stored))
         else:
-            keeper.write(notes, written)
+            metadata_store.write(metadata, on_stored)
 
-    def _retention(self, join: Join) -> tuple[bool, str]:
+    def _decide_retention(self, message: StartResync) -> tuple[bool, str]:
         """Decide whether the resync keeps every version that it replaces.
 
         Also returns the line to store, which makes a resync that follows an interruption decide the same.
         """
-        notes = self._copy.keeper.notes
-        if not join.everything:
-            return join.keep and not self._writer_has_all, notes.line
+        metadata = self._replica.metadata_store.metadata
+        if not message.full:
+            return message.keep and not self._primary_has_all, metadata.line
         if self._objects.is_empty():
-            return False, self._writer_line  # whatever a later resync finds here came from the writer
-        if join.keep:
-            return True, notes.line
-        if notes.joining and not self._copy.lists.marks():
-            return False, notes.line  # this resumes the sync of a replica that was empty
+            return False, self._primary_timeline  # whatever a later resync finds here came from the writer
+        if message.keep:
+            return True, metadata.line
+        if metadata.joining and not self._replica.log.durable_checkpoints():
+            return False, metadata.line  # this resumes the sync of a replica that was empty
         return True, ""  # no shared log explains the differences
 
-    def _list(self, number: int, mixture: Mixture, message: Listing) -> None:
-        found: Sequence[Record] = ()
-        if message.step == Step.CLEAR:
-            self._no_room = ""
+    def _on_listing(self, number: int, resync: ResyncReceiver, message: Listing) -> None:
+        differences: Sequence[IntentRecord] = ()
+        if message.step == ListingStep.CLEAR:
+            self._no_space_error = ""
         try:
-            answer = mixture.listing(message)
-            if message.step == Step.LOOK:
-                self._compares = True
-                found = disputes.records_for_listing(self._objects, message, answer)
-        except Cannot as e:
-            missing = tuple(name for name, _, _ in message.entries) if message.step == Step.CLEAR else ()
-            answer = Wanted(message.directory, missing, (b"",) if message.step == Step.LOOK else ())
-            if message.step == Step.FILL:
-                self._cannot(number, (Record(message.directory, count=ALL),), e)
-        self._answer(answer, found)
+            reply = resync.handle_listing(message)
+            if message.step == ListingStep.VERIFY:
+                self._verifying = True
+                differences = disputes.records_for_listing(self._objects, message, reply)
+        except ApplyError as e:
+            missing = tuple(name for name, _, _ in message.entries) if message.step == ListingStep.CLEAR else ()
+            reply = ListingReply(message.directory, missing, (b"",) if message.step == ListingStep.VERIFY else ())
+            if message.step == ListingStep.FILL:
+                self._report_failure(number, (IntentRecord(message.directory, extent_count=ALL_EXTENTS),), e)
+        self._send_reply(reply, differences)
 
-    def _answer(self, answer: Wanted | Same, differences: Sequence[Record]) -> None:
+    def _send_reply(self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]) -> None:
         """Send an answer once the differences that it reports are durable."""
-        new = [record for record in differences if record not in self._disputes]
+        new = [record for record in differences if record not in self._mismatches]
         if new:
-            self._disputes |= dict.fromkeys(new)
-            self._copy.lists.add(new, self._wait(partial(self.say, answer)))
+            self._mismatches |= dict.fromkeys(new)
+            self._replica.log.add(new, self._pause(partial(self.send, reply)))
         else:
-            self.say(answer)
+            self.send(reply)
 
-    def _compare(self, number: int, message: Compare) -> None:
+    def _on_compare(self, number: int, message: CompareBlock) -> None:
         id, offset, size = message.id, message.offset, message.size
-        found: Sequence[Record] = ()
+        differences: Sequence[IntentRecord] = ()
         try:
             if message.digest:
                 same = self._objects.digest(id, offset, size) == message.digest
             else:
-                same = self._objects.next_bytes(id, offset) >= offset + size
-                same = same or (size <= PIECE and not self._objects.read(id, offset, size).lstrip(b"\0"))
+                same = self._objects.seek_data(id, offset) >= offset + size
+                same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
             # A longer range is a hole on the writer's side, and the writer goes on to compare it piece by piece.
-            if not same and self._compares and self._mixture is None and size <= PIECE:
-                found = (disputes.record_for(self._objects, id),)
-        except Cannot as e:
-            same = self._mixture is not None  # then the bytes come with the object
+            if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
+                differences = (disputes.record_for(self._objects, id),)
+        except ApplyError as e:
+            same = self._resync is not None  # then the bytes come with the object
             if same:
-                self._cannot(number, (extents(id, offset, offset + size),), e)
-        self._answer(Same(id, offset, size, same), found)
+                self._report_failure(number, (extent_record(id, offset, offset + size),), e)
+        self._send_reply(CompareReply(id, offset, size, same), differences)
 
     # ---- what is on the disk ----
 
     def flushed(self, number: int, error: str) -> None:
         """A file is on the disk, or what failed."""
         if error:
-            self._receiver.failed(error)
+            self._owner.on_failed(error)
         elif self._open:
-            self.say(Flushed(), number)
+            self.send(Flushed(), number)
 
-    def _noted(self, generation: int) -> None:
+    def _on_set_stored(self, generation: int) -> None:
         if self._open:
-            self.say(Noted(generation))
+            self.send(SetStored(generation))
 
-    def _checkpoint(self, message: Checkpoint) -> None:
-        if self._mixture is not None:
-            if message.joined != self._unable:
+    def _on_checkpoint(self, message: StartCheckpoint) -> None:
+        if self._resync is not None:
+            if message.resync_failures != self._failure_count:
                 return  # the writer has yet to hear of something that is missing here
-            if kept := self._mixture.finish(self._copy.keeper.notes.line):
-                self._receiver.kept(kept)
-            self._mixture = None
-        self._copy.lists.open(message.mark)
-        if self._disputes:  # a resync reads only the lists since the newest checkpoint
-            self._copy.lists.add(tuple(self._disputes), lambda: None)
-        self._objects.sync(partial(self._synced, message))
+            if backups := self._resync.finish(self._replica.metadata_store.metadata.line):
+                self._owner.on_backup(backups)
+            self._resync = None
+        self._replica.log.open(message.checkpoint)
+        if self._mismatches:  # a resync reads only the lists since the newest checkpoint
+            self._replica.log.add(tuple(self._mismatches), lambda: None)
+        self._objects.sync(partial(self._on_checkpoint_synced, message))
 
-    def _synced(self, message: Checkpoint, error: str) -> None:
+    def _on_checkpoint_synced(self, message: StartCheckpoint, error: str) -> None:
         if error:
-            return self._receiver.failed(error)
+            return self._owner.on_failed(error)
         if not self._open:
             return None
-        if message.joined < 0:
-            return self._good(message.mark.name)
-        notes = self._copy.keeper.notes
-        done = replace(notes, joining=False, line=notes.copies.line, until=0, clock="")
-        return self._copy.keeper.write(done, partial(self._good, message.mark.name))
+        if message.resync_failures < 0:
+            return self._mark_durable(message.checkpoint.name)
+        metadata = self._replica.metadata_store.metadata
+        consistent = replace(metadata, joining=False, line=metadata.copies.line, until=0, clock="")
+        return self._replica.metadata_store.write(consistent, partial(self._mark_durable, message.checkpoint.name))
 
-    def _good(self, name: bytes) -> None:
+    def _mark_durable(self, name: bytes) -> None:
         if self._open:
-            self._copy.lists.good(name, partial(self._say_good, name))
+            self._replica.log.mark_durable(name, partial(self._send_durable, name))
 
-    def _say_good(self, name: bytes) -> None:
+    def _send_durable(self, name: bytes) -> None:
         if self._open:
-            self.say(Good(name))
+            self.send(CheckpointDurable(name))
 
 
-def _has_all(copies: CopySet, notes: Notes) -> bool:
+def _primary_has_all_writes(in_sync_set: CopySet, metadata: Notes) -> bool:
     """Was the writer's copy, as it is, in the set under which this one last confirmed anything?"""
-    known = notes.copies.whole({copies.writer: copies.members.get(copies.writer, "")})
-    return bool(known and notes.line and not notes.joining)
+    in_sync = metadata.copies.in_sync_nodes({in_sync_set.writer: in_sync_set.members.get(in_sync_set.writer, "")})
+    return bool(in_sync and metadata.line and not metadata.joining)

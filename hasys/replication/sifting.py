@@ -7,73 +7,73 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hasys.replication.changes import Id
+from hasys.replication.changes import ObjectId
 from hasys.replication.listing import ancestry
-from hasys.replication.marks import PAGE, Marks
-from hasys.replication.messages import Compare, Located, Same, ToReceiver
-from hasys.replication.port import Cannot, Objects
+from hasys.replication.marks import PAGE_BYTES, DirtySet
+from hasys.replication.messages import CompareBlock, CompareReply, Located, ToReceiver
+from hasys.replication.port import ApplyError, ObjectStore
 
-PAGES = 4
+PAGES_PER_COMPARE = 4
 """That are compared together."""
-QUESTIONS = 256
+MAX_PENDING_COMPARES = 256
 """That are on their way at once."""
 
 
-class Sifting:
+class BlockFilter:
     """Of the marks of one copy, to which the application goes on adding."""
 
     def __init__(
         self,
-        objects: Objects,
-        marks: Marks,
-        newest: Id,
-        locate: Callable[[ToReceiver], None],
-        ask: Callable[[ToReceiver], None],
+        objects: ObjectStore,
+        dirty: DirtySet,
+        max_id: ObjectId,
+        send_location: Callable[[ToReceiver], None],
+        send_compare: Callable[[ToReceiver], None],
     ) -> None:
-        """``newest``: the copy has nothing of objects with greater ids."""
+        """``max_id``: the copy has nothing of objects with greater ids."""
         self._objects = objects
-        self._marks = marks
-        self._locate = locate
-        self._ask = ask
-        self._open = 0
-        self._located: set[Id] = set()
-        self._left = [
+        self._dirty = dirty
+        self._send_location = send_location
+        self._send_compare = send_compare
+        self._pending = 0
+        self._located: set[ObjectId] = set()
+        self._remaining = [
             (id, start, end)
-            for id, file in marks.files.items()
-            if file.ranges and id <= newest
+            for id, file in dirty.files.items()
+            if file.ranges and id <= max_id
             for start, end in file.ranges
         ]
-        for id, _, _ in self._left:
-            marks.size -= sum(end - start for start, end in marks.files[id].ranges)
-            marks.files[id].ranges.clear()
+        for id, _, _ in self._remaining:
+            dirty.size -= sum(end - start for start, end in dirty.files[id].ranges)
+            dirty.files[id].ranges.clear()
 
     def step(self) -> int | None:
         """Ask a little: so many bytes were read, 0: answers have to come first; None: nothing is left."""
-        if not self._left:
-            return 0 if self._open else None
-        if self._open >= QUESTIONS:
+        if not self._remaining:
+            return 0 if self._pending else None
+        if self._pending >= MAX_PENDING_COMPARES:
             return 0
-        id, start, end = self._left.pop()
-        stop = min(end, start + PAGES * PAGE)
+        id, start, end = self._remaining.pop()
+        stop = min(end, start + PAGES_PER_COMPARE * PAGE_BYTES)
         if stop < end:
-            self._left.append((id, stop, end))
+            self._remaining.append((id, stop, end))
         try:
-            if self._say_where(id):
-                self._ask(Compare(id, start, stop - start, self._objects.digest(id, start, stop - start)))
-                self._open += 1
-        except Cannot:
+            if self._announce_location(id):
+                self._send_compare(CompareBlock(id, start, stop - start, self._objects.digest(id, start, stop - start)))
+                self._pending += 1
+        except ApplyError:
             pass  # it has lost its last name, which is marked
         return stop - start
 
-    def _say_where(self, id: Id) -> bool:
+    def _announce_location(self, id: ObjectId) -> bool:
         chain, named = ancestry(self._objects, id, self._located)
-        for each, place in chain if named else ():
-            self._located.add(each)
-            self._locate(Located(each, place.parent, place.name))
+        for link_id, location in chain if named else ():
+            self._located.add(link_id)
+            self._send_location(Located(link_id, location.parent, location.name))
         return named
 
-    def answered(self, message: Same) -> None:
+    def on_reply(self, message: CompareReply) -> None:
         """To a question that was asked here."""
-        self._open -= 1
+        self._pending -= 1
         if not message.same:
-            self._marks.wrote(message.id, message.offset, message.size)
+            self._dirty.wrote(message.id, message.offset, message.size)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-RECOVERY = 3.0
+RECOVERY_FACTOR = 3.0
 """One second without a stall cancels this many seconds of stalls. The total therefore grows only while the
 application is stalled more than three quarters of the time."""
-LONGEST_SAMPLE = 0.5
+MAX_SAMPLE_SECONDS = 0.5
 """Seconds. A longer gap between two samples means that the writer itself was not running."""
 
 
@@ -27,10 +27,10 @@ class StallMeter:
     def sample(self, request: int | None, elapsed: float) -> None:
         """Record the number of the oldest request that waits for this replica, if any, and the time since the last
         sample."""
-        elapsed = min(elapsed, LONGEST_SAMPLE)
+        elapsed = min(elapsed, MAX_SAMPLE_SECONDS)
         if request is not None and request == self._request:
             self.seconds = self._if_stalled = self._if_stalled + elapsed
         else:
             self._if_stalled = self.seconds + elapsed
-            self.seconds = max(0.0, self.seconds - RECOVERY * elapsed)
+            self.seconds = max(0.0, self.seconds - RECOVERY_FACTOR * elapsed)
         self._request = request

@@ -6,67 +6,81 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from stat import S_ISDIR, S_ISREG
 
-from hasys.replication.changes import Attributes, Change, Changed, Id, Made, Tagged
-from hasys.replication.port import Present
+from hasys.replication.changes import Attributes, AttributesChanged, Change, Created, ObjectId, XattrChanged
+from hasys.replication.port import ObjectState
 
-CAPABILITY = b"security.capability"
+CAPABILITY_XATTR = b"security.capability"
 """The kernel removes this extended attribute whenever a file is written, truncated or passed to ``chown``."""
 
 
-def compared(present: Present) -> Attributes:
+def comparable_attributes(state: ObjectState) -> Attributes:
     """What is the same on equal copies: not when it was read, and of a directory neither size nor time."""
-    a = present.attributes
-    size = a.size if S_ISREG(present.mode) else None
-    return Attributes(a.mode, a.uid, a.gid, size, None, None if S_ISDIR(present.mode) else a.mtime)
-
-
-def digest(present: Present, data: bytes = b"") -> bytes:
-    """Equal for equal states; ``data``: of a file whose bytes are compared, too."""
-    a = compared(present)
-    return summed((present.mode, a.uid, a.gid, a.size, a.mtime, present.device, present.target, present.tags), data)
-
-
-def summed(state: tuple[object, ...], data: bytes = b"") -> bytes:
-    """The same from its parts, for who has no time to put them together first."""
-    found = blake2b(repr(state).encode(), digest_size=8)
-    found.update(data)
-    return found.digest()
-
-
-def making(parent: Id, name: bytes, present: Present) -> Made:
-    """The change that makes an object like this; its size and what else is missing follow by :func:`correcting`."""
-    a = present.attributes
-    return Made(
-        parent,
-        name,
-        present.id,
-        present.mode,
-        a.uid or 0,
-        a.gid or 0,
-        a.mtime or 0,
-        present.device,
-        present.target,
-        present.tags,
+    attributes = state.attributes
+    size = attributes.size if S_ISREG(state.mode) else None
+    return Attributes(
+        attributes.mode, attributes.uid, attributes.gid, size, None, None if S_ISDIR(state.mode) else attributes.mtime
     )
 
 
-def correcting(now: Present, wanted: Present) -> Iterator[Change]:
-    """The changes that make ``now`` like ``wanted``."""
-    have, want = dict(now.tags), dict(wanted.tags)
-    for name in have.keys() - want.keys():
-        yield Tagged(now.id, name, None)
-    for name, value in want.items():
-        if have.get(name) != value:
-            yield Tagged(now.id, name, value)
-    if compared(now) != compared(wanted):
-        yield Changed(now.id, compared(wanted))
-        yield from restoring_capability(wanted)
-    if S_ISDIR(wanted.mode) and now.attributes.mtime != wanted.attributes.mtime:
-        yield Changed(now.id, Attributes(mtime=wanted.attributes.mtime))
+def digest(state: ObjectState, data: bytes = b"") -> bytes:
+    """Equal for equal states; ``data``: of a file whose bytes are compared, too."""
+    attributes = comparable_attributes(state)
+    return digest_fields(
+        (
+            state.mode,
+            attributes.uid,
+            attributes.gid,
+            attributes.size,
+            attributes.mtime,
+            state.device,
+            state.target,
+            state.xattrs,
+        ),
+        data,
+    )
 
 
-def restoring_capability(wanted: Present) -> Iterator[Change]:
+def digest_fields(fields: tuple[object, ...], data: bytes = b"") -> bytes:
+    """The same from its parts, for who has no time to put them together first."""
+    hasher = blake2b(repr(fields).encode(), digest_size=8)
+    hasher.update(data)
+    return hasher.digest()
+
+
+def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Created:
+    """The change that makes an object like this; its size and what else is missing follow by :func:`corrections`."""
+    attributes = state.attributes
+    return Created(
+        parent,
+        name,
+        state.id,
+        state.mode,
+        attributes.uid or 0,
+        attributes.gid or 0,
+        attributes.mtime or 0,
+        state.device,
+        state.target,
+        state.xattrs,
+    )
+
+
+def corrections(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
+    """The changes that make ``current`` like ``wanted``."""
+    current_xattrs, wanted_xattrs = dict(current.xattrs), dict(wanted.xattrs)
+    for name in current_xattrs.keys() - wanted_xattrs.keys():
+        yield XattrChanged(current.id, name, None)
+    for name, value in wanted_xattrs.items():
+        if current_xattrs.get(name) != value:
+            yield XattrChanged(current.id, name, value)
+    if comparable_attributes(current) != comparable_attributes(wanted):
+        yield AttributesChanged(current.id, comparable_attributes(wanted))
+        yield from capability_changes(wanted)
+    if S_ISDIR(wanted.mode) and current.attributes.mtime != wanted.attributes.mtime:
+        yield AttributesChanged(current.id, Attributes(mtime=wanted.attributes.mtime))
+
+
+def capability_changes(wanted: ObjectState) -> Iterator[Change]:
     """Yield the change that gives a file its capabilities back, if it has any, after a resync has modified it."""
-    for name, value in wanted.tags:
-        if name == CAPABILITY:
-            yield Tagged(wanted.id, name, value)
+    for name, value in wanted.xattrs:
+        if name == CAPABILITY_XATTR:
+            yield XattrChanged(wanted.id, name, value)

@@ -11,35 +11,35 @@ from collections.abc import Set as AbstractSet
 from itertools import islice
 from stat import S_ISREG
 
-from hasys.replication.changes import ROOT, Allocated, Id
+from hasys.replication.changes import ROOT, Allocated, ObjectId
 from hasys.replication.listing import ancestry
-from hasys.replication.marks import File, Marks, runs
-from hasys.replication.messages import Every, Gone, Located, ToReceiver, Whole
-from hasys.replication.port import PIECE, Cannot, Entry, Objects
-from hasys.replication.sparse import PUNCH, split_at_holes
+from hasys.replication.marks import DirtyFile, DirtySet, page_runs
+from hasys.replication.messages import AbsentNames, FullListing, Located, PutObject, ToReceiver
+from hasys.replication.port import BLOCK_BYTES, ApplyError, DirEntry, ObjectStore
+from hasys.replication.sparse import PUNCH_HOLE, split_at_holes
 
-TOGETHER = 64
+ITEMS_PER_STEP = 64
 """Names of a directory in one turn."""
 
 
-class Telling:
+class BatchBuilder:
     """Of some marks, which nobody adds to any more."""
 
     def __init__(
         self,
-        objects: Objects,
-        marks: Marks,
-        tell: Callable[[ToReceiver], None],
-        newest: Id,
-        made: AbstractSet[Id] = frozenset(),
+        objects: ObjectStore,
+        dirty: DirtySet,
+        emit: Callable[[ToReceiver], None],
+        max_id: ObjectId,
+        created: AbstractSet[ObjectId] = frozenset(),
     ) -> None:
-        """``newest``: the other copy never had objects with greater ids, nor these that were ``made``."""
+        """``max_id``: the other copy never had objects with greater ids, nor these that were ``created``."""
         self._objects = objects
-        self._marks = marks
-        self._tell = tell
-        self._newest = newest
-        self._made = made
-        self._told: set[Id] = set()
+        self._dirty = dirty
+        self._emit = emit
+        self._max_id = max_id
+        self._created = created
+        self._located: set[ObjectId] = set()
         """Where these lie."""
         self._steps = self._run()
 
@@ -48,88 +48,88 @@ class Telling:
         return next(self._steps, None)
 
     def _run(self) -> Iterator[int]:
-        for directory, names in self._marks.names.items():
-            if directory in self._marks.every:
-                self._tell(Every(directory))
-            left = iter(names)
-            while some := tuple(islice(left, TOGETHER)):
-                yield self._names(directory, some)
-        for id, file in self._marks.files.items():
-            yield from self._file(id, file)
+        for directory, names in self._dirty.names.items():
+            if directory in self._dirty.fully_listed:
+                self._emit(FullListing(directory))
+            remaining = iter(names)
+            while chunk := tuple(islice(remaining, ITEMS_PER_STEP)):
+                yield self._emit_names(directory, chunk)
+        for id, file in self._dirty.files.items():
+            yield from self._emit_file(id, file)
 
     # ---- names ----
 
-    def _names(self, directory: Id, names: Sequence[bytes]) -> int:
-        entries: Sequence[Entry] = ()
+    def _emit_names(self, directory: ObjectId, names: Sequence[bytes]) -> int:
+        entries: Sequence[DirEntry] = ()
         try:
-            if self._locate(directory):
+            if self._emit_location(directory):
                 entries = self._objects.entries(directory, names)
-        except Cannot:  # it was removed: what lay in it may have gone elsewhere before
+        except ApplyError:  # it was removed: what lay in it may have gone elsewhere before
             pass
-        there = {entry.name for entry in entries}
-        if gone := tuple(name for name in names if name not in there):
-            self._tell(Gone(directory, gone))
+        existing = {entry.name for entry in entries}
+        if absent := tuple(name for name in names if name not in existing):
+            self._emit(AbsentNames(directory, absent))
         for entry in entries:
             self._objects.locate(entry.id, directory, entry.name)
-            self._whole(entry.id, directory, entry.name)
+            self._emit_state(entry.id, directory, entry.name)
             self._objects.forget(entry.id)
         return 128 * len(names)
 
-    def _locate(self, id: Id) -> bool:
+    def _emit_location(self, id: ObjectId) -> bool:
         """Say where it lies; False: it has no name any more."""
-        chain, named = ancestry(self._objects, id, self._told)
-        for each, place in chain if named else ():
-            self._told.add(each)
-            self._tell(Located(each, place.parent, place.name))
+        chain, named = ancestry(self._objects, id, self._located)
+        for link_id, location in chain if named else ():
+            self._located.add(link_id)
+            self._emit(Located(link_id, location.parent, location.name))
         return named
 
-    def _whole(self, id: Id, parent: Id, name: bytes) -> None:
-        self._locate(parent)
-        new = id > self._newest or id in self._made or parent in self._marks.every
-        self._tell(Whole(parent, name, self._objects.present(id), missing=new))
+    def _emit_state(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+        self._emit_location(parent)
+        may_create = id > self._max_id or id in self._created or parent in self._dirty.fully_listed
+        self._emit(PutObject(parent, name, self._objects.get_state(id), may_create=may_create))
 
     # ---- files ----
 
-    def _file(self, id: Id, file: File) -> Iterator[int]:
+    def _emit_file(self, id: ObjectId, file: DirtyFile) -> Iterator[int]:
         """What it has lost first, then its bytes, then all else, as it was with the last bytes, or it is told again."""
-        if not self._is_there(id):
+        if not self._ensure_located(id):
             return
-        for change in file.shaped:
-            self._tell(change)
-        for start, end in runs(file.pages, PIECE):
-            yield self._bytes(id, start, end)
+        for change in file.layout_changes:
+            self._emit(change)
+        for start, end in page_runs(file.pages, BLOCK_BYTES):
+            yield self._emit_data(id, start, end)
         for start, end in file.ranges:
-            yield from self._range(id, start, end)
-        if self._is_there(id):
-            place = self._objects.place(id)
-            assert place is not None
-            self._whole(id, place.parent, place.name)
+            yield from self._emit_range(id, start, end)
+        if self._ensure_located(id):
+            location = self._objects.location(id)
+            assert location is not None
+            self._emit_state(id, location.parent, location.name)
             yield 128
 
-    def _is_there(self, id: Id) -> bool:
+    def _ensure_located(self, id: ObjectId) -> bool:
         try:
-            return id != ROOT and self._locate(id) and self._objects.place(id) is not None
-        except Cannot:
+            return id != ROOT and self._emit_location(id) and self._objects.location(id) is not None
+        except ApplyError:
             return False
 
-    def _bytes(self, id: Id, start: int, end: int) -> int:
-        data = self._objects.read(id, start, end - start) if self._is_there(id) else b""
+    def _emit_data(self, id: ObjectId, start: int, end: int) -> int:
+        data = self._objects.read(id, start, end - start) if self._ensure_located(id) else b""
         for change in split_at_holes(self._objects, id, start, data):
-            self._tell(change)
+            self._emit(change)
         return len(data) or 1
 
-    def _range(self, id: Id, start: int, end: int) -> Iterator[int]:
+    def _emit_range(self, id: ObjectId, start: int, end: int) -> Iterator[int]:
         """Holes travel as such."""
-        while start < end and self._is_there(id) and S_ISREG(self._objects.present(id).mode):
-            size = self._objects.present(id).attributes.size or 0
-            end, found = min(end, size), self._objects.next_bytes(id, start)
-            if found - start >= PIECE or found >= end:
-                found = min(found, end)
-                if found > start:
-                    self._tell(Allocated(id, PUNCH, start, found - start))
-                start = found
+        while start < end and self._ensure_located(id) and S_ISREG(self._objects.get_state(id).mode):
+            size = self._objects.get_state(id).attributes.size or 0
+            end, data_start = min(end, size), self._objects.seek_data(id, start)
+            if data_start - start >= BLOCK_BYTES or data_start >= end:
+                data_start = min(data_start, end)
+                if data_start > start:
+                    self._emit(Allocated(id, PUNCH_HOLE, start, data_start - start))
+                start = data_start
                 yield 1
             else:
-                stop = min(start + PIECE, end)
-                yield self._bytes(id, start, stop)
+                stop = min(start + BLOCK_BYTES, end)
+                yield self._emit_data(id, start, stop)
                 start = stop

@@ -6,25 +6,25 @@ longer each time that it happens again soon.
 
 from __future__ import annotations
 
-LONGEST = 32
+MAX_BACKOFF_FACTOR = 32
 """Times the first rest."""
 
 
-class Tired:
+class DropBackoff:
     """Of one writer, by node. Seconds."""
 
-    def __init__(self, first: float) -> None:
-        self._first = first
-        self._rests: dict[str, tuple[float, float]] = {}
+    def __init__(self, initial: float) -> None:
+        self._initial = initial
+        self._delays: dict[str, tuple[float, float]] = {}
         """Until when, and how long that is."""
 
-    def tire(self, node: str, now: float) -> None:
+    def record_drop(self, node: str, now: float) -> None:
         """It was too slow again."""
-        until, last = self._rests.get(node, (0.0, 0.0))
-        soon = now < until + LONGEST * self._first
-        rest = min(2 * last, LONGEST * self._first) if last and soon else self._first
-        self._rests[node] = now + rest, rest
+        until, previous = self._delays.get(node, (0.0, 0.0))
+        is_repeat = now < until + MAX_BACKOFF_FACTOR * self._initial
+        delay = min(2 * previous, MAX_BACKOFF_FACTOR * self._initial) if previous and is_repeat else self._initial
+        self._delays[node] = now + delay, delay
 
-    def rests(self, node: str, now: float) -> bool:
+    def is_delayed(self, node: str, now: float) -> bool:
         """It may not join yet."""
-        return node in self._rests and now < self._rests[node][0]
+        return node in self._delays and now < self._delays[node][0]

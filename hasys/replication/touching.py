@@ -2,32 +2,47 @@
 
 from __future__ import annotations
 
-from hasys.replication.changes import Allocated, Change, Changed, Id, Linked, Made, Removed, Renamed, Tagged, Written
-from hasys.replication.outside import Record
-from hasys.replication.port import EXTENT
-from hasys.replication.work import ALL
+from hasys.replication.changes import (
+    Allocated,
+    AttributesChanged,
+    Change,
+    Created,
+    Linked,
+    ObjectId,
+    Removed,
+    Renamed,
+    Written,
+    XattrChanged,
+)
+from hasys.replication.outside import IntentRecord
+from hasys.replication.port import EXTENT_BYTES
+from hasys.replication.work import ALL_EXTENTS
 
 
-def touched(change: Change) -> tuple[Record, ...]:
+def affected_records(change: Change) -> tuple[IntentRecord, ...]:
     """As entries of a list."""
     match change:
-        case Made(parent) | Removed(parent):
-            return (Record(parent),)
+        case Created(parent) | Removed(parent):
+            return (IntentRecord(parent),)
         case Linked(id, parent):
-            return Record(parent), Record(id)
+            return IntentRecord(parent), IntentRecord(id)
         case Renamed(parent, _, to, _, id):
-            return Record(parent), Record(to), Record(id)
+            return IntentRecord(parent), IntentRecord(to), IntentRecord(id)
         case Written(id, offset, data):
-            return (extents(id, offset, offset + len(data)),)
+            return (extent_record(id, offset, offset + len(data)),)
         case Allocated(id, _, offset):
-            return (extents(id, offset, ALL),)
-        case Changed(id, attributes):
-            return (Record(id) if attributes.size is None else extents(id, attributes.size, ALL),)
-        case Tagged(id):
-            return (Record(id),)
+            return (extent_record(id, offset, ALL_EXTENTS),)
+        case AttributesChanged(id, attributes):
+            return (IntentRecord(id) if attributes.size is None else extent_record(id, attributes.size, ALL_EXTENTS),)
+        case XattrChanged(id):
+            return (IntentRecord(id),)
 
 
-def extents(id: Id, start: int, end: int) -> Record:
+def extent_record(id: ObjectId, start: int, end: int) -> IntentRecord:
     """Those in which these bytes of a file lie."""
-    first = start // EXTENT
-    return Record(id, first=first, count=ALL if end == ALL else (max(end, start + 1) - 1) // EXTENT - first + 1)
+    first = start // EXTENT_BYTES
+    return IntentRecord(
+        id,
+        first_extent=first,
+        extent_count=ALL_EXTENTS if end == ALL_EXTENTS else (max(end, start + 1) - 1) // EXTENT_BYTES - first + 1,
+    )

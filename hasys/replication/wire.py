@@ -21,9 +21,9 @@ from hasys.replication.outside import Buffer
 
 LARGEST: Final = 4 << 20
 """Bytes that may follow the head of a frame."""
-_ROOM = (1 << 20) + 4096
+_BUFFER_BYTES = (1 << 20) + 4096
 """Bytes that are taken together, and a bit: the largest write of the kernel fits."""
-_HEAD = struct.Struct(">IBQ")
+_HEADER = struct.Struct(">IBQ")
 _WRITTEN = struct.Struct(">16sqq")
 _WRITTEN_FRAME = struct.Struct(">IBQ16sqq")
 _LENGTH = struct.Struct(">I")
@@ -31,46 +31,46 @@ _NUMBER = struct.Struct(">q")
 
 _KINDS: Final[Mapping[int, type]] = {
     1: changes.Written,
-    2: changes.Made,
+    2: changes.Created,
     3: changes.Linked,
     4: changes.Removed,
     5: changes.Renamed,
     6: changes.Allocated,
-    7: changes.Changed,
-    8: changes.Tagged,
+    7: changes.AttributesChanged,
+    8: changes.XattrChanged,
     20: messages.Hello,
     21: messages.Located,
     22: messages.Forgotten,
-    23: messages.Listed,
+    23: messages.IntentRecords,
     24: messages.Flush,
-    25: messages.Checkpoint,
-    26: messages.Over,
-    27: messages.Merge,
-    28: messages.Agreed,
-    29: messages.Join,
+    25: messages.StartCheckpoint,
+    26: messages.TruncateLog,
+    27: messages.MergeSegment,
+    28: messages.SetChanged,
+    29: messages.StartResync,
     30: messages.Listing,
-    31: messages.Whole,
-    32: messages.Compare,
+    31: messages.PutObject,
+    32: messages.CompareBlock,
     33: messages.Ping,
-    34: messages.Round,
-    35: messages.Every,
-    36: messages.Gone,
-    37: messages.Taken,
-    38: messages.Still,
-    39: messages.Opened,
-    40: messages.Known,
-    50: messages.Here,
-    51: messages.TooOld,
+    34: messages.BeginBatch,
+    35: messages.FullListing,
+    36: messages.AbsentNames,
+    37: messages.CommitBatch,
+    38: messages.Unchanged,
+    39: messages.OpenSegment,
+    40: messages.SegmentsDurable,
+    50: messages.HelloReply,
+    51: messages.StaleGeneration,
     52: messages.Applied,
-    53: messages.Unable,
+    53: messages.ApplyFailed,
     54: messages.Flushed,
-    55: messages.Good,
-    56: messages.Noted,
-    57: messages.Wanted,
-    58: messages.Same,
+    55: messages.CheckpointDurable,
+    56: messages.SetStored,
+    57: messages.ListingReply,
+    58: messages.CompareReply,
     59: messages.Alive,
-    60: messages.Lost,
-    61: messages.Collected,
+    60: messages.ReplicaFailed,
+    61: messages.BatchProgress,
 }
 
 
@@ -82,14 +82,14 @@ def pack(message: Message, number: int = 0) -> tuple[Buffer, ...]:
     """The parts of one frame."""
     if type(message) is Written:
         size = len(message.data)
-        head = _WRITTEN_FRAME.pack(_WRITTEN.size + size, 1, number, message.id, message.offset, message.mtime)
-        return head, message.data
-    kind, put = _PACKERS[type(message)]
-    if kind in _EMPTY:
-        return (_HEAD.pack(0, kind, number),)
-    out = bytearray(_HEAD.size)
-    put(out, message)
-    _HEAD.pack_into(out, 0, len(out) - _HEAD.size, kind, number)
+        header = _WRITTEN_FRAME.pack(_WRITTEN.size + size, 1, number, message.id, message.offset, message.mtime)
+        return header, message.data
+    kind, encode = _PACKERS[type(message)]
+    if kind in _EMPTY_MESSAGES:
+        return (_HEADER.pack(0, kind, number),)
+    out = bytearray(_HEADER.size)
+    encode(out, message)
+    _HEADER.pack_into(out, 0, len(out) - _HEADER.size, kind, number)
     return (out,)
 
 
@@ -100,19 +100,19 @@ def unpack(kind: int, body: memoryview) -> Message:
             raise Malformed("a write is shorter than its head")
         id, offset, mtime = _WRITTEN.unpack_from(body)
         return Written(id, offset, body[_WRITTEN.size :], mtime)
-    if not len(body) and kind in _EMPTY:
-        return _EMPTY[kind]
-    take = _UNPACKERS.get(kind)
-    if take is None:
+    if not len(body) and kind in _EMPTY_MESSAGES:
+        return _EMPTY_MESSAGES[kind]
+    decode = _UNPACKERS.get(kind)
+    if decode is None:
         raise Malformed(f"no message has kind {kind}")
-    source = _Source(body)
-    message: Message = take(source)
-    if source.at != source.size:
+    reader = _Reader(body)
+    message: Message = decode(reader)
+    if reader.position != reader.size:
         raise Malformed(f"{type(message).__name__} is longer than its fields")
     return message
 
 
-class Frames:
+class FrameDecoder:
     """Takes bytes as they arrive, and gives the messages in them.
 
     They are put where :meth:`room` says, and messages refer to them there: who keeps one keeps those bytes, and
@@ -120,49 +120,49 @@ class Frames:
     """
 
     def __init__(self) -> None:
-        self._bytes = bytearray()
-        self._view = memoryview(self._bytes)
-        self._at = self._end = 0
+        self._buffer = bytearray()
+        self._view = memoryview(self._buffer)
+        self._start = self._end = 0
         """What is there, and no message yet."""
-        self._need = _HEAD.size
+        self._needed = _HEADER.size
 
-    def room(self, least: int) -> memoryview:
+    def get_buffer(self, min_size: int) -> memoryview:
         """For so many bytes, or more."""
-        if self._end and self._at == self._end:
-            self._at = self._end = 0
+        if self._end and self._start == self._end:
+            self._start = self._end = 0
             self._view.release()
-            if not _unseen(self._bytes):
-                self._bytes = bytearray()
-            self._view = memoryview(self._bytes)
-        if len(self._view) - self._end < least or len(self._view) - self._at < self._need:
-            rest = self._view[self._at : self._end]
-            self._bytes = bytearray(max(_ROOM, self._need, len(rest)) + least)
-            self._view = memoryview(self._bytes)
+            if not _has_no_views(self._buffer):
+                self._buffer = bytearray()
+            self._view = memoryview(self._buffer)
+        if len(self._view) - self._end < min_size or len(self._view) - self._start < self._needed:
+            rest = self._view[self._start : self._end]
+            self._buffer = bytearray(max(_BUFFER_BYTES, self._needed, len(rest)) + min_size)
+            self._view = memoryview(self._buffer)
             self._view[: len(rest)] = rest
-            self._at, self._end = 0, len(rest)
+            self._start, self._end = 0, len(rest)
         return self._view[self._end :]
 
-    def filled(self, size: int) -> Iterator[tuple[int, Message]]:
+    def decode(self, size: int) -> Iterator[tuple[int, Message]]:
         """So many bytes have come there: number and message of each frame that is complete now."""
         self._end += size
-        while self._end - self._at >= self._need:
-            view, start = self._view, self._at + _HEAD.size
-            length, kind, number = _HEAD.unpack_from(view, self._at)
+        while self._end - self._start >= self._needed:
+            view, start = self._view, self._start + _HEADER.size
+            length, kind, number = _HEADER.unpack_from(view, self._start)
             if length > LARGEST:
                 raise Malformed(f"a frame of {length} bytes: {LARGEST} are allowed")
             if self._end - start < length:
-                self._need = _HEAD.size + length
+                self._needed = _HEADER.size + length
                 return
-            self._at, self._need = start + length, _HEAD.size
+            self._start, self._needed = start + length, _HEADER.size
             yield number, unpack(kind, view[start : start + length])
 
     def feed(self, data: Buffer) -> Iterator[tuple[int, Message]]:
         """The same for bytes that lie elsewhere."""
-        self.room(len(data))[: len(data)] = data
-        return self.filled(len(data))
+        self.get_buffer(len(data))[: len(data)] = data
+        return self.decode(len(data))
 
 
-def _unseen(data: bytearray) -> bool:
+def _has_no_views(data: bytearray) -> bool:
     """Has nobody a view of it?"""
     try:
         data.append(0)  # it cannot grow under a view
@@ -172,19 +172,19 @@ def _unseen(data: bytearray) -> bool:
     return True
 
 
-class _Source:
+class _Reader:
     """Bytes that are read one after the other."""
 
-    __slots__ = ("at", "body", "size")
+    __slots__ = ("body", "position", "size")
 
     def __init__(self, body: memoryview) -> None:
         self.body = bytes(body)  # its pieces are values at once
         self.size = len(body)
-        self.at = 0
+        self.position = 0
 
     def take(self, size: int) -> bytes:
-        start = self.at
-        end = self.at = start + size
+        start = self.position
+        end = self.position = start + size
         if end > self.size:
             raise Malformed("a field is longer than its frame")
         return self.body[start:end]
@@ -196,108 +196,108 @@ class _Source:
         return int.from_bytes(self.take(8), "big", signed=True)
 
     def bytes(self) -> bytes:
-        start = self.at + 4
-        end = self.at = start + int.from_bytes(self.body[start - 4 : start], "big")
+        start = self.position + 4
+        end = self.position = start + int.from_bytes(self.body[start - 4 : start], "big")
         if end > self.size or start > self.size:
             raise Malformed("a field is longer than its frame")
         return self.body[start:end]
 
 
-_Put: TypeAlias = Callable[[bytearray, Any], None]
-_Take: TypeAlias = Callable[[_Source], Any]
+_Encoder: TypeAlias = Callable[[bytearray, Any], None]
+_Decoder: TypeAlias = Callable[[_Reader], Any]
 
 
-def _codec(hint: Any) -> tuple[_Put, _Take]:
+def _codec(hint: Any) -> tuple[_Encoder, _Decoder]:
     """How values of this type are written and read."""
     if hint is bytes:
-        return _put_bytes, _Source.bytes
+        return _encode_bytes, _Reader.bytes
     if hint is str:
-        return lambda out, value: _put_bytes(out, value.encode()), _take_text
+        return lambda out, value: _encode_bytes(out, value.encode()), _decode_text
     if hint is bool:
-        return lambda out, value: out.append(value), lambda source: source.take(1)[0] != 0
+        return lambda out, value: out.append(value), lambda reader: reader.take(1)[0] != 0
     if hint is int:
-        return lambda out, value: out.extend(_NUMBER.pack(value)), _Source.number
+        return lambda out, value: out.extend(_NUMBER.pack(value)), _Reader.number
     if isinstance(hint, type) and issubclass(hint, IntEnum):
-        return lambda out, value: out.append(value), lambda source: _chosen(hint, source.take(1)[0])
+        return lambda out, value: out.append(value), lambda reader: _decode_enum(hint, reader.take(1)[0])
     if is_dataclass(hint):
-        return _fields(hint)
+        return _dataclass_codec(hint)
     origin, args = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType) and args[1:] == (type(None),):
-        return _optional(*_codec(args[0]))
+        return _optional_codec(*_codec(args[0]))
     if origin is tuple and args[1:] == (...,):
-        return _many(*_codec(args[0]))
+        return _sequence_codec(*_codec(args[0]))
     if origin is tuple:
-        return _row([_codec(arg) for arg in args])
+        return _tuple_codec([_codec(arg) for arg in args])
     if origin is Mapping:
-        put, take = _many(*_row([_codec(arg) for arg in args]))
-        return lambda out, value: put(out, tuple(value.items())), lambda source: dict(take(source))
+        encode, decode = _sequence_codec(*_tuple_codec([_codec(arg) for arg in args]))
+        return lambda out, value: encode(out, tuple(value.items())), lambda reader: dict(decode(reader))
     raise TypeError(f"no form for {hint}")
 
 
-def _put_bytes(out: bytearray, value: bytes) -> None:
+def _encode_bytes(out: bytearray, value: bytes) -> None:
     out += _LENGTH.pack(len(value))
     out += value
 
 
-def _take_text(source: _Source) -> str:
+def _decode_text(reader: _Reader) -> str:
     try:
-        return str(source.bytes(), "utf-8")
+        return str(reader.bytes(), "utf-8")
     except UnicodeDecodeError:
         raise Malformed("a text is not UTF-8") from None
 
 
-def _chosen(kind: type[IntEnum], value: int) -> IntEnum:
+def _decode_enum(kind: type[IntEnum], value: int) -> IntEnum:
     try:
         return kind(value)
     except ValueError:
         raise Malformed(f"{value} is no {kind.__name__}") from None
 
 
-def _optional(put: _Put, take: _Take) -> tuple[_Put, _Take]:
-    def put_it(out: bytearray, value: Any) -> None:
+def _optional_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Decoder]:
+    def encode_optional(out: bytearray, value: Any) -> None:
         out.append(value is not None)
         if value is not None:
-            put(out, value)
+            encode(out, value)
 
-    return put_it, lambda source: take(source) if source.take(1)[0] else None
+    return encode_optional, lambda reader: decode(reader) if reader.take(1)[0] else None
 
 
-def _many(put: _Put, take: _Take) -> tuple[_Put, _Take]:
-    def put_all(out: bytearray, values: Any) -> None:
+def _sequence_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Decoder]:
+    def encode_all(out: bytearray, values: Any) -> None:
         out += _LENGTH.pack(len(values))
         for value in values:
-            put(out, value)
+            encode(out, value)
 
-    def take_all(source: _Source) -> Any:
-        count = source.length()
-        if count > source.size - source.at:  # each takes a byte at least
+    def decode_all(reader: _Reader) -> Any:
+        count = reader.length()
+        if count > reader.size - reader.position:  # each takes a byte at least
             raise Malformed("a frame announces more than it can hold")
-        return tuple([take(source) for _ in range(count)])
+        return tuple([decode(reader) for _ in range(count)])
 
-    return put_all, take_all
-
-
-def _row(codecs: list[tuple[_Put, _Take]]) -> tuple[_Put, _Take]:
-    def put_all(out: bytearray, values: Any) -> None:
-        for (put, _), value in zip(codecs, values, strict=True):
-            put(out, value)
-
-    return put_all, lambda source: tuple([take(source) for _, take in codecs])
+    return encode_all, decode_all
 
 
-def _fields(kind: Any) -> tuple[_Put, _Take]:
+def _tuple_codec(codecs: list[tuple[_Encoder, _Decoder]]) -> tuple[_Encoder, _Decoder]:
+    def encode_all(out: bytearray, values: Any) -> None:
+        for (encode, _), value in zip(codecs, values, strict=True):
+            encode(out, value)
+
+    return encode_all, lambda reader: tuple([decode(reader) for _, decode in codecs])
+
+
+def _dataclass_codec(kind: Any) -> tuple[_Encoder, _Decoder]:
     hints = get_type_hints(kind)
     codecs = [(field.name, *_codec(hints[field.name])) for field in fields(kind)]
 
-    def put_all(out: bytearray, value: Any) -> None:
-        for name, put, _ in codecs:
-            put(out, getattr(value, name))
+    def encode_all(out: bytearray, value: Any) -> None:
+        for name, encode, _ in codecs:
+            encode(out, getattr(value, name))
 
-    return put_all, lambda source: kind(*[take(source) for _, _, take in codecs])
+    return encode_all, lambda reader: kind(*[decode(reader) for _, _, decode in codecs])
 
 
 _CODECS = {number: _codec(kind) for number, kind in _KINDS.items() if kind is not Written}
-_PACKERS = {_KINDS[number]: (number, put) for number, (put, _) in _CODECS.items()}
-_UNPACKERS = {number: take for number, (_, take) in _CODECS.items()}
-_EMPTY: Mapping[int, Message] = {number: kind() for number, kind in _KINDS.items() if not fields(kind)}
+_PACKERS = {_KINDS[number]: (number, encode) for number, (encode, _) in _CODECS.items()}
+_UNPACKERS = {number: decode for number, (_, decode) in _CODECS.items()}
+_EMPTY_MESSAGES: Mapping[int, Message] = {number: kind() for number, kind in _KINDS.items() if not fields(kind)}
 """Messages without fields: most answers are such."""

@@ -12,22 +12,22 @@ from functools import partial
 
 from hasys.model.copyset import Add, Begin, CopySet
 from hasys.replication import listing
-from hasys.replication.agreement import Agreement
-from hasys.replication.changes import Attributes, Change, Changed, Id, Written
-from hasys.replication.checkpoints import Checkpoints
-from hasys.replication.company import Company
-from hasys.replication.ids import Ids
-from hasys.replication.messages import Applied, Flush, Flushed, Listed, ToWriter, Whole
-from hasys.replication.outside import Copy, Done, Link, Parcel, Store
-from hasys.replication.peer import Limits, Peer, State
-from hasys.replication.pending import Pending
-from hasys.replication.port import PIECE, Touched
-from hasys.replication.rounds import Around, Rounds
-from hasys.replication.stream import Stream
+from hasys.replication.agreement import InSyncSet
+from hasys.replication.changes import Attributes, AttributesChanged, Change, ObjectId, Written
+from hasys.replication.checkpoints import CheckpointManager
+from hasys.replication.company import ReplicaSet
+from hasys.replication.ids import IdGenerator
+from hasys.replication.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
+from hasys.replication.outside import Callback, InSyncStore, Link, LocalReplica, Spool
+from hasys.replication.peer import Peer, PeerState, ReplicationLimits
+from hasys.replication.pending import PendingWrites
+from hasys.replication.port import BLOCK_BYTES, Touched
+from hasys.replication.rounds import AsyncSender, SenderContext
+from hasys.replication.stream import ChangeStream
 
 
-class Writer:
-    """Is :class:`hasys.replication.port.Others` for the file system, and one end of each link for the worker.
+class Primary:
+    """Is :class:`hasys.replication.port.Replicator` for the file system, and one end of each link for the worker.
 
     The worker keeps trying to connect to every other node of the group, and hands each link in with :meth:`connected`.
     It calls :meth:`tick` some times a second, and :meth:`work` as long as that has something to do.
@@ -35,46 +35,53 @@ class Writer:
 
     def __init__(
         self,
-        copy: Copy,
-        store: Store,
+        replica: LocalReplica,
+        store: InSyncStore,
         nodes: Iterable[str],
-        draw: Callable[[int], bytes],
-        ended: Callable[[str], None],
-        told: Callable[[str], None] = lambda text: None,
-        limits: Limits | None = None,
+        random_bytes: Callable[[int], bytes],
+        on_ended: Callable[[str], None],
+        on_event: Callable[[str], None] = lambda text: None,
+        limits: ReplicationLimits | None = None,
         clock: Callable[[], int] = lambda: 0,
     ) -> None:
-        """``nodes``: all of the group; ``draw``: random bytes; ``ended``: this node must serve no more, and why;
-        ``told``: something that an operator wants to know; ``clock``: nanoseconds since 1970."""
-        self.copy = copy
-        self.limits = limits or Limits()
-        self.over = ""
+        """``nodes``: all of the group; ``random_bytes``: random bytes; ``on_ended``: this node must serve no more, and why;
+        ``on_event``: something that an operator wants to know; ``clock``: nanoseconds since 1970."""
+        self.replica = replica
+        self.limits = limits or ReplicationLimits()
+        self.stop_reason = ""
         """Why nothing is confirmed any more."""
-        self._draw = draw
+        self._random_bytes = random_bytes
         self._clock = clock
-        self._ended = ended
-        self.stream = Stream(copy.objects)
-        self.pending = Pending()
-        self.agreement = Agreement(copy, store, self._set_changed, self.failed)
-        self._company = Company(
-            copy, self.agreement, self.stream, self.pending, self.limits, told, self._waits, self._look
+        self._on_ended = on_ended
+        self.stream = ChangeStream(replica.objects)
+        self.pending = PendingWrites()
+        self.in_sync_set = InSyncSet(replica, store, self._on_set_changed, self.on_failed)
+        self._replicas = ReplicaSet(
+            replica,
+            self.in_sync_set,
+            self.stream,
+            self.pending,
+            self.limits,
+            on_event,
+            self._is_app_waiting,
+            self._advance,
         )
-        self.checkpoints = self._company.checkpoints = Checkpoints(
-            copy, frozenset(nodes), draw, self.stream.send, self.failed, self._company.look_around
+        self.checkpoints = self._replicas.checkpoints = CheckpointManager(
+            replica, frozenset(nodes), random_bytes, self.stream.send, self.on_failed, self._replicas.update_required
         )
-        self.checkpoints.kept = self._company.kept
-        self._ids = self._company.ids = Ids(0, bytes(4))
-        self._held: list[tuple[Sequence[Touched], Done]] = []
+        self.checkpoints.retained_segments = self._replicas.retained_segments
+        self._id_generator = self._replicas.id_generator = IdGenerator(0, bytes(4))
+        self._held: list[tuple[Sequence[Touched], Callback]] = []
         """Changes that would make a copy different that may still come back equal."""
         self._batch = 0
         self.durable = 0
-        self._still = (0, 0.0)
+        self._log_progress = (0, 0.0)
         """What was durable when that changed last, or when nothing waited."""
-        self._behind: deque[tuple[int, Sequence[Touched], Done]] = deque()
+        self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
         """Changes whose entries are on their way to the disk."""
-        self._stopping: Done | None = None
-        self._to = ""
-        self._handed = False
+        self._on_stopped: Callback | None = None
+        self._handover_node = ""
+        self._handover_requested = False
         """The store is asked to let that copy in."""
 
     # ---- for the worker ----
@@ -82,84 +89,92 @@ class Writer:
     @property
     def peers(self) -> dict[str, Peer]:
         """The receivers that are connected."""
-        return self._company.peers
+        return self._replicas.peers
 
     def begin(
-        self, known: CopySet, epoch: int, then: Done, on_oath: bool = False, keeps: bool = False, won: bool = False
+        self,
+        record: CopySet,
+        epoch: int,
+        on_started: Callback,
+        overridden: bool = False,
+        keeps: bool = False,
+        won: bool = False,
     ) -> None:
-        """The guard permits the start. ``then``: this node writes; mount, and call :meth:`connected` from now on.
+        """The guard permits the start. ``on_started``: this node writes; mount, and call :meth:`on_connected` from now on.
         The rest: see :class:`Begin`."""
-        begin = Begin(self.copy.life, self._draw(8).hex(), on_oath, keeps, won)
-        self.agreement.begin(known, epoch, begin, partial(self._begun, then))
+        begin = Begin(self.replica.incarnation, self._random_bytes(8).hex(), overridden, keeps, won)
+        self.in_sync_set.begin(record, epoch, begin, partial(self._on_started, on_started))
 
-    def _begun(self, then: Done) -> None:
-        self._ids = self._company.ids = Ids(self.agreement.begun, self._draw(4))
+    def _on_started(self, on_started: Callback) -> None:
+        self._id_generator = self._replicas.id_generator = IdGenerator(
+            self.in_sync_set.start_generation, self._random_bytes(4)
+        )
         self.checkpoints.begin()
-        self._set_changed()
-        then()
+        self._on_set_changed()
+        on_started()
 
-    def connected(self, node: str, link: Link) -> None:
+    def on_connected(self, node: str, link: Link) -> None:
         """A new link to the receiver there, in place of an earlier one."""
-        self._company.connected(node, link)
+        self._replicas.on_connected(node, link)
 
-    def broken(self, node: str, link: Link) -> None:
+    def on_disconnected(self, node: str, link: Link) -> None:
         """Nothing comes from there any more, and nothing arrives."""
-        self._company.broken(node, link)
+        self._replicas.on_disconnected(node, link)
 
-    def settle(self, nodes: Sequence[str], limits: Limits) -> None:
+    def configure(self, nodes: Sequence[str], limits: ReplicationLimits) -> None:
         """The group's nodes and the settings may be others now."""
         self.limits = limits
         self.checkpoints.nodes = frozenset(nodes)
-        self._company.limits = limits
+        self._replicas.limits = limits
 
-    def settle_far(self, parcels: Mapping[str, Parcel]) -> None:
+    def configure_remote(self, spools: Mapping[str, Spool]) -> None:
         """These copies are at another site: they get rounds, packed there, and nothing waits for them."""
-        company = self._company
-        for node in company.rounds.keys() ^ parcels.keys():
-            if node in company.peers:  # it connects again, in its new part
-                company.part(company.peers[node], "its site, or that of the writer, is another one now")
-            if node in company.rounds:
-                rounds = company.rounds.pop(node)
-                self.stream.watchers = tuple(one for one in self.stream.watchers if one is not rounds)
-                rounds.forget()
-        for node in parcels.keys() - company.rounds.keys():
-            around = Around(
-                self.copy,
-                parcels[node],
-                company.checkpoint_for_round,
-                company.is_good,
-                company.checkpoint_again,
-                lambda: self.agreement.copies.generation,
-                self._draw,
+        replicas = self._replicas
+        for node in replicas.async_senders.keys() ^ spools.keys():
+            if node in replicas.peers:  # it connects again, in its new part
+                replicas.disconnect(replicas.peers[node], "its site, or that of the writer, is another one now")
+            if node in replicas.async_senders:
+                sender = replicas.async_senders.pop(node)
+                self.stream.watchers = tuple(watcher for watcher in self.stream.watchers if watcher is not sender)
+                sender.reset()
+        for node in spools.keys() - replicas.async_senders.keys():
+            context = SenderContext(
+                self.replica,
+                spools[node],
+                replicas.checkpoint_for_batch,
+                replicas.is_durable,
+                replicas.repeat_checkpoint,
+                lambda: self.in_sync_set.record.generation,
+                self._random_bytes,
                 self._clock,
             )
-            company.rounds[node] = Rounds(around)
+            replicas.async_senders[node] = AsyncSender(context)
 
-    def rounds(self, node: str) -> Rounds | None:
+    def async_sender(self, node: str) -> AsyncSender | None:
         """Of a copy at another site."""
-        return self._company.rounds.get(node)
+        return self._replicas.async_senders.get(node)
 
-    def why(self, node: str) -> str:
+    def drop_reason(self, node: str) -> str:
         """Why a node that is there does not take part; "" when nothing is wrong with it."""
-        return self._company.why(node)
+        return self._replicas.drop_reason(node)
 
-    def absent(self, node: str) -> None:
+    def mark_dead(self, node: str) -> None:
         """The agent knows that the node is dead: it is not waited for."""
-        self._company.absent(node)
+        self._replicas.mark_dead(node)
 
-    def received(self, node: str, link: Link, number: int, message: ToWriter) -> None:
+    def on_message(self, node: str, link: Link, number: int, message: ToPrimary) -> None:
         """A frame from a receiver."""
         if type(message) is Applied or type(message) is Flushed:
             return self.confirmed(node, link, number, type(message) is Flushed)
-        peer = self._company.peers.get(node)
+        peer = self._replicas.peers.get(node)
         if peer is not None and peer.link is link:
             peer.heard = True
-            self._company.heard(peer, number, message)
+            self._replicas.heard(peer, number, message)
         return None
 
     def confirmed(self, node: str, link: Link, number: int, synced: bool) -> None:
         """The copy there has everything up to this change. ``synced``: it is an fsync, and done."""
-        peer = self._company.peers.get(node)
+        peer = self._replicas.peers.get(node)
         if peer is None or peer.link is not link:
             return
         peer.heard = True
@@ -169,179 +184,185 @@ class Writer:
             peer.done = number
             self.pending.answer()
 
-    def failed(self, why: str) -> None:
+    def on_failed(self, reason: str) -> None:
         """This copy, or this node's time, is over: nothing is confirmed any more."""
-        if not self.over:
-            self.over, self.pending.blocked, self.agreement.begun = why, True, 0
-            self._company.close(why)
-            self._ended(why)
+        if not self.stop_reason:
+            self.stop_reason, self.pending.blocked, self.in_sync_set.start_generation = reason, True, 0
+            self._replicas.close(reason)
+            self._on_ended(reason)
 
-    def stop(self, then: Done, to: str = "") -> None:
-        """The application has ended, nothing is mounted. ``then``: all copies are equal, on their disks; also the one
+    def stop(self, on_stopped: Callback, handover_node: str = "") -> None:
+        """The application has ended, nothing is mounted. ``on_stopped``: all copies are equal, on their disks; also the one
         at another site to which the group goes."""
-        if not self.agreement.begun:
-            return then()
-        self._stopping = then
-        if (rounds := self.rounds(to)) is not None:
-            self._to, rounds.hurries = to, True
-        self._company.checkpoint()
-        return self._company.decide()
+        if not self.in_sync_set.start_generation:
+            return on_stopped()
+        self._on_stopped = on_stopped
+        if (sender := self.async_sender(handover_node)) is not None:
+            self._handover_node, sender.urgent = handover_node, True
+        self._replicas.checkpoint()
+        return self._replicas.reconcile_membership()
 
     def tick(self, now: float) -> None:
         """Time goes on."""
-        if self.over or not self.agreement.begun:
-            self._company.now = now  # who is missing at the begin is missing since then
+        if self.stop_reason or not self.in_sync_set.start_generation:
+            self._replicas.now = now  # who is missing at the begin is missing since then
             self.pending.tick(now)
-            self._still = self.durable, now
+            self._log_progress = self.durable, now
             return None
-        self._company.tick(now)
+        self._replicas.tick(now)
         self.pending.tick(now)
         if self._is_stuck(now):
-            return self.failed(f"the disk has not answered for {self.limits.stuck:g} s")
-        if self.checkpoints.due(now, self.stream.number, self.limits):
-            self._company.checkpoint()
-        self.agreement.report()
-        return self._look() if self._to else self._company.decide()
+            return self.on_failed(f"the disk has not answered for {self.limits.stuck:g} s")
+        if self.checkpoints.is_due(now, self.stream.number, self.limits):
+            self._replicas.checkpoint()
+        self.in_sync_set.report_local_changes()
+        return self._advance() if self._handover_node else self._replicas.reconcile_membership()
 
     def _is_stuck(self, now: float) -> bool:
         """This node's disk stands still, and another copy could be served."""
-        if self._still[0] != self.durable or not self._behind:
-            self._still = self.durable, now
-        waits = now - self._still[1] >= self.limits.stuck or self.pending.is_stuck(now, self.limits)
-        return waits and any(peer.state == State.MEMBER for peer in self.pending.needed)
+        if self._log_progress[0] != self.durable or not self._awaiting_log:
+            self._log_progress = self.durable, now
+        timed_out = now - self._log_progress[1] >= self.limits.stuck or self.pending.is_stuck(now, self.limits)
+        return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
-    def work(self, gently: bool = False) -> bool:
-        """Do one piece of each join, a small one if ``gently``; False: there is nothing to do before something arrives,
+    def work(self, under_load: bool = False) -> bool:
+        """Do one piece of each join, a small one if ``under_load``; False: there is nothing to do before something arrives,
         or the next tick."""
-        return self._company.work(gently)
+        return self._replicas.work(under_load)
 
     @property
-    def changes(self) -> int:
+    def change_count(self) -> int:
         """How many there were so far."""
         return self.stream.number
 
-    def look(self) -> None:
+    def verify(self) -> None:
         """Compare everything with the other copies, by the way. What differs is told, and mended by a join."""
-        self._company.look()
+        self._replicas.verify()
 
     # ---- for the file system ----
 
-    def new_id(self) -> Id:
+    def new_id(self) -> ObjectId:
         """See :class:`.port.Others`."""
-        return self._ids.next()
+        return self._id_generator.next()
 
-    def ahead(self, touched: Sequence[Touched], go: Done) -> None:
+    def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
         """See :class:`.port.Others`."""
-        batch = self.checkpoints.cover.batch(touched)
+        batch = self.checkpoints.cover.required_batch(touched)
         if 0 <= batch <= self.durable:
-            go()
+            proceed()
         elif batch > 0:
-            self._behind.append((batch, touched, go))
-        elif self._company.missing and not self.checkpoints.listed:
-            self._held.append((touched, go))
-            self._company.decide()
+            self._awaiting_log.append((batch, touched, proceed))
+        elif self._replicas.missing and not self.checkpoints.dirty:
+            self._held.append((touched, proceed))
+            self._replicas.reconcile_membership()
         else:
-            self._enter(touched, go)
+            self._log_intent(touched, proceed)
 
-    def _enter(self, touched: Sequence[Touched], go: Done) -> None:
+    def _log_intent(self, touched: Sequence[Touched], proceed: Callback) -> None:
         self._batch += 1
-        self._behind.append((self._batch, touched, go))
-        entered = self.checkpoints.cover.enter(touched, self._batch)
-        self.checkpoints.listed = True
-        records = listing.records(self.copy.objects, entered)
-        self.stream.send(Listed(records))
-        self.copy.lists.add(records, partial(self._entered, self._batch))
+        self._awaiting_log.append((self._batch, touched, proceed))
+        added = self.checkpoints.cover.add_missing(touched, self._batch)
+        self.checkpoints.dirty = True
+        records = listing.build_records(self.replica.objects, added)
+        self.stream.send(IntentRecords(records))
+        self.replica.log.add(records, partial(self._on_logged, self._batch))
 
-    def _entered(self, batch: int) -> None:
+    def _on_logged(self, batch: int) -> None:
         self.durable = max(self.durable, batch)
-        behind = self._behind
-        ready = [one for one in behind if one[0] <= self.durable]
-        self._behind = deque(one for one in behind if one[0] > self.durable)
-        for _, touched, go in ready:
-            self.ahead(touched, go)  # a new list may have been opened since
+        waiting = self._awaiting_log
+        ready = [item for item in waiting if item[0] <= self.durable]
+        self._awaiting_log = deque(item for item in waiting if item[0] > self.durable)
+        for _, touched, proceed in ready:
+            self.before_change(touched, proceed)  # a new list may have been opened since
 
-    def changed(self, changes: Sequence[Change], answer: Done) -> None:
+    def after_change(self, changes: Sequence[Change], reply: Callback) -> None:
         """See :class:`.port.Others`."""
         if not changes:
-            return answer()  # no copy has to do anything
+            return reply()  # no copy has to do anything
         for change in changes:
-            self.stream.change(change)
-        return self.pending.add(self.stream.number, answer)
+            self.stream.send_change(change)
+        return self.pending.add(self.stream.number, reply)
 
-    def unsure(self, id: Id, offset: int, length: int, answer: Done) -> None:
+    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
         """See :class:`.port.Others`."""
-        objects, place = self.copy.objects, self.copy.objects.place(id)
-        if place is None:
-            return answer()
-        present = objects.present(id)
+        objects, location = self.replica.objects, self.replica.objects.location(id)
+        if location is None:
+            return reply()
+        state = objects.get_state(id)
         self.stream.locate(id)
-        self.stream.send(Whole(place.parent, place.name, present))
-        mtime, end = present.attributes.mtime or 0, min(offset + length, present.attributes.size or 0)
+        self.stream.send(PutObject(location.parent, location.name, state))
+        mtime, end = state.attributes.mtime or 0, min(offset + length, state.attributes.size or 0)
         for watcher in self.stream.watchers:
             watcher.wrote(id, offset, length)
-        for at in range(offset, end, PIECE):
-            self.stream.send(Written(id, at, objects.read(id, at, min(PIECE, end - at)), mtime))
-        return self.changed((Changed(id, Attributes(mtime=mtime)),), answer)
+        for block_start in range(offset, end, BLOCK_BYTES):
+            self.stream.send(
+                Written(id, block_start, objects.read(id, block_start, min(BLOCK_BYTES, end - block_start)), mtime)
+            )
+        return self.after_change((AttributesChanged(id, Attributes(mtime=mtime)),), reply)
 
-    def flush(self, id: Id, data_only: bool, answer: Callable[[str], None]) -> None:
+    def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
         """See :class:`.port.Others`."""
         self.stream.number += 1
         number, named = self.stream.number, self.stream.locate(id)
-        self.pending.flush(number, answer, everywhere=not named)
+        self.pending.flush(number, reply, local_only=not named)
         if named:
             for peer in self.pending.needed:
-                self.stream.tell(peer, Flush(id, data_only))
-        self.copy.objects.sync_one(id, data_only, partial(self.flushed, number))
+                self.stream.send_to(peer, Flush(id, data_only))
+        self.replica.objects.fsync(id, data_only, partial(self.flushed, number))
 
     def flushed(self, number: int, error: str) -> None:
         """A file is on this disk, or what failed."""
         if not error:
-            self.pending.flushed_here(number)
-        elif any(peer.state == State.MEMBER for peer in self.pending.needed):
-            self.failed(error)  # another copy is whole: the group goes there
+            self.pending.on_local_flush(number)
+        elif any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed):
+            self.on_failed(error)  # another copy is whole: the group goes there
         else:
-            self.pending.failed(number, error)
+            self.pending.fail_flush(number, error)
 
-    def forget(self, id: Id) -> None:
+    def forget(self, id: ObjectId) -> None:
         """See :class:`.port.Others`."""
         self.stream.forget(id)
 
     # ---- who is needed ----
 
-    def _waits(self) -> bool:
-        return bool(self.pending or self._held or self._stopping)
+    def _is_app_waiting(self) -> bool:
+        return bool(self.pending or self._held or self._on_stopped)
 
-    def _set_changed(self) -> None:
-        if not self.over:
-            self._company.set_changed()
+    def _on_set_changed(self) -> None:
+        if not self.stop_reason:
+            self._replicas.on_set_changed()
 
-    def _look(self) -> None:
+    def _advance(self) -> None:
         """The others have changed: some change may go on, be confirmed, or wait for another set."""
-        if self.over:
+        if self.stop_reason:
             self.pending.blocked = True
             return None
-        if self._stopping is not None and self._handed and self._to in self.agreement.copies.members:
-            return self._stopping()
-        if not self._company.missing and self._held:
+        if (
+            self._on_stopped is not None
+            and self._handover_requested
+            and self._handover_node in self.in_sync_set.record.members
+        ):
+            return self._on_stopped()
+        if not self._replicas.missing and self._held:
             held, self._held = self._held, []
-            for touched, go in held:
-                self.ahead(touched, go)
+            for touched, proceed in held:
+                self.before_change(touched, proceed)
         self.pending.answer()
-        self.pending.answer_flushes()
-        nodes = {self.copy.node, *(peer.node for peer in self.pending.needed)}
-        if self._stopping is not None and not self.pending.blocked and self.checkpoints.equal(nodes):
-            if self._to:
-                return self._hand_over(self._to)
-            stopped, self._stopping = self._stopping, None
-            stopped()
-        return self._company.decide()
+        self.pending.complete_flushes()
+        nodes = {self.replica.node, *(peer.node for peer in self.pending.needed)}
+        if self._on_stopped is not None and not self.pending.blocked and self.checkpoints.is_clean_on(nodes):
+            if self._handover_node:
+                return self._hand_over(self._handover_node)
+            on_stopped, self._on_stopped = self._on_stopped, None
+            on_stopped()
+        return self._replicas.reconcile_membership()
 
     def _hand_over(self, node: str) -> None:
         """The copy at the other site is as this one is, and may be served. If it is not reached nobody waits for it."""
-        rounds, peer = self.rounds(node), self._company.peers.get(node)
-        if rounds is None or peer is None or peer.state != State.ROUNDS:
-            self._to = ""
-            self._look()
-        elif rounds.is_current() and not self.agreement.busy:
-            self._handed = True
-            self.agreement.ask(Add(node, peer.life))
+        sender, peer = self.async_sender(node), self._replicas.peers.get(node)
+        if sender is None or peer is None or peer.state != PeerState.ASYNC:
+            self._handover_node = ""
+            self._advance()
+        elif sender.is_current() and not self.in_sync_set.request_pending:
+            self._handover_requested = True
+            self.in_sync_set.request(Add(node, peer.incarnation))

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 import anyio
 from anyio import to_thread
 
-from hasys.resources.port import Permanent, Temporary
+from hasys.resources.port import PermanentError, TemporaryError
 
-PATIENCE = 5.0
+LOOKUP_TIMEOUT_SECONDS = 5.0
 """Seconds that the user database gets."""
 
 
@@ -31,44 +31,46 @@ class Account:
     """All that it is in; empty: it is a mere number."""
 
 
-class Accounts:
+class AccountCache:
     """What is known of users. One question about each is under way at most: what hangs cannot be called back."""
 
     def __init__(self) -> None:
-        self._known: dict[str, Account] = {}
-        self._asked: set[str] = set()
+        self._accounts: dict[str, Account] = {}
+        self._pending: set[str] = set()
 
     async def find(self, user: str) -> Account:
-        """Raises :class:`Permanent` or :class:`Temporary` when nothing was ever known of it."""
-        known = self._known.get(user)
-        if user not in self._asked:
+        """Raises :class:`PermanentError` or :class:`TemporaryError` when nothing was ever known of it."""
+        account = self._accounts.get(user)
+        if user not in self._pending:
             try:
-                with anyio.fail_after(PATIENCE):
-                    known = await to_thread.run_sync(self._ask, user, abandon_on_cancel=True) or known
+                with anyio.fail_after(LOOKUP_TIMEOUT_SECONDS):
+                    account = await to_thread.run_sync(self._refresh, user, abandon_on_cancel=True) or account
             except TimeoutError:
                 pass
             else:
-                if known is None:
-                    raise Permanent(f"user {user} does not exist on this node")
-        if known is None:
-            raise Temporary(f"the user database does not answer within {PATIENCE:g} s: who is {user}?")
-        return known
+                if account is None:
+                    raise PermanentError(f"user {user} does not exist on this node")
+        if account is None:
+            raise TemporaryError(
+                f"the user database does not answer within {LOOKUP_TIMEOUT_SECONDS:g} s: who is {user}?"
+            )
+        return account
 
-    def _ask(self, user: str) -> Account | None:
-        self._asked.add(user)
+    def _refresh(self, user: str) -> Account | None:
+        self._pending.add(user)
         try:
-            found = _look_up(user)
+            account = _query_account(user)
         finally:
-            self._asked.discard(user)
-        if found is not None:
-            self._known[user] = found
-        return found
+            self._pending.discard(user)
+        if account is not None:
+            self._accounts[user] = account
+        return account
 
 
-def _look_up(user: str) -> Account | None:
+def _query_account(user: str) -> Account | None:
     try:
-        found = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+        entry = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
     except KeyError:
         return Account(int(user), int(user), user, "/") if user.isdecimal() else None
-    groups = os.getgrouplist(found.pw_name, found.pw_gid)
-    return Account(found.pw_uid, found.pw_gid, found.pw_name, found.pw_dir, tuple(groups))
+    groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
+    return Account(entry.pw_uid, entry.pw_gid, entry.pw_name, entry.pw_dir, tuple(groups))

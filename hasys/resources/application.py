@@ -9,57 +9,63 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from hasys.resources import postmaster, settings
-from hasys.resources.foreground import Foreground
-from hasys.resources.port import Surroundings
-from hasys.resources.scripted import Scripted, Scripts
-from hasys.resources.service import Home
-from hasys.resources.supervised import Supervised, programs_of
+from hasys.resources.foreground import ForegroundService
+from hasys.resources.port import DriverContext
+from hasys.resources.scripted import ScriptConfig, ScriptedService
+from hasys.resources.service import ServicePaths
+from hasys.resources.supervised import SupervisedDriver, command_fingerprint
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 
-def application(around: Surroundings, spec: pb.ApplicationSpec, home: Home) -> Supervised:
+def create_application_driver(
+    context: DriverContext, spec: pb.ApplicationSpec, paths: ServicePaths
+) -> SupervisedDriver:
     if spec.HasField("run"):
-        programs = programs_of(pb.ApplicationSpec(run=spec.run))
-        return Supervised(around, Foreground(replace(home, programs=programs), spec.run), spec.restart)
-    return _by_scripts(around, spec, home, (spec.start, spec.stop, spec.status))
+        fingerprint = command_fingerprint(pb.ApplicationSpec(run=spec.run))
+        return SupervisedDriver(
+            context, ForegroundService(replace(paths, fingerprint=fingerprint), spec.run), spec.restart
+        )
+    return _create_scripted_driver(context, spec, paths, (spec.start, spec.stop, spec.status))
 
 
-def database(around: Surroundings, spec: pb.DatabaseSpec, home: Home) -> Supervised:
-    start, stop, status = (_script(spec, word) for word in ("start", "stop", "status"))
-    return _by_scripts(around, spec, home, (start, stop, status), tidy=lambda: _tidy(spec))
+def create_database_driver(context: DriverContext, spec: pb.DatabaseSpec, paths: ServicePaths) -> SupervisedDriver:
+    start, stop, status = (_database_script(spec, action) for action in ("start", "stop", "status"))
+    return _create_scripted_driver(
+        context, spec, paths, (start, stop, status), cleanup=lambda: _remove_stale_pid_file(spec)
+    )
 
 
-def _by_scripts(
-    around: Surroundings,
+def _create_scripted_driver(
+    context: DriverContext,
     spec: pb.ApplicationSpec | pb.DatabaseSpec,
-    home: Home,
+    paths: ServicePaths,
     scripts: tuple[pb.Script, pb.Script, pb.Script],
-    tidy: Callable[[], None] = lambda: None,
-) -> Supervised:
+    cleanup: Callable[[], None] = lambda: None,
+) -> SupervisedDriver:
     start, stop, status = scripts
-    by = Scripts(
+    config = ScriptConfig(
         start,
         stop if stop.command else None,
         status if status.command else None,
         settings.seconds(spec, "check_interval"),
         settings.seconds(spec.restart, "start_time"),
-        tidy,
+        cleanup,
     )
-    programs = programs_of(pb.ApplicationSpec(start=start, stop=stop, status=status))
-    return Supervised(around, Scripted(replace(home, programs=programs), by), spec.restart)
+    fingerprint = command_fingerprint(pb.ApplicationSpec(start=start, stop=stop, status=status))
+    return SupervisedDriver(context, ScriptedService(replace(paths, fingerprint=fingerprint), config), spec.restart)
 
 
-def _script(spec: pb.DatabaseSpec, word: str) -> pb.Script:
+def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
     """One of the three, with what they have in common."""
-    command: Sequence[str] = getattr(spec, word)
+    command: Sequence[str] = getattr(spec, action)
     script = pb.Script(command=command, user=spec.user, working_directory=spec.working_directory, env=dict(spec.env))
-    script.timeout.FromNanoseconds(int(settings.seconds(spec, f"{word}_timeout") * 1e9))
+    script.timeout.FromNanoseconds(int(settings.seconds(spec, f"{action}_timeout") * 1e9))
     return script
 
 
-def _tidy(spec: pb.DatabaseSpec) -> None:
+def _remove_stale_pid_file(spec: pb.DatabaseSpec) -> None:
     directory = postmaster.data_directory(spec.start, spec.env)
-    if directory and postmaster.forget_dead(os.path.join(spec.working_directory or "/", directory)):
+    if directory and postmaster.remove_if_stale(os.path.join(spec.working_directory or "/", directory)):
         log.info("%s/postmaster.pid named a process of another machine: removed", directory)

@@ -13,90 +13,94 @@ from dataclasses import replace
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.model.reasons import reason
+from hasys.model.reasons import best_error_line
 from hasys.resources import output, scripts, settings
-from hasys.resources.cgroup import KILL_DEADLINE, Cgroup
-from hasys.resources.leaving import PATIENCE, ask
-from hasys.resources.port import CgroupTrace, Driver, State, Surroundings, Temporary, Trace
-from hasys.resources.scripts import Ended
-from hasys.resources.service import Home, command_of
-from hasys.resources.supervised import programs_of
+from hasys.resources.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
+from hasys.resources.leaving import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.scripts import ScriptResult
+from hasys.resources.service import ServicePaths, build_command
+from hasys.resources.supervised import command_fingerprint
 from hasys.v1 import objects_pb2
 
 
-class Command(Driver):
-    def __init__(self, around: Surroundings, spec: objects_pb2.CommandSpec, home: Home) -> None:
-        super().__init__(around)
+class CommandDriver(Driver):
+    def __init__(self, context: DriverContext, spec: objects_pb2.CommandSpec, paths: ServicePaths) -> None:
+        super().__init__(context)
         self._spec = spec
-        self._home = replace(home, programs=programs_of(objects_pb2.CommandSpec(run=spec.run, undo=spec.undo)))
+        self._paths = replace(
+            paths, fingerprint=command_fingerprint(objects_pb2.CommandSpec(run=spec.run, undo=spec.undo))
+        )
 
-    def traces(self) -> tuple[Trace, ...]:
-        return (CgroupTrace(str(self._home.cgroup.path)),)
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return (CgroupTarget(str(self._paths.cgroup.path)),)
 
     async def adopt(self) -> bool:
-        record = self._home.remembered()
-        return record.get("command") == "done" and self._home.is_now(record)
+        record = self._paths.load_record()
+        return record.get("command") == "done" and self._paths.is_current(record)
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, Command) and earlier._home.programs == self._home.programs
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, CommandDriver) and previous._paths.fingerprint == self._paths.fingerprint
 
-    def take_over(self, earlier: Driver) -> None:
-        super().take_over(earlier)
-        if isinstance(earlier, Command) and (known := earlier._home.remembered()):
-            self._home.remember(command=known.get("command"))
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        if isinstance(previous, CommandDriver) and (record := previous._paths.load_record()):
+            self._paths.save_record(command=record.get("command"))
 
     async def run(self) -> None:
         if not await self.adopt():
-            self.become(State.STARTING)
-            await self.around.permitted()
-            await self._home.cgroup.empty()
-            self._home.remember(command="begun")
-            ended = await self._do(self._spec.run, self._home.cgroup, "command")
-            if ended is None:
-                self._home.forget()  # it never ran: there is nothing to undo
+            self.set_state(State.STARTING)
+            await self.context.wait_for_permit()
+            await self._paths.cgroup.destroy()
+            self._paths.save_record(command="begun")
+            result = await self._run_script(self._spec.run, self._paths.cgroup, "command")
+            if result is None:
+                self._paths.delete_record()  # it never ran: there is nothing to undo
             else:
-                self._home.remember(command="done" if ended.code == 0 else "failed")
-            if ended is None or ended.code != 0:
+                self._paths.save_record(command="done" if result.code == 0 else "failed")
+            if result is None or result.code != 0:
                 return
-        self.become(State.RUNNING)
+        self.set_state(State.RUNNING)
         await anyio.sleep_forever()
 
     def kill(self) -> None:
-        self._home.cgroup.kill()
+        self._paths.cgroup.kill()
 
     async def stop(self, *, force: bool) -> None:
-        known = self._home.remembered()
-        if self._spec.HasField("undo") and not force and known:
-            self._home.outputs.drain(self._home.printed())
-            ended = await self._do(self._spec.undo, self._home.helpers, "undo")
-            if ended is None or ended.code != 0:
-                self.around.record("UndoFailed", self.condition.message)
-                if self._spec.on_start_failure != objects_pb2.Continue and known.get("command") != "failed":
-                    raise Temporary(self.condition.message)
+        record = self._paths.load_record()
+        if self._spec.HasField("undo") and not force and record:
+            self._paths.outputs.drain(self._paths.output_file())
+            result = await self._run_script(self._spec.undo, self._paths.helper_cgroup, "undo")
+            if result is None or result.code != 0:
+                self.context.record_event("UndoFailed", self.condition.message)
+                if self._spec.on_start_failure != objects_pb2.Continue and record.get("command") != "failed":
+                    raise TemporaryError(self.condition.message)
         if not force:
-            await ask(self._home.cgroup, signal.SIGTERM, PATIENCE)
-        await self._home.cgroup.empty(hanging=KILL_DEADLINE)
-        self._home.forget()
+            await terminate(self._paths.cgroup, signal.SIGTERM, DEFAULT_GRACE_SECONDS)
+        await self._paths.cgroup.destroy(allow_hung_after=KILL_TIMEOUT_SECONDS)
+        self._paths.delete_record()
 
-    async def _do(self, script: objects_pb2.Script, cgroup: Cgroup, name: str) -> Ended | None:
+    async def _run_script(self, script: objects_pb2.Script, cgroup: Cgroup, name: str) -> ScriptResult | None:
         """Run it to its end; what it said and how it ended stand in the condition. None: it could not be run."""
-        limit = settings.seconds(script, "timeout")
-        keep = cgroup is self._home.cgroup
-        failed = State.FAILED if keep else self.condition.state
+        timeout = settings.seconds(script, "timeout")
+        keep_children = cgroup is self._paths.cgroup
+        failure_state = State.FAILED if keep_children else self.condition.state
         try:
-            pipe = output.pipe_of(self._home.printed())
+            pipe = output.pipe_path(self._paths.output_file())
             # Not cancelled half way: it may have a half-made world to finish. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
-                ended = await scripts.run(command_of(script, self._home), cgroup, pipe, limit, keep=keep)
+                result = await scripts.run(
+                    build_command(script, self._paths), cgroup, pipe, timeout, keep_children=keep_children
+                )
         except HasysError as e:
-            self.become(failed, f"{name}: {e}")
+            self.set_state(failure_state, f"{name}: {e}")
             return None
-        self._home.outputs.drain(self._home.printed())
-        said = output.tail(self._home.printed())
-        if ended.code == 0:
-            self.become(self.condition.state, "", exit_code=0, output=said)
-            return ended
-        last = reason(said)
-        message = f"{name} {ended.cause}{': ' + last if last else ''}"
-        self.become(failed, message, exit_code=ended.code, output=said)
-        return ended
+        self._paths.outputs.drain(self._paths.output_file())
+        output_tail = output.tail(self._paths.output_file())
+        if result.code == 0:
+            self.set_state(self.condition.state, "", exit_code=0, output=output_tail)
+            return result
+        detail = best_error_line(output_tail)
+        message = f"{name} {result.cause}{': ' + detail if detail else ''}"
+        self.set_state(failure_state, message, exit_code=result.code, output=output_tail)
+        return result

@@ -18,203 +18,219 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.model.reasons import reason
+from hasys.model.reasons import best_error_line
 from hasys.quarantine import Origin, Quarantine
 from hasys.resources import output, scripts, settings
-from hasys.resources.kept_file import Do, KeptFile, Look, Manner, Stamp, as_text, decide, digest
-from hasys.resources.port import Driver, Permanent, State, Surroundings, Temporary, Trace
-from hasys.resources.service import Home, command_of
+from hasys.resources.kept_file import (
+    FileOwnership,
+    FileSignature,
+    FileSnapshot,
+    ManagedFile,
+    SyncAction,
+    choose_action,
+    decode_losslessly,
+    digest,
+)
+from hasys.resources.port import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.resources.service import ServicePaths, build_command
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-LOOK = 1.0
+POLL_SECONDS = 1.0
 """Seconds between two looks at the file. An edit counts when two looks find the same."""
 
-AGAIN = 10.0
+RETRY_SECONDS = 10.0
 """Seconds until an edit that could not be shared is tried again."""
 
-Save = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
+SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
 CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
 
 
-class ConfigFile(Driver):
+class ConfigFileDriver(Driver):
     """See the module."""
 
     def __init__(
         self,
-        around: Surroundings,
+        context: DriverContext,
         resource: pb.ConfigFile,
-        home: Home,
-        save: Save,
+        paths: ServicePaths,
+        save: SaveFile,
         quarantine: Quarantine | None = None,
     ) -> None:
         """``save``: puts a text into the store. Raises ``HasysError``."""
-        super().__init__(around)
+        super().__init__(context)
         self._generation = resource.metadata.generation
         self._spec = spec = resource.spec
-        self._home = home
+        self._paths = paths
         self._save = save
         self._quarantine = quarantine
-        self._file = KeptFile(spec.path)
-        self._stamp: Stamp | None = None
+        self._file = ManagedFile(spec.path)
+        self._signature: FileSignature | None = None
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
-        return self._home.is_now(self._home.remembered())
+        return self._paths.is_current(self._paths.load_record())
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, ConfigFile) and earlier._spec.path == self._spec.path
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, ConfigFileDriver) and previous._spec.path == self._spec.path
 
     async def run(self) -> None:
-        await self.around.permitted()
-        runs = await self.adopt()
+        await self.context.wait_for_permit()
+        adopted = await self.adopt()
         try:
-            said = await self._settle(reload=runs)
+            message = await self._reconcile(reload=adopted)
         except HasysError as e:
-            if not runs:
-                self.become(State.FAILED, str(e))
+            if not adopted:
+                self.set_state(State.FAILED, str(e))
                 return
-            said = str(e)  # what reads the file goes on with what it has read
-        self._home.remember()
+            message = str(e)  # what reads the file goes on with what it has read
+        self._paths.save_record()
         while True:
-            self.become(State.RUNNING, said)
-            said = await self._edited(again=bool(said))
+            self.set_state(State.RUNNING, message)
+            message = await self._handle_next_edit(retry=bool(message))
 
     async def stop(self, *, force: bool) -> None:
         """The file stays: other programs of this machine may read it."""
-        self._home.forget()
+        self._paths.delete_record()
 
     # ------------------------------------------------------------ the file and the store
-    async def _settle(self, *, reload: bool) -> str:
+    async def _reconcile(self, *, reload: bool) -> str:
         """The file says what the store does, or the store what the file does. Returns what is wrong all the same.
         Raises ``HasysError``. ``reload``: what reads it runs already."""
-        wanted = self._wanted()
-        there = await self._look()
-        if wanted is None:
-            if there.content is None:
-                raise Permanent(f"{self._file.path} does not exist here, so there is no text to take: set spec.content")
-            await self._share(there.content)
+        desired = self._desired_content()
+        snapshot = await self._read_file()
+        if desired is None:
+            if snapshot.content is None:
+                raise PermanentError(
+                    f"{self._file.path} does not exist here, so there is no text to take: set spec.content"
+                )
+            await self._publish(snapshot.content)
             return ""
-        do = decide(there.digest, there.written, digest(wanted))
-        if do is Do.SHARE and there.content is not None and reload:  # edited while no agent looked
-            await self._share_checked(there.content)
+        action = choose_action(snapshot.digest, snapshot.written_digest, digest(desired))
+        if action is SyncAction.PUBLISH and snapshot.content is not None and reload:  # edited while no agent looked
+            await self._validate_and_publish(snapshot.content)
             return ""
-        if do is Do.NOTHING:
-            await to_thread.run_sync(self._file.dress, self._manner())
-            await to_thread.run_sync(self._file.accept, wanted)
+        if action is SyncAction.NOTHING:
+            await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
+            await to_thread.run_sync(self._file.mark_as_written, desired)
             return ""
-        await self._write(wanted, set_aside=do is not Do.WRITE)
+        await self._write(desired, keep_backup=action is not SyncAction.WRITE)
         if not reload:
             return ""
-        if why := await self._refused():
-            if there.content is None:
-                return why
-            await self._take_back(there.content, wanted, why)
+        if error := await self._validate():
+            if snapshot.content is None:
+                return error
+            await self._roll_back(snapshot.content, desired, error)
             return ""
-        return await self._run(self._spec.reload, "reload") if self._spec.HasField("reload") else ""
+        return await self._run_script(self._spec.reload, "reload") if self._spec.HasField("reload") else ""
 
-    async def _write(self, wanted: bytes, *, set_aside: bool) -> None:
-        manner = self._manner()
-        kept = await to_thread.run_sync(lambda: self._file.write(wanted, manner, set_aside=set_aside))
-        if kept is not None:
-            self.around.record("ConfigFileReplaced", f"{self._file.path} was edited on this node: see {kept}")
-            await to_thread.run_sync(self._register, kept)
+    async def _write(self, desired: bytes, *, keep_backup: bool) -> None:
+        ownership = self._desired_ownership()
+        backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
+        if backup is not None:
+            self.context.record_event("ConfigFileReplaced", f"{self._file.path} was edited on this node: see {backup}")
+            await to_thread.run_sync(self._register_backup, backup)
 
-    def _register(self, kept: Path) -> None:
+    def _register_backup(self, backup: Path) -> None:
         """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
         if self._quarantine is None:
             return
-        place, why = self.around.place, "the file was edited on this node and replaced by the cluster's version"
+        instance, cause = (
+            self.context.instance,
+            "the file was edited on this node and replaced by the cluster's version",
+        )
         try:
-            self._quarantine.forget(kept)  # The name was free, so an entry for it describes an earlier edit.
-            self._quarantine.register(Origin("ConfigFile", place.group, place.name, str(self._file.path), why), kept)
+            self._quarantine.forget(backup)  # The name was free, so an entry for it describes an earlier edit.
+            self._quarantine.register(
+                Origin("ConfigFile", instance.group, instance.name, str(self._file.path), cause), backup
+            )
         except OSError as error:
-            log.warning("%s is not listed in the quarantine: %s", kept, error)
+            log.warning("%s is not listed in the quarantine: %s", backup, error)
 
-    async def _take_back(self, before: bytes, refused: bytes, why: str) -> None:
+    async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
         """The text from before counts again, on every node. Raises ``HasysError`` when the store did not hear of it."""
-        manner = self._manner()
-        await to_thread.run_sync(lambda: self._file.write(before, manner, instead_of=refused))
-        self.around.record("ConfigFileRefused", f"{self._file.path}: {why}")
-        await self._share(before)
+        ownership = self._desired_ownership()
+        await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
+        self.context.record_event("ConfigFileRefused", f"{self._file.path}: {error}")
+        await self._publish(previous)
 
-    async def _share_checked(self, content: bytes) -> None:
+    async def _validate_and_publish(self, content: bytes) -> None:
         """What reads the file runs already. Raises ``HasysError``."""
-        if why := await self._refused():
-            raise Temporary(why)
-        await self._share(content)
+        if error := await self._validate():
+            raise TemporaryError(error)
+        await self._publish(content)
 
-    async def _share(self, content: bytes) -> None:
+    async def _publish(self, content: bytes) -> None:
         """Raises ``HasysError``."""
-        text, codec = as_text(str(self._file.path), content)
+        text, codec = decode_losslessly(str(self._file.path), content)
         encoding = next(encoding for encoding, name in CODECS.items() if name == codec)
-        place = self.around.place
+        instance = self.context.instance
         await self._save(
             api_pb2.SaveFileRequest(
-                node=place.node, group=place.group, name=place.name, epoch=place.epoch, generation=self._generation,
+                node=instance.node, group=instance.group, name=instance.name, epoch=instance.epoch, generation=self._generation,
                 content=text, encoding=encoding,
             )
         )  # fmt: skip
-        await to_thread.run_sync(self._file.accept, content)
+        await to_thread.run_sync(self._file.mark_as_written, content)
 
-    async def _edited(self, *, again: bool) -> str:
-        """Return after an edit was dealt with: what is wrong with it, for people. ``again``: the last one was not."""
-        before, tried = self._stamp, anyio.current_time()
-        while before == self._stamp or await self._seen() != self._stamp:
-            await anyio.sleep(LOOK)
-            self._stamp = await self._seen()
-            if again and anyio.current_time() >= tried + AGAIN:
+    async def _handle_next_edit(self, *, retry: bool) -> str:
+        """Return after an edit was dealt with: what is wrong with it, for people. ``retry``: the last one was not."""
+        before, started_at = self._signature, anyio.current_time()
+        while before == self._signature or await self._read_signature() != self._signature:
+            await anyio.sleep(POLL_SECONDS)
+            self._signature = await self._read_signature()
+            if retry and anyio.current_time() >= started_at + RETRY_SECONDS:
                 break
         try:
-            there = await self._look()
-            if there.content is None and (wanted := self._wanted()) is not None:
-                await self._write(wanted, set_aside=False)
-            elif there.content is not None and there.digest != there.written:
-                await self._share_checked(there.content)
+            snapshot = await self._read_file()
+            if snapshot.content is None and (desired := self._desired_content()) is not None:
+                await self._write(desired, keep_backup=False)
+            elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
+                await self._validate_and_publish(snapshot.content)
         except HasysError as e:
             return f"the edit of {self._file.path} stays on this node: {e}"
         return ""
 
-    async def _look(self) -> Look:
+    async def _read_file(self) -> FileSnapshot:
         """What is there; every later change is noticed."""
-        self._stamp = await self._seen()
-        return await to_thread.run_sync(self._file.look)
+        self._signature = await self._read_signature()
+        return await to_thread.run_sync(self._file.read)
 
-    async def _seen(self) -> Stamp | None:
+    async def _read_signature(self) -> FileSignature | None:
         """In a thread: a file system that hangs is no reason for the other groups to stand still."""
-        return await to_thread.run_sync(self._file.stamp)
+        return await to_thread.run_sync(self._file.signature)
 
-    def _wanted(self) -> bytes | None:
+    def _desired_content(self) -> bytes | None:
         return self._spec.content.encode(CODECS[self._spec.encoding]) if self._spec.content else None
 
-    def _manner(self) -> Manner:
-        """Raises :class:`Permanent`."""
+    def _desired_ownership(self) -> FileOwnership:
+        """Raises :class:`PermanentError`."""
         spec = self._spec
         try:
-            return Manner(
+            return FileOwnership(
                 uid=pwd.getpwnam(spec.owner).pw_uid if spec.owner else None,
                 gid=grp.getgrnam(spec.group).gr_gid if spec.group else None,
                 mode=int(spec.mode, 8) if spec.mode else None,
             )
         except KeyError as e:
-            raise Permanent(f"{e.args[0]}: make it on this node, or correct spec.owner and spec.group") from None
+            raise PermanentError(f"{e.args[0]}: make it on this node, or correct spec.owner and spec.group") from None
 
-    async def _refused(self) -> str:
+    async def _validate(self) -> str:
         """Why the file cannot be used as it is; "" it can, or nobody has said how to find out."""
-        return await self._run(self._spec.check, "check") if self._spec.HasField("check") else ""
+        return await self._run_script(self._spec.check, "check") if self._spec.HasField("check") else ""
 
-    async def _run(self, script: pb.Script, what: str) -> str:
+    async def _run_script(self, script: pb.Script, name: str) -> str:
         """Returns what went wrong, for people."""
-        limit = settings.seconds(script, "timeout")
-        pipe = output.pipe_of(self._home.printed())
+        timeout = settings.seconds(script, "timeout")
+        pipe = output.pipe_path(self._paths.output_file())
         try:
-            ended = await scripts.run(command_of(script, self._home), self._home.helpers, pipe, limit)
+            result = await scripts.run(build_command(script, self._paths), self._paths.helper_cgroup, pipe, timeout)
         except HasysError as e:
-            return f"{what}: {e}"
-        self._home.outputs.drain(self._home.printed())
-        said = reason(output.tail(self._home.printed())) if ended.code else ""
-        return "" if ended.code == 0 else f"{what} {ended.cause}{': ' + said if said else ''}"
+            return f"{name}: {e}"
+        self._paths.outputs.drain(self._paths.output_file())
+        detail = best_error_line(output.tail(self._paths.output_file())) if result.code else ""
+        return "" if result.code == 0 else f"{name} {result.cause}{': ' + detail if detail else ''}"

@@ -5,41 +5,43 @@ from __future__ import annotations
 import anyio
 
 from hasys.resources import settings
-from hasys.resources.port import Driver, State, Surroundings, Trace
-from hasys.resources.records import Records
+from hasys.resources.port import Driver, DriverContext, FenceTarget, State
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2
 
 
-class Delay(Driver):
-    def __init__(self, around: Surroundings, spec: objects_pb2.DelaySpec, records: Records) -> None:
-        super().__init__(around)
+class DelayDriver(Driver):
+    def __init__(self, context: DriverContext, spec: objects_pb2.DelaySpec, records: RuntimeRecords) -> None:
+        super().__init__(context)
         self._seconds = settings.seconds(spec, "duration")
         self._records = records
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
-        place = self.around.place
-        record = self._records.read(place.group, place.name)
-        return record is not None and record.get("epoch") == place.epoch
+        instance = self.context.instance
+        record = self._records.read(instance.group, instance.name)
+        return record is not None and record.get("epoch") == instance.epoch
 
     async def run(self) -> None:
-        place = self.around.place
+        instance = self.context.instance
         if not await self.adopt():
-            self.become(State.STARTING)
+            self.set_state(State.STARTING)
             await anyio.sleep(self._seconds)
-            self._records.write(place.group, place.name, {"epoch": place.epoch})
-        self.become(State.RUNNING)
+            self._records.write(instance.group, instance.name, {"epoch": instance.epoch})
+        self.set_state(State.RUNNING)
         await anyio.sleep_forever()
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, Delay)  # what has elapsed has elapsed
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, DelayDriver)  # what has elapsed has elapsed
 
-    def take_over(self, earlier: Driver) -> None:
-        super().take_over(earlier)
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
         if self.condition.state is State.RUNNING:
-            self._records.write(self.around.place.group, self.around.place.name, {"epoch": self.around.place.epoch})
+            self._records.write(
+                self.context.instance.group, self.context.instance.name, {"epoch": self.context.instance.epoch}
+            )
 
     async def stop(self, *, force: bool) -> None:
-        self._records.forget(self.around.place.group, self.around.place.name)
+        self._records.delete(self.context.instance.group, self.context.instance.name)

@@ -14,143 +14,143 @@ from dataclasses import dataclass, replace
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.model.reasons import reason
+from hasys.model.reasons import best_error_line
 from hasys.resources import nameserver, output, scripts, settings
-from hasys.resources.nameserver import BESIDE, Found, Signer, Stamp, Unwritten
-from hasys.resources.port import Driver, State, Surroundings, Trace
-from hasys.resources.service import Home, command_of
+from hasys.resources.nameserver import OWNER_PREFIX, DnsCredentials, DnsError, NameRecords, OwnerStamp
+from hasys.resources.port import Driver, DriverContext, FenceTarget, State
+from hasys.resources.service import ServicePaths, build_command
 from hasys.v1 import objects_pb2 as pb
 
-LOOK = 30.0
+CHECK_SECONDS = 30.0
 """Seconds between two looks at a name that is right."""
-AGAIN = 5.0
+RETRY_SECONDS = 5.0
 """Seconds until a name that could not be written is tried again."""
 
 
 @dataclass(frozen=True, slots=True)
-class Lead:
+class DnsTarget:
     """Where clients should go."""
 
     addresses: Sequence[str]
-    history: int
-    """See :class:`Stamp`."""
+    generation: int
+    """See :class:`OwnerStamp`."""
 
 
-def signer_of(spec: pb.DnsNameSpec) -> Signer:
-    return Signer(spec.key_file, spec.keytab)
+def credentials_of(spec: pb.DnsNameSpec) -> DnsCredentials:
+    return DnsCredentials(spec.key_file, spec.keytab)
 
 
-class DnsName(Driver):
+class DnsNameDriver(Driver):
     """See the module."""
 
     def __init__(
-        self, around: Surroundings, spec: pb.DnsNameSpec, home: Home, lead: Callable[[], Lead]
+        self, context: DriverContext, spec: pb.DnsNameSpec, paths: ServicePaths, get_target: Callable[[], DnsTarget]
     ) -> None:  # fmt: skip
-        super().__init__(around)
-        self._spec, self._home, self._lead = spec, home, lead
+        super().__init__(context)
+        self._spec, self._paths, self._get_target = spec, paths, get_target
         self._name = spec.name.rstrip(".").lower()
-        self._troubles: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
         """Server, or the command -> what is wrong there."""
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
-        return self._home.is_now(self._home.remembered())
+        return self._paths.is_current(self._paths.load_record())
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, DnsName)
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, DnsNameDriver)
 
     async def run(self) -> None:
-        await self.around.permitted()
+        await self.context.wait_for_permit()
         if not await self.adopt():
-            self._home.remember()
-        self.become(State.RUNNING)
+            self._paths.save_record()
+        self.set_state(State.RUNNING)
         if self._spec.HasField("command"):
-            await self._keep("", self._command)
+            await self._maintain("", self._run_command)
         async with anyio.create_task_group() as tasks:
             for server in self._spec.servers:
-                tasks.start_soon(self._keep, server, self._write)
+                tasks.start_soon(self._maintain, server, self._update_server)
 
     async def stop(self, *, force: bool) -> None:
-        self._home.forget()
+        self._paths.delete_record()
 
-    async def _keep(self, place: str, write: Callable[[str, Lead, Stamp], object]) -> None:
-        """``write`` returns whether it changed anything."""
+    async def _maintain(self, server: str, update: Callable[[str, DnsTarget, OwnerStamp], object]) -> None:
+        """``update`` returns whether it changed anything."""
         while True:
-            await self.around.permitted()
-            lead = self._lead()
-            stamp, trouble = Stamp(lead.history, self.around.place.epoch, self.around.place.node), ""
+            await self.context.wait_for_permit()
+            target = self._get_target()
+            stamp, error = OwnerStamp(target.generation, self.context.instance.epoch, self.context.instance.node), ""
             try:
-                if await write(place, lead, stamp):  # type: ignore[misc]
-                    self.around.record("NameWritten", f"{self._name}: {', '.join(lead.addresses)}")
+                if await update(server, target, stamp):  # type: ignore[misc]
+                    self.context.record_event("NameWritten", f"{self._name}: {', '.join(target.addresses)}")
             except HasysError as e:
-                trouble = str(e)
-            self._tell(place, trouble)
-            await anyio.sleep(AGAIN if trouble else LOOK)
+                error = str(e)
+            self._report(server, error)
+            await anyio.sleep(RETRY_SECONDS if error else CHECK_SECONDS)
 
-    def _tell(self, place: str, trouble: str) -> None:
-        if trouble and not self._troubles.get(place):
-            self.around.record("NameNotWritten", trouble)
-        self._troubles[place] = trouble
-        self.become(State.RUNNING, "; ".join(filter(None, self._troubles.values())))
+    def _report(self, server: str, error: str) -> None:
+        if error and not self._errors.get(server):
+            self.context.record_event("NameNotWritten", error)
+        self._errors[server] = error
+        self.set_state(State.RUNNING, "; ".join(filter(None, self._errors.values())))
 
-    async def _write(self, server: str, lead: Lead, stamp: Stamp) -> bool:
-        signer = signer_of(self._spec)
-        seen = await nameserver.read(server, self._name, signer)
-        there = seen.stamp()
-        if there is not None and there != stamp and there[:2] >= stamp[:2]:
-            raise Unwritten(
-                f"{self._name} at {server} belongs to {there.node}, which took over later; if what wrote it is gone for"
-                f" good, delete its TXT record {BESIDE}{self._name}"
+    async def _update_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
+        credentials = credentials_of(self._spec)
+        records = await nameserver.query(server, self._name, credentials)
+        owner = records.owner()
+        if owner is not None and owner != stamp and owner[:2] >= stamp[:2]:
+            raise DnsError(
+                f"{self._name} at {server} belongs to {owner.node}, which took over later; if what wrote it is gone for"
+                f" good, delete its TXT record {OWNER_PREFIX}{self._name}"
             )
-        if there == stamp and _leads(seen, lead):
+        if owner == stamp and _resolves_to(records, target):
             return False
         ttl = round(settings.seconds(self._spec, "ttl"))
         try:
-            await nameserver.replace(server, self._name, seen, lead.addresses, stamp, ttl, signer)
-        except Unwritten:  # or its answer was lost, or signed in a way of its own, as Samba's is
-            now = await nameserver.read(server, self._name, signer)
-            if now.stamp() != stamp or not _leads(now, lead):
+            await nameserver.replace_records(server, self._name, records, target.addresses, stamp, ttl, credentials)
+        except DnsError:  # or its answer was lost, or signed in a way of its own, as Samba's is
+            current = await nameserver.query(server, self._name, credentials)
+            if current.owner() != stamp or not _resolves_to(current, target):
                 raise
         return True
 
-    async def _command(self, place: str, lead: Lead, stamp: Stamp) -> bool:
+    async def _run_command(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
         """Once for the same addresses, also after this agent began anew."""
-        written = [*lead.addresses, str(stamp)]
-        if self._home.remembered().get("written") == written:
+        written = [*target.addresses, str(stamp)]
+        if self._paths.load_record().get("written") == written:
             return False
         script = self._spec.command
-        command = command_of(script, self._home)
-        told: Mapping[str, str] = {
+        command = build_command(script, self._paths)
+        variables: Mapping[str, str] = {
             "HASYS_NAME": self._name,
-            "HASYS_ADDRESSES": " ".join(lead.addresses),
+            "HASYS_ADDRESSES": " ".join(target.addresses),
             "HASYS_TTL": str(round(settings.seconds(self._spec, "ttl"))),
-            "HASYS_HISTORY": str(stamp.history),
+            "HASYS_HISTORY": str(stamp.generation),
         }
-        command = replace(command, environment={**command.environment, **told})
-        file = self._home.printed()
-        limit = settings.seconds(script, "timeout")
-        ended = await scripts.run(command, self._home.helpers, output.pipe_of(file), limit)
-        self._home.outputs.drain(file)
-        if ended.code != 0:
-            last = reason(output.tail(file))
-            raise Unwritten(f"command {ended.cause}{': ' + last if last else ''}")
+        command = replace(command, environment={**command.environment, **variables})
+        file = self._paths.output_file()
+        timeout = settings.seconds(script, "timeout")
+        result = await scripts.run(command, self._paths.helper_cgroup, output.pipe_path(file), timeout)
+        self._paths.outputs.drain(file)
+        if result.code != 0:
+            detail = best_error_line(output.tail(file))
+            raise DnsError(f"command {result.cause}{': ' + detail if detail else ''}")
         with contextlib.suppress(HasysError):  # then it runs once more
-            self._home.remember(written=written)
+            self._paths.save_record(written=written)
         return True
 
 
-def _leads(found: Found, lead: Lead) -> bool:
-    return {address for some in found.addresses.values() for address in some} == set(lead.addresses)
+def _resolves_to(records: NameRecords, target: DnsTarget) -> bool:
+    return {address for addresses in records.addresses.values() for address in addresses} == set(target.addresses)
 
 
-async def lacking(spec: pb.DnsNameSpec) -> str:
+async def preflight_error(spec: pb.DnsNameSpec) -> str:
     """Why this node could not write the name if it had to; "" it could, as far as that can be known."""
-    name, troubles = spec.name.rstrip(".").lower(), list[str]()
+    name, errors = spec.name.rstrip(".").lower(), list[str]()
     for server in spec.servers:
         try:
-            await nameserver.read(server, name, signer_of(spec))
-        except Unwritten as e:
-            troubles.append(str(e))
-    return troubles[0] if troubles and len(troubles) == len(spec.servers) else ""
+            await nameserver.query(server, name, credentials_of(spec))
+        except DnsError as e:
+            errors.append(str(e))
+    return errors[0] if errors and len(errors) == len(spec.servers) else ""

@@ -6,138 +6,168 @@ import functools
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 
-from hasys.api.schema.addresses import gets
+from hasys.api.schema.addresses import applies_to_node
 from hasys.api.schema.kinds import Resource
-from hasys.model.farms import is_seat
+from hasys.model.farms import is_instance
 from hasys.quarantine import Quarantine
-from hasys.resources.addresses import Addresses
+from hasys.resources.addresses import AddressTable
 from hasys.resources.announce import Announcer
-from hasys.resources.application import application, database
-from hasys.resources.cgroup import AGENT, GROUPS, Cgroup, WithOthers
-from hasys.resources.command import Command
-from hasys.resources.config_file import ConfigFile
-from hasys.resources.delay import Delay
-from hasys.resources.dns_name import DnsName, Lead
-from hasys.resources.drbd import Drbd
-from hasys.resources.elsewhere import Elsewhere
-from hasys.resources.farm_ip import Farm, SeatIP
-from hasys.resources.ipvs import Ipvs, Kernel
-from hasys.resources.load_balancer import LoadBalancer, Look
-from hasys.resources.mounts import Mounts
-from hasys.resources.output import Outputs
-from hasys.resources.port import Driver, Surroundings, Temporary
-from hasys.resources.postgresql import Kept, PostgreSQL
-from hasys.resources.records import Records
-from hasys.resources.replicated_directory import Kept as Worker
-from hasys.resources.replicated_directory import ReplicatedDirectory
-from hasys.resources.replicated_volume import Replica
-from hasys.resources.service import Home
-from hasys.resources.share import share
-from hasys.resources.shared_disk import SharedDisk
+from hasys.resources.application import create_application_driver, create_database_driver
+from hasys.resources.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
+from hasys.resources.command import CommandDriver
+from hasys.resources.config_file import ConfigFileDriver
+from hasys.resources.delay import DelayDriver
+from hasys.resources.dns_name import DnsNameDriver, DnsTarget
+from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.elsewhere import NoopDriver
+from hasys.resources.farm_ip import FarmInstanceIP, FarmSettings
+from hasys.resources.ipvs import Ipvs, KernelIpvs
+from hasys.resources.load_balancer import LoadBalancerDriver, ServerCheck
+from hasys.resources.mounts import MountManager
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import Driver, DriverContext, TemporaryError
+from hasys.resources.postgresql import PostgreSQLDriver, ReplicaHandle
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
+from hasys.resources.replicated_directory import WorkerHandle as Worker
+from hasys.resources.replicated_volume import DrbdReplica
+from hasys.resources.service import ServicePaths
+from hasys.resources.share import create_share_driver
+from hasys.resources.shared_disk import SharedDiskDriver
 from hasys.resources.systemctl import Systemctl
-from hasys.resources.systemd_unit import systemd_unit
-from hasys.resources.virtual_ip import UNHEARD, Defended, VirtualIP
-from hasys.resources.whole import Ledger, Whole
+from hasys.resources.systemd_unit import create_systemd_unit_driver
+from hasys.resources.virtual_ip import NO_CLAIM_WATCHER, ClaimWatcher, VirtualIPDriver
+from hasys.resources.whole import InSyncRecorder, VolumeRecord
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-async def _nowhere(edited: api_pb2.SaveFileRequest) -> None:
-    raise Temporary("no store")
+async def _save_without_store(request: api_pb2.SaveFileRequest) -> None:
+    raise TemporaryError("no store")
 
 
-async def _well() -> str:
+async def _always_healthy() -> str:
     return ""
 
 
 @dataclass(frozen=True, slots=True)
-class Drivers:
+class DriverFactory:
     """Makes drivers; holds what they share. ``base`` is the directory of this node's cgroups."""
 
     base: Cgroup
-    addresses: Addresses
-    records: Records
-    outputs: Outputs
-    mounts: Mounts
+    addresses: AddressTable
+    records: RuntimeRecords
+    outputs: OutputFiles
+    mounts: MountManager
     systemctl: Systemctl
-    copy: Callable[[pb.PostgreSQL], Kept]
+    get_replica: Callable[[pb.PostgreSQL], ReplicaHandle]
     """This node's copy of a database."""
-    worker: Callable[[pb.ReplicatedDirectory], Worker]
+    get_worker: Callable[[pb.ReplicatedDirectory], Worker]
     """Of the group's directories."""
-    defended: Defended = UNHEARD
+    watch_claims: ClaimWatcher = NO_CLAIM_WATCHER
     announcer: Announcer = field(default_factory=Announcer)
-    drbd: Drbd = field(default_factory=Drbd)
-    conflict: Callable[[pb.VirtualIP], str] = lambda resource: ""
+    drbd: DrbdAdmin = field(default_factory=DrbdAdmin)
+    address_conflict: Callable[[pb.VirtualIP], str] = lambda resource: ""
     """Why an address is not ours to have; "" when it is."""
-    farm: Callable[[str], Farm | None] = lambda group: None
+    get_farm: Callable[[str], FarmSettings | None] = lambda group: None
     """Of a farm and of its seats; None: one node runs the group."""
-    ledger: Callable[[pb.ReplicatedVolume], Ledger] | None = None
+    get_volume_record: Callable[[pb.ReplicatedVolume], VolumeRecord] | None = None
     """Which copies of a volume are whole, as the store knows it."""
 
-    save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _nowhere
+    save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _save_without_store
     """Puts the text of a ConfigFile into the store. Raises ``HasysError``."""
 
     quarantine: Quarantine | None = None
     """Records the edited files that a ConfigFile replaces."""
 
-    server: Callable[[pb.LoadBalancer, pb.RealServer], Look] = lambda balancer, server: _well
+    create_server_check: Callable[[pb.LoadBalancer, pb.RealServer], ServerCheck] = lambda balancer, server: (
+        _always_healthy
+    )
     """What looks at a server behind a balancer."""
-    ipvs: Ipvs = field(default_factory=Kernel)
-    lead: Callable[[pb.DnsName], Lead] = lambda name: Lead((), 0)
+    ipvs: Ipvs = field(default_factory=KernelIpvs)
+    get_dns_target: Callable[[pb.DnsName], DnsTarget] = lambda name: DnsTarget((), 0)
     """Where the name should lead while its group is here."""
 
-    def make(self, resource: Resource, around: Surroundings) -> Driver:
+    def create(self, resource: Resource, context: DriverContext) -> Driver:
         match resource:
             case pb.VirtualIP():
-                return self._virtual_ip(resource, around)
+                return self._create_virtual_ip(resource, context)
             case pb.Application():
-                return application(around, resource.spec, self._home(around, resource.spec.runs_in))
+                return create_application_driver(
+                    context, resource.spec, self._service_paths(context, resource.spec.runs_in)
+                )
             case pb.Database():
-                return database(around, resource.spec, self._home(around, resource.spec.runs_in))
+                return create_database_driver(
+                    context, resource.spec, self._service_paths(context, resource.spec.runs_in)
+                )
             case pb.CommandStep():
-                return Command(around, resource.spec, self._home(around))
+                return CommandDriver(context, resource.spec, self._service_paths(context))
             case pb.SystemdUnit():
-                return systemd_unit(around, resource.spec, self._home(around), self.base.path.parent, self.systemctl)
+                return create_systemd_unit_driver(
+                    context, resource.spec, self._service_paths(context), self.base.path.parent, self.systemctl
+                )
             case pb.SharedDisk():
-                return SharedDisk(around, resource.spec, self._home(around), self.mounts)
+                return SharedDiskDriver(context, resource.spec, self._service_paths(context), self.mounts)
             case pb.ReplicatedVolume():
-                whole = self.ledger and Whole(around.place, resource.metadata.uid, self.ledger(resource))
-                replica = Replica(around, resource.spec, self.drbd, whole)
-                return SharedDisk(around, resource.spec, self._home(around), self.mounts, replica)
+                recorder = self.get_volume_record and InSyncRecorder(
+                    context.instance, resource.metadata.uid, self.get_volume_record(resource)
+                )
+                replica = DrbdReplica(context, resource.spec, self.drbd, recorder)
+                return SharedDiskDriver(context, resource.spec, self._service_paths(context), self.mounts, replica)
             case pb.PostgreSQL():
-                return PostgreSQL(around, resource.spec, self._home(around), self.copy(resource))
+                return PostgreSQLDriver(
+                    context, resource.spec, self._service_paths(context), self.get_replica(resource)
+                )
             case pb.ReplicatedDirectory():
-                return ReplicatedDirectory(around, resource.spec, self._home(around), self.worker(resource))
+                return ReplicatedDirectoryDriver(
+                    context, resource.spec, self._service_paths(context), self.get_worker(resource)
+                )
             case pb.ConfigFile():
-                return ConfigFile(around, resource, self._home(around), self.save_file, self.quarantine)
+                return ConfigFileDriver(
+                    context, resource, self._service_paths(context), self.save_file, self.quarantine
+                )
             case pb.Share():
-                return share(around, resource)
+                return create_share_driver(context, resource)
             case pb.LoadBalancer():
-                look = functools.partial(self.server, resource)
-                return LoadBalancer(around, resource.spec, self.ipvs, look, self.records, resource.status.servers)
+                create_check = functools.partial(self.create_server_check, resource)
+                return LoadBalancerDriver(
+                    context, resource.spec, self.ipvs, create_check, self.records, resource.status.servers
+                )
             case pb.DnsName():
-                return DnsName(around, resource.spec, self._home(around), functools.partial(self.lead, resource))
+                return DnsNameDriver(
+                    context,
+                    resource.spec,
+                    self._service_paths(context),
+                    functools.partial(self.get_dns_target, resource),
+                )
             case pb.Delay():
-                return Delay(around, resource.spec, self.records)
+                return DelayDriver(context, resource.spec, self.records)
 
-    def _virtual_ip(self, resource: pb.VirtualIP, around: Surroundings) -> Driver:
-        if not gets(resource.spec, around.place.node):
-            return Elsewhere(around, resource.spec.nodes)
-        refusal, farm = functools.partial(self.conflict, resource), self.farm(around.place.group)
-        if farm is not None and is_seat(around.place.group):
-            return SeatIP(around, resource.spec, self.addresses, farm, refusal)
-        send, relay, first = self.announcer.send, farm is not None, not resource.status.node
-        return VirtualIP(
-            around, resource.spec, self.addresses, send, self.defended, refusal, relay=relay, first_start=first
+    def _create_virtual_ip(self, resource: pb.VirtualIP, context: DriverContext) -> Driver:
+        if not applies_to_node(resource.spec, context.instance.node):
+            return NoopDriver(context, resource.spec.nodes)
+        conflict, farm = functools.partial(self.address_conflict, resource), self.get_farm(context.instance.group)
+        if farm is not None and is_instance(context.instance.group):
+            return FarmInstanceIP(context, resource.spec, self.addresses, farm, conflict)
+        send, relay, first_start = self.announcer.send, farm is not None, not resource.status.node
+        return VirtualIPDriver(
+            context,
+            resource.spec,
+            self.addresses,
+            send,
+            self.watch_claims,
+            conflict,
+            relay=relay,
+            first_start=first_start,
         )
 
-    def _home(self, around: Surroundings, runs_in: Iterable[str] = ()) -> Home:
-        place, base = around.place, self.base.path
-        others = tuple(f"{base.parent}/{other.strip('/')}" for other in runs_in)
-        return Home(
-            place,
-            cgroup=WithOthers(base / GROUPS / place.group / place.name, others),
-            helpers=Cgroup(base / AGENT / f"{place.group}.{place.name}"),
+    def _service_paths(self, context: DriverContext, runs_in: Iterable[str] = ()) -> ServicePaths:
+        instance, base = context.instance, self.base.path
+        external_paths = tuple(f"{base.parent}/{path.strip('/')}" for path in runs_in)
+        return ServicePaths(
+            instance,
+            cgroup=CompositeCgroup(base / GROUPS_DIR / instance.group / instance.name, external_paths),
+            helper_cgroup=Cgroup(base / AGENT_DIR / f"{instance.group}.{instance.name}"),
             records=self.records,
             outputs=self.outputs,
         )

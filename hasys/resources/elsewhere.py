@@ -6,26 +6,26 @@ from collections.abc import Sequence
 
 import anyio
 
-from hasys.resources.port import Driver, State, Surroundings, Trace
+from hasys.resources.port import Driver, DriverContext, FenceTarget, State
 
 
-class Elsewhere(Driver):
-    def __init__(self, around: Surroundings, nodes: Sequence[str]) -> None:
-        super().__init__(around)
-        self._why = f"only on {', '.join(nodes)}"
+class NoopDriver(Driver):
+    def __init__(self, context: DriverContext, nodes: Sequence[str]) -> None:
+        super().__init__(context)
+        self._message = f"only on {', '.join(nodes)}"
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
         return True
 
     async def run(self) -> None:
-        self.become(State.RUNNING, self._why)
+        self.set_state(State.RUNNING, self._message)
         await anyio.sleep_forever()
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, Elsewhere) and earlier._why == self._why
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, NoopDriver) and previous._message == self._message
 
     async def stop(self, *, force: bool) -> None:
         """Nothing was begun."""

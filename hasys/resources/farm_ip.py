@@ -17,199 +17,205 @@ from pathlib import Path
 import anyio
 
 from hasys.api.schema.addresses import interface_on
-from hasys.model.farms import is_seat, multicast_mac
+from hasys.model.farms import is_instance, multicast_mac
 from hasys.netlink import ETHERNET, Link
 from hasys.resources import settings
-from hasys.resources.addresses import Addresses, Held
-from hasys.resources.greetings import DEAF, HURRY, PERIOD, Frames
-from hasys.resources.port import Driver, SharedTrace, State, Surroundings, Temporary, Trace
-from hasys.resources.virtual_ip import Attached, unreachable
+from hasys.resources.addresses import AddressTable, AssignedAddress
+from hasys.resources.greetings import FAST_POLL_SECONDS, PROBE_SECONDS, PROBE_TIMEOUT_SECONDS, MulticastProbe
+from hasys.resources.port import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
+from hasys.resources.virtual_ip import LinkChecker, link_warning
 from hasys.v1 import objects_pb2 as pb
 
-FULL = 0.8
+CONNTRACK_WARNING_RATIO = 0.8
 """Part of the kernel's table of connections from which on it is worth a word: a full one drops new connections."""
-TRACKED = Path("/proc/sys/net/netfilter")
-_DEAF = "deaf: "
+NETFILTER_SYSCTL_DIR = Path("/proc/sys/net/netfilter")
+_NO_MULTICAST_PREFIX = "deaf: "
 
 
 @dataclass(frozen=True, slots=True)
-class Farm:
+class FarmSettings:
     """What the drivers of its addresses must know of it."""
 
     seed: int
     """Of the hash that gives each client a bucket."""
     sticky: bool = False
     """The hash knows the client's address alone."""
-    sending: Callable[[], Collection[str]] = lambda: ()
-    """Other nodes that say of their address that it is there: :func:`sends`."""
+    probing_nodes: Callable[[], Collection[str]] = lambda: ()
+    """Other nodes that say of their address that it is there: :func:`is_sending_probes`."""
 
 
-def sends(status: pb.ResourceStatus) -> bool:
-    """Whether a node, which works, says something to the others, as its :class:`SeatIP` reports."""
-    return status.state == State.RUNNING.value or status.message.startswith(_DEAF)
+def is_sending_probes(status: pb.ResourceStatus) -> bool:
+    """Whether a node, which works, says something to the others, as its :class:`FarmInstanceIP` reports."""
+    return status.state == State.RUNNING.value or status.message.startswith(_NO_MULTICAST_PREFIX)
 
 
-def belongs(held: Held, group: str, *, farm: bool) -> bool:
+def belongs_to_group(assigned: AssignedAddress, group: str, *, farm: bool) -> bool:
     """Whether an address that is there is this group's business: what a farm has on ``lo`` is its seat's."""
-    return held.interface == "lo" if is_seat(group) else not (farm and held.interface == "lo")
+    return assigned.interface == "lo" if is_instance(group) else not (farm and assigned.interface == "lo")
 
 
-class SeatIP(Driver):
+class FarmInstanceIP(Driver):
     """On each node that serves clients."""
 
     def __init__(
         self,
-        around: Surroundings,
+        context: DriverContext,
         spec: pb.VirtualIPSpec,
-        addresses: Addresses,
-        farm: Farm,
+        addresses: AddressTable,
+        farm: FarmSettings,
         conflict: Callable[[], str] = lambda: "",
     ) -> None:
-        super().__init__(around)
+        super().__init__(context)
         ip = ipaddress.ip_interface(spec.address).ip
-        self.wanted = Held("lo", str(ip), ip.max_prefixlen)
-        self.interface = interface_on(spec, around.place.node)
+        self.desired = AssignedAddress("lo", str(ip), ip.max_prefixlen)
+        self.interface = interface_on(spec, context.instance.node)
         self.spec = spec
         self._addresses, self._farm, self._conflict = addresses, farm, conflict
-        self._attached = Attached(addresses, self.interface)
-        self._frames: Frames | None = None
+        self._link_checker = LinkChecker(addresses, self.interface)
+        self._probe: MulticastProbe | None = None
         self._withdrawn = False
-        self._placing = anyio.Lock(fast_acquire=True)
+        self._lo_lock = anyio.Lock(fast_acquire=True)
         self._alone_since = 0.0
         """When it was last heard, or known, that nobody else says anything."""
 
-    def traces(self) -> tuple[Trace, ...]:
-        if self._refusal():
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        if self._config_error():
             return ()
         balanced, farm = self.spec.way_in == pb.Balancer, self._farm
-        return (SharedTrace(self.interface, self.wanted.address, farm.seed, farm.sticky, balanced),)
+        return (SharedAddressTarget(self.interface, self.desired.address, farm.seed, farm.sticky, balanced),)
 
     async def adopt(self) -> bool:
-        return not self._refusal() and self.wanted in self._holders()
+        return not self._config_error() and self.desired in self._lo_assignments()
 
     async def prepare(self) -> None:
-        if not self._refusal():
-            await self._place()
+        if not self._config_error():
+            await self._ensure_address()
 
     async def run(self) -> None:
-        if refusal := self._refusal():
-            self.become(State.FAILED, refusal)
+        if error := self._config_error():
+            self.set_state(State.FAILED, error)
             return
         if self.condition.state is not State.RUNNING:
-            self.become(State.STARTING)
+            self.set_state(State.STARTING)
         self._alone_since = anyio.current_time()
         try:
             while True:
                 revision = self._addresses.revision
-                await self._settle(anyio.current_time())
-                with anyio.move_on_after(PERIOD if self.condition.state is State.RUNNING else HURRY):
-                    await self._addresses.changed(revision, self.wanted.address)
+                await self._reconcile(anyio.current_time())
+                with anyio.move_on_after(PROBE_SECONDS if self.condition.state is State.RUNNING else FAST_POLL_SECONDS):
+                    await self._addresses.wait_for_change(revision, self.desired.address)
         finally:
-            self._close()
+            self._close_probe()
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, SeatIP) and earlier.traces() == self.traces()
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, FarmInstanceIP) and previous.fence_targets() == self.fence_targets()
 
     async def stop(self, *, force: bool) -> None:
-        for held in () if self._conflict() else self._holders():
-            await self._addresses.remove(held, hang_up=not force)
+        for assigned in () if self._conflict() else self._lo_assignments():
+            await self._addresses.remove(assigned, reset_connections=not force)
 
     async def set_withdrawn(self, withdrawn: bool) -> None:
         """Take the address off ``lo``, or put it back. Without it, clients on this node reach the other nodes."""
-        if withdrawn == self._withdrawn or self._refusal():
+        if withdrawn == self._withdrawn or self._config_error():
             return
-        async with self._placing:
+        async with self._lo_lock:
             self._withdrawn = withdrawn
-            with suppress(Temporary):  # the next check repeats it and reports the error
-                await self._correct_lo()
+            with suppress(TemporaryError):  # the next check repeats it and reports the error
+                await self._reconcile_lo()
 
-    def _refusal(self) -> str:
+    def _config_error(self) -> str:
         """Why the address cannot be served here; "" when it can."""
         if not self.interface:
-            return settings.unnamed(self.around.place.node)
+            return settings.no_interface_message(self.context.instance.node)
         return self._conflict() or (
             "" if self._farm.seed else "this node does not know yet how the farm shares clients"
         )
 
-    def _holders(self) -> tuple[Held, ...]:
-        return tuple(held for held in self._addresses.holders(self.wanted.address) if held.interface == "lo")
+    def _lo_assignments(self) -> tuple[AssignedAddress, ...]:
+        return tuple(
+            assigned for assigned in self._addresses.assignments(self.desired.address) if assigned.interface == "lo"
+        )
 
-    async def _place(self) -> None:
-        async with self._placing:
-            if await self._correct_lo() and self.condition.state is State.RUNNING:
-                self.around.record("DriftRepaired", f"{self.wanted.address} was missing on lo")
+    async def _ensure_address(self) -> None:
+        async with self._lo_lock:
+            if await self._reconcile_lo() and self.condition.state is State.RUNNING:
+                self.context.record_event("DriftRepaired", f"{self.desired.address} was missing on lo")
 
-    async def _correct_lo(self) -> bool:
+    async def _reconcile_lo(self) -> bool:
         """Add or remove the address as desired, and return whether it was added.
 
         Only the full prefix length may stay: with another one the whole network would be on ``lo``.
         """
-        holders = self._holders()
-        for held in holders:
-            if self._withdrawn or held != self.wanted:
-                await self._addresses.remove(held, hang_up=self._withdrawn)
-        if self._withdrawn or self.wanted in holders:
+        assignments = self._lo_assignments()
+        for assigned in assignments:
+            if self._withdrawn or assigned != self.desired:
+                await self._addresses.remove(assigned, reset_connections=self._withdrawn)
+        if self._withdrawn or self.desired in assignments:
             return False
-        await self._addresses.add(self.wanted)
+        await self._addresses.add(self.desired)
         return True
 
-    async def _settle(self, now: float) -> None:
-        trouble, grace = self._attached.trouble(now)
+    async def _reconcile(self, now: float) -> None:
+        error, grace = self._link_checker.check(now)
         try:
-            await self._place()
-        except Temporary as e:
-            trouble, grace = str(e), 0.0
-        if trouble:
-            self._close()
+            await self._ensure_address()
+        except TemporaryError as e:
+            error, grace = str(e), 0.0
+        if error:
+            self._close_probe()
             if not (grace > 0 and self.condition.state is State.RUNNING):
-                self.become(State.STARTING, f"waiting: {trouble}")
+                self.set_state(State.STARTING, f"waiting: {error}")
             return
         link = self._addresses.link(self.interface)
         if link is None or self.spec.way_in == pb.Balancer:
-            self.become(State.RUNNING, unreachable(link))
+            self.set_state(State.RUNNING, link_warning(link))
         elif link.hardware != ETHERNET:
-            self.become(State.FAILED, f"interface {link.name} is no Ethernet: write wayIn: Balancer, with one in front")
-        elif (others := self._unheard(link, now)) is None:
-            self.become(State.RUNNING, unreachable(link) or _crowded())
-        elif others:
-            mac = multicast_mac(self.wanted.address).hex(":")
-            why = f"no frame for {mac} came to {link.name} from {others}: let switches and hypervisors pass them"
-            if self._frames is not None and self._frames.held_back:
-                why = f"multicast snooping holds clients back from {link.name}: switch it off in the bridge or switch"
-            self.become(State.STARTING, f"{_DEAF}{why}")
+            self.set_state(
+                State.FAILED, f"interface {link.name} is no Ethernet: write wayIn: Balancer, with one in front"
+            )
+        elif (silent_nodes := self._silent_nodes(link, now)) is None:
+            self.set_state(State.RUNNING, link_warning(link) or _conntrack_warning())
+        elif silent_nodes:
+            mac = multicast_mac(self.desired.address).hex(":")
+            cause = (
+                f"no frame for {mac} came to {link.name} from {silent_nodes}: let switches and hypervisors pass them"
+            )
+            if self._probe is not None and self._probe.is_ip_blocked:
+                cause = f"multicast snooping holds clients back from {link.name}: switch it off in the bridge or switch"
+            self.set_state(State.STARTING, f"{_NO_MULTICAST_PREFIX}{cause}")
 
-    def _unheard(self, link: Link, now: float) -> str | None:
+    def _silent_nodes(self, link: Link, now: float) -> str | None:
         """The others, when they have been silent for too long; "" when that is open yet; None: all is well."""
         try:
-            self._frames = self._frames or Frames(link.name, self.wanted.address, self.around.place.node)
-            heard = self._frames.exchange(link, now)
+            self._probe = self._probe or MulticastProbe(link.name, self.desired.address, self.context.instance.node)
+            received_at = self._probe.exchange(link, now)
         except OSError:  # the interface goes: its event is on the way
-            self._close()
+            self._close_probe()
             return ""
-        others = sorted({*self._farm.sending()} - {self.around.place.node})
+        others = sorted({*self._farm.probing_nodes()} - {self.context.instance.node})
         # What comes for the one that answers for the farm comes to its own address.
-        relays = self.spec.way_in == pb.Relay and any(
-            held.interface == self.interface for held in self._addresses.holders(self.wanted.address)
+        is_relay = self.spec.way_in == pb.Relay and any(
+            assigned.interface == self.interface for assigned in self._addresses.assignments(self.desired.address)
         )
-        if not others or relays or now < heard + DEAF:
-            self._alone_since = now if not others or relays else self._alone_since
+        if not others or is_relay or now < received_at + PROBE_TIMEOUT_SECONDS:
+            self._alone_since = now if not others or is_relay else self._alone_since
             return None
-        if now < self._alone_since + DEAF:
+        if now < self._alone_since + PROBE_TIMEOUT_SECONDS:
             return None if self.condition.state is State.RUNNING else ""
         return ", ".join(others)
 
-    def _close(self) -> None:
-        if self._frames is not None:
-            self._frames.close()
-            self._frames = None
+    def _close_probe(self) -> None:
+        if self._probe is not None:
+            self._probe.close()
+            self._probe = None
 
 
-def _crowded() -> str:
+def _conntrack_warning() -> str:
     """A word on the kernel's table of connections when it is nearly full; "" when there is nothing to say."""
     try:
-        used, most = (int((TRACKED / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
+        used, limit = (int((NETFILTER_SYSCTL_DIR / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
     except (OSError, ValueError):
         return ""
-    if used < FULL * most:
+    if used < CONNTRACK_WARNING_RATIO * limit:
         return ""
-    return f"the kernel follows {used} connections of at most {most}: raise net.netfilter.nf_conntrack_max"
+    return f"the kernel follows {used} connections of at most {limit}: raise net.netfilter.nf_conntrack_max"

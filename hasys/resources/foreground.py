@@ -6,84 +6,84 @@ import signal
 
 import anyio
 
-from hasys.model.reasons import reason
+from hasys.model.reasons import best_error_line
 from hasys.resources import output, process, settings
-from hasys.resources.leaving import ask
+from hasys.resources.leaving import terminate
 from hasys.resources.process import Process
-from hasys.resources.service import Ending, Home, Service, command_of
+from hasys.resources.service import Service, ServiceExit, ServicePaths, build_command
 from hasys.v1 import objects_pb2
 
 
-class Foreground(Service):
+class ForegroundService(Service):
     """A process that stays in the foreground. Its stop signal goes to that process alone, and to what it leaves behind:
     a shell that runs the real program ends at once and passes nothing on."""
 
-    def __init__(self, home: Home, run: objects_pb2.Run) -> None:
-        super().__init__(home)
-        self._command = command_of(run, home)
+    def __init__(self, paths: ServicePaths, run: objects_pb2.Run) -> None:
+        super().__init__(paths)
+        self._command = build_command(run, paths)
         self._signal = settings.text(run, "stop_signal")
         self._stop_timeout = settings.seconds(run, "stop_timeout")
         self._process: Process | None = None
-        self._printed = 0
+        self._log_offset = 0
         """Bytes in its log when it was started."""
 
     async def adopt(self) -> bool:
-        return self._find() and self.home.is_now(self.home.remembered())
+        return self._attach() and self.paths.is_current(self.paths.load_record())
 
-    def take_over(self, earlier: Service) -> None:
-        super().take_over(earlier)
-        if isinstance(earlier, Foreground):
-            self._process, earlier._process = earlier._process, None
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        if isinstance(previous, ForegroundService):
+            self._process, previous._process = previous._process, None
 
     async def start(self) -> None:
-        await self.ask_to_stop()  # what an earlier agent started from other programs or under another epoch
-        await self.home.cgroup.empty()
-        self._printed = output.size(self.log)
-        self._process = await process.start(self._command, self.home.cgroup, self.pipe)
-        self.home.remember(pid=self._process.pid, started=self._process.started)
-        self.since = anyio.current_time()
+        await self.stop_gracefully()  # what an earlier agent started from other programs or under another epoch
+        await self.paths.cgroup.destroy()
+        self._log_offset = output.file_size(self.log_file)
+        self._process = await process.start(self._command, self.paths.cgroup, self.output_pipe)
+        self.paths.save_record(pid=self._process.pid, started=self._process.start_ticks)
+        self.started_at = anyio.current_time()
 
-    async def ended(self) -> Ending:
+    async def wait_for_exit(self) -> ServiceExit:
         assert self._process is not None, "nothing was started"
         code = await self._process.wait()
-        return Ending(self._how(code), code)
+        return ServiceExit(self._describe_exit(code), code)
 
-    def _how(self, code: int | None) -> str:
+    def _describe_exit(self, code: int | None) -> str:
         """How it ended, and what to do about an end that was no accident."""
-        if code == 0 and self.home.cgroup.populated():
+        if code == 0 and self.paths.cgroup.is_populated():
             return "went to the background: `run` needs its foreground mode; or write start, stop and status"
-        said = reason(output.tail(self.log, self._printed)) if code and code > 0 else ""
-        return process.ended(code) + (f": {said}" if said else "")
+        detail = best_error_line(output.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
+        return process.describe_exit(code) + (f": {detail}" if detail else "")
 
-    async def ask_to_stop(self) -> str:
-        if not self._find():
+    async def stop_gracefully(self) -> str:
+        if not self._attach():
             return ""
         assert self._process is not None
-        number, over = process.signal_number(self._signal), anyio.current_time() + self._stop_timeout
-        self._process.signal(number)
+        signum, deadline = process.parse_signal(self._signal), anyio.current_time() + self._stop_timeout
+        self._process.signal(signum)
         with anyio.move_on_after(self._stop_timeout):
             await self._process.wait()
-            if await ask(self.home.cgroup, number, over - anyio.current_time()):
+            if await terminate(self.paths.cgroup, signum, deadline - anyio.current_time()):
                 return ""
         return f"did not end within {self._stop_timeout:g} s of {self._signal}: killed"
 
-    def _find(self) -> bool:
+    def _attach(self) -> bool:
         """Does the process that was started last still run, whoever started it?"""
         if self._process is None:
-            record = self.home.remembered()
+            record = self.paths.load_record()
             pid, started = record.get("pid"), record.get("started")
             if isinstance(pid, int) and isinstance(started, int):
-                self._process = process.adopt(pid, started, self.home.cgroup)
-        return self._process is not None and not self._process.over
+                self._process = process.adopt(pid, started, self.paths.cgroup)
+        return self._process is not None and not self._process.exited
 
     async def stop(self, *, force: bool) -> str:
-        trouble = "" if force else await self.ask_to_stop()
-        if not (force or trouble):  # what is left of one that ended before
-            await ask(self.home.cgroup, process.signal_number(self._signal), self._stop_timeout)
+        error = "" if force else await self.stop_gracefully()
+        if not (force or error):  # what is left of one that ended before
+            await terminate(self.paths.cgroup, process.parse_signal(self._signal), self._stop_timeout)
         if self._process is not None:
             self._process.signal(signal.SIGKILL)  # it may be so young that it is not in its cgroup yet
         await super().stop(force=True)
         if self._process is not None:
-            await process.bury(self._process)
+            await process.reap_killed(self._process)
             self._process = None
-        return trouble
+        return error

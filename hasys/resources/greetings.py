@@ -9,35 +9,35 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
-from hasys.model.farms import GREETING_PROTOCOL, multicast_mac
+from hasys.model.farms import MULTICAST_PROBE_PROTOCOL, multicast_mac
 from hasys.model.icmp import checksum
-from hasys.netlink import Link, filtered
+from hasys.netlink import Link, attach_filter
 
 ETHERTYPE = 0x88B5
 """For local experiments (IEEE 802): no other program waits for it."""
-DUMMY = ipaddress.ip_address("192.0.0.8")
+DUMMY_SOURCE = ipaddress.ip_address("192.0.0.8")
 """Source of an IPv4 packet that nobody answers (RFC 7600)."""
-GREETING = b"hasys farm "
-BOTH_WAYS = b"and by IP\n"
+PROBE_PREFIX = b"hasys farm "
+IP_PROBE_MARKER = b"and by IP\n"
 """Behind the name of a node that speaks in both ways: what counts is whether its packets arrive."""
-PERIOD, HURRY = 1.0, 0.1
+PROBE_SECONDS, FAST_POLL_SECONDS = 1.0, 0.1
 """Seconds between two frames, and between two looks while it is open whether anybody is heard."""
-DEAF = 3.0
+PROBE_TIMEOUT_SECONDS = 3.0
 """Seconds without any frame of the others."""
-_TYPES = {4: 0x0800, 6: 0x86DD}
+_IP_ETHERTYPES = {4: 0x0800, 6: 0x86DD}
 """Of frames with IP packets."""
-_SOL_PACKET, _IGNORE_OUTGOING, _ALL = 263, 23, 3
+_SOL_PACKET, _IGNORE_OUTGOING, _ETH_P_ALL = 263, 23, 3
 
 
-class Heard(NamedTuple):
+class ReceivedProbe(NamedTuple):
     """One frame of another node."""
 
     node: bytes
-    counts: bool
+    proves_delivery: bool
     """Clients' packets come as it did."""
 
 
-class Frames:
+class MulticastProbe:
     """Says who is here to all nodes of a farm, and hears them. Raises ``OSError``.
 
     Twice each time: by an IP packet for the farm's address, which a bridge with multicast snooping treats as it treats
@@ -45,81 +45,88 @@ class Frames:
     """
 
     def __init__(self, interface: str, address: str, node: str) -> None:
-        self._to, self._ip, self._node = multicast_mac(address), ipaddress.ip_address(address), node.encode()
-        self._sent = self._heard = float("-inf")
+        self._multicast_mac, self._ip, self._node = multicast_mac(address), ipaddress.ip_address(address), node.encode()
+        self._sent_at = self._received_at = float("-inf")
         """When it spoke last, and when another node was heard."""
-        self._seen = dict[bytes, float]()
+        self._last_seen = dict[bytes, float]()
         """When a node said anything at all."""
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
-            filtered(self._socket, _greetings(self._to, self._ip.version))
+            attach_filter(self._socket, _probe_filter(self._multicast_mac, self._ip.version))
             with suppress(OSError):  # before Linux 4.20 it hears itself
                 self._socket.setsockopt(_SOL_PACKET, _IGNORE_OUTGOING, 1)
             self._socket.bind(
-                (interface, _ALL)
+                (interface, _ETH_P_ALL)
             )  # this is before the gate, which a node that does not serve yet has closed
         except OSError:
             self._socket.close()
             raise
 
     @property
-    def held_back(self) -> bool:
+    def is_ip_blocked(self) -> bool:
         """Whether frames of others come, but no packets as clients send them."""
-        return max(self._seen.values(), default=float("-inf")) > self._heard + DEAF
+        return max(self._last_seen.values(), default=float("-inf")) > self._received_at + PROBE_TIMEOUT_SECONDS
 
     def exchange(self, link: Link, now: float) -> float:
         """Hear what came, say what is due; returns when another node was heard last."""
-        new = False
-        for node, counts in self._read():
-            new |= self._seen.get(node, float("-inf")) < now - DEAF
-            self._seen[node] = now
-            self._heard = now if counts else self._heard
-        if new or now >= self._sent + PERIOD - HURRY / 2:  # who is new hears it at once that it is not alone
-            self._sent = now
-            said = GREETING + self._node + b"\n"
-            for kind, data in ((ETHERTYPE, said + BOTH_WAYS), (_TYPES[self._ip.version], self._packet(said))):
-                self._socket.send((self._to + link.mac + kind.to_bytes(2, "big") + data).ljust(60, b"\0"))
-        return self._heard
+        has_new_node = False
+        for node, proves_delivery in self._receive():
+            has_new_node |= self._last_seen.get(node, float("-inf")) < now - PROBE_TIMEOUT_SECONDS
+            self._last_seen[node] = now
+            self._received_at = now if proves_delivery else self._received_at
+        if (
+            has_new_node or now >= self._sent_at + PROBE_SECONDS - FAST_POLL_SECONDS / 2
+        ):  # who is new hears it at once that it is not alone
+            self._sent_at = now
+            payload = PROBE_PREFIX + self._node + b"\n"
+            for ethertype, data in (
+                (ETHERTYPE, payload + IP_PROBE_MARKER),
+                (_IP_ETHERTYPES[self._ip.version], self._build_ip_packet(payload)),
+            ):
+                self._socket.send(
+                    (self._multicast_mac + link.mac + ethertype.to_bytes(2, "big") + data).ljust(60, b"\0")
+                )
+        return self._received_at
 
-    def _packet(self, said: bytes) -> bytes:
+    def _build_ip_packet(self, payload: bytes) -> bytes:
         if isinstance(self._ip, ipaddress.IPv6Address):
-            head = struct.pack("!IHBB", 0x60000000, len(said), GREETING_PROTOCOL, 1)
-            return head + bytes(16) + self._ip.packed + said
-        head = struct.pack("!BBHIBBH", 0x45, 0, 20 + len(said), 0, 1, GREETING_PROTOCOL, 0)
-        head += DUMMY.packed + self._ip.packed
-        return head[:10] + checksum(head).to_bytes(2, "big") + head[12:] + said
+            header = struct.pack("!IHBB", 0x60000000, len(payload), MULTICAST_PROBE_PROTOCOL, 1)
+            return header + bytes(16) + self._ip.packed + payload
+        header = struct.pack("!BBHIBBH", 0x45, 0, 20 + len(payload), 0, 1, MULTICAST_PROBE_PROTOCOL, 0)
+        header += DUMMY_SOURCE.packed + self._ip.packed
+        return header[:10] + checksum(header).to_bytes(2, "big") + header[12:] + payload
 
-    def _read(self) -> list[Heard]:
-        found: list[Heard] = []
+    def _receive(self) -> list[ReceivedProbe]:
+        probes: list[ReceivedProbe] = []
         while True:
             try:
                 data = self._socket.recv(2048)
             except OSError as e:
                 if e.errno == errno.EAGAIN:
-                    return found
+                    return probes
                 raise
-            _, greeting, said = data.partition(GREETING)
-            node, _, more = said.partition(b"\n")
-            if greeting and node != self._node:
-                found.append(Heard(node, not more.startswith(BOTH_WAYS)))
+            _, prefix, payload = data.partition(PROBE_PREFIX)
+            node, _, trailer = payload.partition(b"\n")
+            if prefix and node != self._node:
+                probes.append(ReceivedProbe(node, not trailer.startswith(IP_PROBE_MARKER)))
 
     def close(self) -> None:
         self._socket.close()
 
 
-def _greetings(to: bytes, version: int) -> list[tuple[int, int, int, int]]:
+def _probe_filter(mac: bytes, version: int) -> list[tuple[int, int, int, int]]:
     """The kernel shows no other frames: code, two jumps, constant (linux/filter.h)."""
-    word, half, byte, equal, end = 0x20, 0x28, 0x30, 0x15, 0x06
+    load_word, load_half, load_byte, jump_eq, ret = 0x20, 0x28, 0x30, 0x15, 0x06
     return [
-        (word, 0, 0, 0),
-        (equal, 0, 8, int.from_bytes(to[:4], "big")),
-        (half, 0, 0, 4),
-        (equal, 0, 6, int.from_bytes(to[4:], "big")),
-        (half, 0, 0, 12),
-        (equal, 3, 0, ETHERTYPE),
-        (equal, 0, 3, _TYPES[version]),
-        (byte, 0, 0, 23 if version == 4 else 20),
-        (equal, 0, 1, GREETING_PROTOCOL),
-        (end, 0, 0, 0xFFFF),
-        (end, 0, 0, 0),
+        (load_word, 0, 0, 0),
+        (jump_eq, 0, 8, int.from_bytes(mac[:4], "big")),
+        (load_half, 0, 0, 4),
+        (jump_eq, 0, 6, int.from_bytes(mac[4:], "big")),
+        (load_half, 0, 0, 12),
+        (jump_eq, 3, 0, ETHERTYPE),
+        (jump_eq, 0, 3, _IP_ETHERTYPES[version]),
+        (load_byte, 0, 0, 23 if version == 4 else 20),
+        (jump_eq, 0, 1, MULTICAST_PROBE_PROTOCOL),
+        (ret, 0, 0, 0xFFFF),
+        (ret, 0, 0, 0),
     ]

@@ -19,27 +19,27 @@ from typing import Any, NamedTuple
 
 from anyio import to_thread
 
-from hasys.resources.port import Permanent, Temporary
-from hasys.resources.programs import Hangs, Programs
+from hasys.resources.port import PermanentError, TemporaryError
+from hasys.resources.programs import CommandHung, CommandRunner
 
-PERSISTENT, FALLBACK, BY_PORT = 0x1, 0x8, 0x10
+FLAG_PERSISTENT, FLAG_FALLBACK, FLAG_HASH_PORT = 0x1, 0x8, 0x10
 """Flags of a service. The last two are of the schedulers mh and sh: another server for one that gets no clients, and a
 server for each connection instead of each client."""
-SETTABLE = PERSISTENT | FALLBACK | BY_PORT
-KNOWN = Path("/proc/net/ip_vs")
+MANAGED_FLAGS = FLAG_PERSISTENT | FLAG_FALLBACK | FLAG_HASH_PORT
+PROC_FILE = Path("/proc/net/ip_vs")
 """There as soon as the module is loaded."""
-SETTINGS = Path("/proc/sys/net/ipv4/vs")
-TAKES_ON = "sloppy_tcp"
+SYSCTL_DIR = Path("/proc/sys/net/ipv4/vs")
+SLOPPY_TCP = "sloppy_tcp"
 """Connections that another node began go on in their middle."""
-LETS_GO = "expire_quiescent_template"
+EXPIRE_QUIESCENT_TEMPLATE = "expire_quiescent_template"
 """Who always returns to a server that gets no clients any more goes to another one."""
-FORGETS = "expire_nodest_conn"
+EXPIRE_NODEST_CONN = "expire_nodest_conn"
 """Who is connected to a server that was taken away learns it at once; without it his packets vanish."""
-LIMIT = 10.0
+MODPROBE_TIMEOUT_SECONDS = 10.0
 """Seconds for modprobe."""
 
 
-class Front(NamedTuple):
+class Frontend(NamedTuple):
     """Where clients connect to."""
 
     address: str
@@ -48,7 +48,7 @@ class Front(NamedTuple):
     """``socket.IPPROTO_TCP`` or ``IPPROTO_UDP``."""
 
 
-class Back(NamedTuple):
+class Backend(NamedTuple):
     """A server behind it."""
 
     address: str
@@ -64,203 +64,217 @@ class Forwarding(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class BackendConfig:
     weight: int
     """0: it gets no new clients."""
     forwarding: Forwarding
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class VirtualService:
     scheduler: str
     flags: int = 0
     persistence: int = 0
     """Seconds."""
-    servers: Mapping[Back, Server] = field(default_factory=dict)
+    servers: Mapping[Backend, BackendConfig] = field(default_factory=dict)
 
 
-class Verb(StrEnum):
+class Operation(StrEnum):
     ADD = "add"
     SET = "set"
     DELETE = "del"
 
 
-class Change(NamedTuple):
-    """Of the service itself where ``back`` is None."""
+class IpvsChange(NamedTuple):
+    """Of the service itself where ``backend`` is None."""
 
-    verb: Verb
-    back: Back | None = None
-    to: Service | Server | None = None
+    operation: Operation
+    backend: Backend | None = None
+    config: VirtualService | BackendConfig | None = None
 
 
-def changes(there: Service | None, wanted: Service, closed: Collection[Back]) -> Iterator[Change]:
-    """The least that makes the one the other, so that connections live on. ``closed``: servers that get no clients.
+def compute_changes(
+    current: VirtualService | None, desired: VirtualService, quiesced: Collection[Backend]
+) -> Iterator[IpvsChange]:
+    """The least that makes the one the other, so that connections live on. ``quiesced``: servers that get no clients.
 
     These stay in the kernel's table with their weight, and are closed then: the scheduler mh shares the others'
     clients by it, and the next node has to find the same servers for them.
     """
-    known = there.servers if there is not None else {}
-    if there is None:
-        yield Change(Verb.ADD, to=wanted)
-    elif replace(there, servers={}) != replace(wanted, servers={}):
-        yield Change(Verb.SET, to=wanted)
-    for back, server in wanted.servers.items():
-        now = replace(server, weight=0) if back in closed else server
-        if back not in known:
-            yield Change(Verb.ADD, back, server)
-        if known.get(back, server) != now:
-            yield Change(Verb.SET, back, now)
-    for back in known.keys() - wanted.servers.keys():
-        yield Change(Verb.DELETE, back)
+    existing = current.servers if current is not None else {}
+    if current is None:
+        yield IpvsChange(Operation.ADD, config=desired)
+    elif replace(current, servers={}) != replace(desired, servers={}):
+        yield IpvsChange(Operation.SET, config=desired)
+    for backend, server in desired.servers.items():
+        target = replace(server, weight=0) if backend in quiesced else server
+        if backend not in existing:
+            yield IpvsChange(Operation.ADD, backend, server)
+        if existing.get(backend, server) != target:
+            yield IpvsChange(Operation.SET, backend, target)
+    for backend in existing.keys() - desired.servers.keys():
+        yield IpvsChange(Operation.DELETE, backend)
 
 
 class Ipvs(ABC):
     """What a driver asks of it. Raises ``HasysError``."""
 
     @abstractmethod
-    async def load(self) -> None:
+    async def load_module(self) -> None:
         """The kernel has it from now on."""
 
     @abstractmethod
-    async def look(self, front: Front) -> Service | None:
+    async def get_service(self, frontend: Frontend) -> VirtualService | None:
         """As it is now; None: there is none."""
 
     @abstractmethod
-    async def do(self, front: Front, todo: Sequence[Change]) -> None:
+    async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
         """One after the other."""
 
     @abstractmethod
-    async def tune(self, settings: Collection[str]) -> list[str]:
+    async def enable_sysctls(self, sysctls: Collection[str]) -> list[str]:
         """Switch these settings of the kernel on. Returns those that were off."""
 
     @abstractmethod
-    async def drop(self, front: Front, tuned: Collection[str]) -> None:
+    async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
         """Take the service away, there or not; with the last one these settings are switched off."""
 
 
-class Kernel(Ipvs):
+class KernelIpvs(Ipvs):
     """Of this machine, in the network namespace of this process."""
 
     def __init__(self) -> None:
-        self._programs = Programs()
+        self._runner = CommandRunner()
 
-    async def load(self) -> None:
-        if not _loaded():
+    async def load_module(self) -> None:
+        if not _is_loaded():
             await self._modprobe("ip_vs")
-        if not _loaded():
-            raise Permanent("the kernel of this node has no IPVS: it needs the module ip_vs")
+        if not _is_loaded():
+            raise PermanentError("the kernel of this node has no IPVS: it needs the module ip_vs")
 
-    async def lacking(self) -> str:
+    async def preflight_error(self) -> str:
         """Why this node cannot balance; empty: it can. Loads nothing."""
-        known = _loaded() or await self._modprobe("--dry-run", "ip_vs")
-        return "" if known else "the kernel of this node has no IPVS: it needs the module ip_vs"
+        available = _is_loaded() or await self._modprobe("--dry-run", "ip_vs")
+        return "" if available else "the kernel of this node has no IPVS: it needs the module ip_vs"
 
-    async def _modprobe(self, *words: str) -> bool:
+    async def _modprobe(self, *args: str) -> bool:
         try:
-            return (await self._programs.run(("modprobe", "--quiet", *words), LIMIT))[0] == 0
-        except (OSError, Hangs):
+            return (await self._runner.run(("modprobe", "--quiet", *args), MODPROBE_TIMEOUT_SECONDS))[0] == 0
+        except (OSError, CommandHung):
             return False
 
-    async def look(self, front: Front) -> Service | None:
-        return await self._ask(_look, front) if _loaded() else None
+    async def get_service(self, frontend: Frontend) -> VirtualService | None:
+        return await self._call(_read_service, frontend) if _is_loaded() else None
 
-    async def do(self, front: Front, todo: Sequence[Change]) -> None:
-        await self._ask(_do, front, todo)
+    async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
+        await self._call(_apply_changes, frontend, changes)
 
-    async def tune(self, settings: Collection[str]) -> list[str]:
-        return [name for name in settings if _set(name, "1")]
+    async def enable_sysctls(self, sysctls: Collection[str]) -> list[str]:
+        return [name for name in sysctls if _set_sysctl(name, "1")]
 
-    async def drop(self, front: Front, tuned: Collection[str]) -> None:
-        if await self.look(front) is not None:
-            await self.do(front, [Change(Verb.DELETE)])
-        if tuned and _loaded() and not await self._ask(_any):
-            for name in tuned:
-                _set(name, "0")
+    async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
+        if await self.get_service(frontend) is not None:
+            await self.apply(frontend, [IpvsChange(Operation.DELETE)])
+        if sysctls and _is_loaded() and not await self._call(_has_services):
+            for name in sysctls:
+                _set_sysctl(name, "0")
 
-    async def _ask(self, what: Any, *words: Any) -> Any:
+    async def _call(self, function: Any, *args: Any) -> Any:
         """pyroute2 has a loop of its own."""
         try:
-            return await to_thread.run_sync(partial(_asked, what, *words))
+            return await to_thread.run_sync(partial(_call_with_client, function, *args))
         except OSError as e:
-            raise Temporary(f"IPVS: {e.strerror or e}") from None
+            raise TemporaryError(f"IPVS: {e.strerror or e}") from None
 
 
-def _loaded() -> bool:
-    return KNOWN.exists()
+def _is_loaded() -> bool:
+    return PROC_FILE.exists()
 
 
-def _set(name: str, wanted: str) -> bool:
+def _set_sysctl(name: str, value: str) -> bool:
     """Returns whether it was something else."""
-    file = SETTINGS / name
+    file = SYSCTL_DIR / name
     try:
-        changed = file.read_text().strip() != wanted
+        changed = file.read_text().strip() != value
         if changed:
-            file.write_text(wanted)
+            file.write_text(value)
     except OSError as e:
-        raise Temporary(f"{file}: {e.strerror}") from None
+        raise TemporaryError(f"{file}: {e.strerror}") from None
     return changed
 
 
-def _asked(what: Any, *words: Any) -> Any:
+def _call_with_client(function: Any, *args: Any) -> Any:
     from pyroute2 import IPVS
     from pyroute2.netlink.exceptions import NetlinkError
 
     try:
-        with closing(IPVS()) as kernel:
-            return what(kernel, *words)
+        with closing(IPVS()) as client:
+            return function(client, *args)
     except NetlinkError as e:
         raise OSError(e.code, os.strerror(e.code)) from None
 
 
-def _any(kernel: Any) -> bool:
-    return any(True for _ in kernel.service("dump"))
+def _has_services(client: Any) -> bool:
+    return any(True for _ in client.service("dump"))
 
 
-def _look(kernel: Any, front: Front) -> Service | None:
-    for message in kernel.service("dump"):
-        found = message.get_attr("IPVS_CMD_ATTR_SERVICE")
-        given = (found.get_attr(f"IPVS_SVC_ATTR_{name}") for name in ("ADDR", "PORT", "PROTOCOL"))
-        if tuple(given) == front:
+def _read_service(client: Any, frontend: Frontend) -> VirtualService | None:
+    for message in client.service("dump"):
+        service = message.get_attr("IPVS_CMD_ATTR_SERVICE")
+        key = (service.get_attr(f"IPVS_SVC_ATTR_{name}") for name in ("ADDR", "PORT", "PROTOCOL"))
+        if tuple(key) == frontend:
             break
     else:
         return None
     servers = {}
-    for message in kernel.dest("dump", service=_service(front)):
-        one = message.get_attr("IPVS_CMD_ATTR_DEST")
-        back = Back(one.get_attr("IPVS_DEST_ATTR_ADDR"), one.get_attr("IPVS_DEST_ATTR_PORT"))
-        way = _WAYS.get(one.get_attr("IPVS_DEST_ATTR_FWD_METHOD") & 7, Forwarding.DIRECT)
-        servers[back] = Server(one.get_attr("IPVS_DEST_ATTR_WEIGHT"), way)
-    flags = found.get_attr("IPVS_SVC_ATTR_FLAGS")["flags"] & SETTABLE
-    persistence = found.get_attr("IPVS_SVC_ATTR_TIMEOUT") if flags & PERSISTENT else 0
-    return Service(found.get_attr("IPVS_SVC_ATTR_SCHED_NAME"), flags, persistence, servers)
+    for message in client.dest("dump", service=_service_message(frontend)):
+        dest = message.get_attr("IPVS_CMD_ATTR_DEST")
+        backend = Backend(dest.get_attr("IPVS_DEST_ATTR_ADDR"), dest.get_attr("IPVS_DEST_ATTR_PORT"))
+        forwarding = _FORWARDING_BY_CODE.get(dest.get_attr("IPVS_DEST_ATTR_FWD_METHOD") & 7, Forwarding.DIRECT)
+        servers[backend] = BackendConfig(dest.get_attr("IPVS_DEST_ATTR_WEIGHT"), forwarding)
+    flags = service.get_attr("IPVS_SVC_ATTR_FLAGS")["flags"] & MANAGED_FLAGS
+    persistence = service.get_attr("IPVS_SVC_ATTR_TIMEOUT") if flags & FLAG_PERSISTENT else 0
+    return VirtualService(service.get_attr("IPVS_SVC_ATTR_SCHED_NAME"), flags, persistence, servers)
 
 
-def _do(kernel: Any, front: Front, todo: Sequence[Change]) -> None:
+def _apply_changes(client: Any, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
     from pyroute2 import IPVSDest
 
-    for verb, back, to in todo:
-        if back is None:
-            kernel.service(verb.value, service=_service(front, to if isinstance(to, Service) else None))
+    for operation, backend, config in changes:
+        if backend is None:
+            client.service(
+                operation.value,
+                service=_service_message(frontend, config if isinstance(config, VirtualService) else None),
+            )
             continue
-        given = {}
-        if isinstance(to, Server):
-            given = {"weight": to.weight, "fwd_method": _NUMBERS[to.forwarding]}
-        kernel.dest(verb.value, service=_service(front), dest=IPVSDest(addr=back.address, port=back.port, **given))
+        attrs = {}
+        if isinstance(config, BackendConfig):
+            attrs = {"weight": config.weight, "fwd_method": _CODE_BY_FORWARDING[config.forwarding]}
+        client.dest(
+            operation.value,
+            service=_service_message(frontend),
+            dest=IPVSDest(addr=backend.address, port=backend.port, **attrs),
+        )
 
 
-def _service(front: Front, to: Service | None = None) -> Any:
+def _service_message(frontend: Frontend, config: VirtualService | None = None) -> Any:
     from pyroute2 import IPVSService
 
-    family = socket.AF_INET6 if ":" in front.address else socket.AF_INET
-    whole = socket.inet_ntoa(struct.pack("=I", 128)) if family == socket.AF_INET6 else "255.255.255.255"
-    given: dict[str, Any] = {"af": family, "protocol": front.protocol, "addr": front.address, "port": front.port}
-    given["netmask"] = whole  # the kernel reads a prefix length there for IPv6
-    if to is not None:
-        given |= {"sched_name": to.scheduler, "timeout": to.persistence}
-        given["flags"] = {"flags": to.flags, "mask": SETTABLE}
-    return IPVSService(**given)
+    family = socket.AF_INET6 if ":" in frontend.address else socket.AF_INET
+    host_mask = socket.inet_ntoa(struct.pack("=I", 128)) if family == socket.AF_INET6 else "255.255.255.255"
+    attrs: dict[str, Any] = {
+        "af": family,
+        "protocol": frontend.protocol,
+        "addr": frontend.address,
+        "port": frontend.port,
+    }
+    attrs["netmask"] = host_mask  # the kernel reads a prefix length there for IPv6
+    if config is not None:
+        attrs |= {"sched_name": config.scheduler, "timeout": config.persistence}
+        attrs["flags"] = {"flags": config.flags, "mask": MANAGED_FLAGS}
+    return IPVSService(**attrs)
 
 
-_WAYS = {0: Forwarding.NAT, 1: Forwarding.DIRECT, 2: Forwarding.TUNNEL, 3: Forwarding.DIRECT}
+_FORWARDING_BY_CODE = {0: Forwarding.NAT, 1: Forwarding.DIRECT, 2: Forwarding.TUNNEL, 3: Forwarding.DIRECT}
 """1: the server is this machine itself."""
-_NUMBERS = {Forwarding.NAT: 0, Forwarding.TUNNEL: 2, Forwarding.DIRECT: 3}
+_CODE_BY_FORWARDING = {Forwarding.NAT: 0, Forwarding.TUNNEL: 2, Forwarding.DIRECT: 3}

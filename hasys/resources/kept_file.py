@@ -14,50 +14,50 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from hasys.files import sync_names, write_new
+from hasys.files import sync_directory, write_new
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
-from hasys.resources.port import Permanent
+from hasys.resources.port import PermanentError
 
-MARK = "trusted.hasys.written"
+DIGEST_XATTR = "trusted.hasys.written"
 """The digest of what hasys wrote."""
-LIMIT = 64 << 10
+MAX_FILE_BYTES = 64 << 10
 """Most bytes of such a file."""
-OLD = ".hasys-old"
+BACKUP_SUFFIX = ".hasys-old"
 """After the name of a file that hasys set aside."""
-_NO_MARKS = (errno.ENOTSUP, errno.ENODATA, errno.EPERM)
+_NO_XATTR_ERRNOS = (errno.ENOTSUP, errno.ENODATA, errno.EPERM)
 
 
-Stamp = tuple[int, int, int]
+FileSignature = tuple[int, int, int]
 """Of a file: differs after each change."""
 
 
-class Do(Enum):
+class SyncAction(Enum):
     """What is to be done about a file."""
 
     NOTHING = "nothing"
     WRITE = "write"
     """Nobody touched it since hasys wrote it: what is wanted is newer."""
-    SHARE = "share"
+    PUBLISH = "share"
     """Somebody edited it, and what is wanted is what hasys wrote before: his edit is what is wanted now."""
-    SET_ASIDE = "set aside"
+    BACK_UP_AND_WRITE = "set aside"
     """Somebody edited it, and something else is wanted: his text is kept beside it."""
 
 
-def decide(there: str, written: str, wanted: str) -> Do:
-    """By digests; ``there`` and ``written`` are empty where there is no file, or hasys never wrote it."""
-    if there == wanted:
-        return Do.NOTHING
-    if there in ("", written):
-        return Do.WRITE
-    return Do.SHARE if wanted == written else Do.SET_ASIDE
+def choose_action(current: str, written: str, desired: str) -> SyncAction:
+    """By digests; ``current`` and ``written`` are empty where there is no file, or hasys never wrote it."""
+    if current == desired:
+        return SyncAction.NOTHING
+    if current in ("", written):
+        return SyncAction.WRITE
+    return SyncAction.PUBLISH if desired == written else SyncAction.BACK_UP_AND_WRITE
 
 
 def digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()
 
 
-def as_text(name: str, content: bytes) -> tuple[str, str]:
+def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
     """The text and its codec, from which the very same bytes come again. Raises :class:`Refused`."""
     if not content:
         raise Refused(f"{name} is empty")
@@ -71,12 +71,12 @@ def as_text(name: str, content: bytes) -> tuple[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class FileSnapshot:
     """A file as it is now."""
 
     content: bytes | None
     """None: there is none."""
-    written: str
+    written_digest: str
     """What hasys wrote last, as a digest; empty: nothing."""
 
     @property
@@ -85,7 +85,7 @@ class Look:
 
 
 @dataclass(frozen=True, slots=True)
-class Manner:
+class FileOwnership:
     """Owner and mode of the file; None: as it has them, or root's and 0644 for a new one."""
 
     uid: int | None = None
@@ -93,95 +93,95 @@ class Manner:
     mode: int | None = None
 
 
-class KeptFile:
-    """One file. Every method may block, and raises :class:`Permanent` with one clear line."""
+class ManagedFile:
+    """One file. Every method may block, and raises :class:`PermanentError` with one clear line."""
 
     def __init__(self, path: str) -> None:
-        self._named = Path(path)
+        self._configured_path = Path(path)
 
     @property
     def path(self) -> Path:
         """Where it really lies: /etc/mysql/my.cnf is a link on Debian, and stays one."""
-        return Path(os.path.realpath(self._named))
+        return Path(os.path.realpath(self._configured_path))
 
-    def stamp(self) -> Stamp | None:
+    def signature(self) -> FileSignature | None:
         """None: there is no file."""
         try:
-            found = self._named.stat()
+            info = self._configured_path.stat()
         except OSError:
             return None
-        return found.st_ino, found.st_mtime_ns, found.st_size
+        return info.st_ino, info.st_mtime_ns, info.st_size
 
-    def look(self) -> Look:
+    def read(self) -> FileSnapshot:
         path = self.path
         try:
             with open(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
-                found = os.fstat(file.fileno())
-                if not stat.S_ISREG(found.st_mode):
-                    raise Permanent(f"{path} is no ordinary file")
-                content = file.read(LIMIT + 1)
-                written = _mark(file.fileno())
+                info = os.fstat(file.fileno())
+                if not stat.S_ISREG(info.st_mode):
+                    raise PermanentError(f"{path} is no ordinary file")
+                content = file.read(MAX_FILE_BYTES + 1)
+                written = _read_digest(file.fileno())
         except FileNotFoundError:
-            return Look(None, "")
+            return FileSnapshot(None, "")
         except OSError as e:
-            raise Permanent(f"{path}: {e.strerror}") from None
-        if len(content) > LIMIT:
-            raise Permanent(f"{path} has more than {LIMIT >> 10} KiB: too much for a file of settings")
-        return Look(content, written)
+            raise PermanentError(f"{path}: {e.strerror}") from None
+        if len(content) > MAX_FILE_BYTES:
+            raise PermanentError(f"{path} has more than {MAX_FILE_BYTES >> 10} KiB: too much for a file of settings")
+        return FileSnapshot(content, written)
 
     def write(
-        self, content: bytes, manner: Manner, *, set_aside: bool = False, instead_of: bytes | None = None
+        self, content: bytes, ownership: FileOwnership, *, keep_backup: bool = False, rejected: bytes | None = None
     ) -> Path | None:
-        """Replace it as a whole. Returns where the old text is, if it was to be kept. ``instead_of``: a text that hasys
+        """Replace it as a whole. Returns where the old text is, if it was to be kept. ``rejected``: a text that hasys
         wrote and that is not to be used: the new one counts as somebody's edit of it."""
         path = self.path
-        draft = path.with_name(f".{path.name}.hasys-new")
+        temp_file = path.with_name(f".{path.name}.hasys-new")
         try:
-            kept = _aside(path) if set_aside else None
-            draft.unlink(missing_ok=True)
-            write_new(draft, content)
-            _dress(draft, path, manner)
-            _note(draft, digest(content if instead_of is None else instead_of))
-            draft.replace(path)
-            sync_names(path.parent)
+            backup = _link_backup(path) if keep_backup else None
+            temp_file.unlink(missing_ok=True)
+            write_new(temp_file, content)
+            _apply_metadata(temp_file, path, ownership)
+            _write_digest(temp_file, digest(content if rejected is None else rejected))
+            temp_file.replace(path)
+            sync_directory(path.parent)
         except OSError as e:
             with suppress(OSError):
-                draft.unlink(missing_ok=True)
-            raise Permanent(f"{path}: {e.strerror}") from None
-        return kept
+                temp_file.unlink(missing_ok=True)
+            raise PermanentError(f"{path}: {e.strerror}") from None
+        return backup
 
-    def accept(self, content: bytes) -> None:
+    def mark_as_written(self, content: bytes) -> None:
         """What is there is wanted now: from here on it counts as written by hasys."""
-        if self.look().content == content:
-            _note(self.path, digest(content))
+        if self.read().content == content:
+            _write_digest(self.path, digest(content))
 
-    def dress(self, manner: Manner) -> None:
+    def apply_ownership(self, ownership: FileOwnership) -> None:
         """Owner and mode as they are wanted."""
         try:
-            _dress(self.path, self.path, manner)
+            _apply_metadata(self.path, self.path, ownership)
         except OSError as e:
-            raise Permanent(f"{self.path}: {e.strerror}") from None
+            raise PermanentError(f"{self.path}: {e.strerror}") from None
 
 
-def _mark(file: int) -> str:
+def _read_digest(fd: int) -> str:
     try:
-        return os.getxattr(file, MARK).decode("ascii", "replace")
+        return os.getxattr(fd, DIGEST_XATTR).decode("ascii", "replace")
     except OSError as e:
-        if e.errno in _NO_MARKS:
+        if e.errno in _NO_XATTR_ERRNOS:
             return ""
         raise
 
 
-def _note(path: Path, what: str) -> None:
+def _write_digest(path: Path, value: str) -> None:
     """Where the file system keeps no such attributes, every edit counts as somebody's, and is set aside."""
     try:
-        os.setxattr(path, MARK, what.encode())
+        os.setxattr(path, DIGEST_XATTR, value.encode())
     except OSError as e:
-        if e.errno not in _NO_MARKS:
+        if e.errno not in _NO_XATTR_ERRNOS:
             raise
 
 
-def _dress(new: Path, old: Path, manner: Manner) -> None:
+def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
     """Owner, mode, and labels and lists of rights that the old file has."""
     try:
         before = old.stat()
@@ -189,21 +189,21 @@ def _dress(new: Path, old: Path, manner: Manner) -> None:
     except FileNotFoundError:
         uid, gid, mode = 0, 0, 0o644
     else:
-        for name in (n for n in os.listxattr(old) if n != MARK) if new != old else ():
+        for name in (attribute for attribute in os.listxattr(old) if attribute != DIGEST_XATTR) if new != old else ():
             with suppress(OSError):  # one that this process may not set
                 os.setxattr(new, name, os.getxattr(old, name))
-    os.chown(new, uid if manner.uid is None else manner.uid, gid if manner.gid is None else manner.gid)
-    os.chmod(new, mode if manner.mode is None else manner.mode)  # after chown, which takes bits away
+    os.chown(new, uid if ownership.uid is None else ownership.uid, gid if ownership.gid is None else ownership.gid)
+    os.chmod(new, mode if ownership.mode is None else ownership.mode)  # after chown, which takes bits away
 
 
-def _aside(path: Path) -> Path:
+def _link_backup(path: Path) -> Path:
     """A second name for what is there, which survives its replacement."""
     number = 1
     while True:
-        kept = path.with_name(f"{path.name}{OLD}{'' if number == 1 else number}")
+        backup = path.with_name(f"{path.name}{BACKUP_SUFFIX}{'' if number == 1 else number}")
         try:
-            os.link(path, kept)
+            os.link(path, backup)
         except FileExistsError:
             number += 1
         else:
-            return kept
+            return backup

@@ -14,66 +14,68 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.addresses import gets, interface_on
+from hasys.api.schema.addresses import applies_to_node, interface_on
 from hasys.api.schema.kinds import Resource
 from hasys.fuse import mount
 from hasys.resources import dns_name, settings
-from hasys.resources.ipvs import Kernel
-from hasys.resources.mounts import Mounts
-from hasys.resources.port import Permanent, Temporary
-from hasys.resources.process import LOOKUP, PATH, Command, look_up
+from hasys.resources.ipvs import KernelIpvs
+from hasys.resources.mounts import MountManager
+from hasys.resources.port import PermanentError, TemporaryError
+from hasys.resources.process import DEFAULT_PATH, LOOKUP_TIMEOUT_SECONDS, CommandSpec, validate_command
 from hasys.resources.systemctl import Systemctl
-from hasys.resources.systemd_unit import refused
+from hasys.resources.systemd_unit import preflight_error
 from hasys.v1 import objects_pb2 as pb
 
-_BRING = (pb.CommandStep, pb.SystemdUnit, pb.Application, pb.Database)
+_PROVIDER_KINDS = (pb.CommandStep, pb.SystemdUnit, pb.Application, pb.Database)
 """Kinds that may make a file or a device for what comes after them."""
 
 
 @dataclass(frozen=True, slots=True)
-class Lacking:
+class Preflight:
     """``conflict``: why an address cannot be a virtual one here; "" when it can."""
 
     node: str
-    mounts: Mounts
+    mounts: MountManager
     systemctl: Systemctl
     conflict: Callable[[pb.VirtualIP], str]
 
-    async def of(self, resources: Mapping[str, Resource], points: Collection[str]) -> str:
-        """What the vital ones of a group lack here, with the mend; "" nothing that is known. ``points``: where disks of
+    async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
+        """What the vital ones of a group lack here, with the mend; "" nothing that is known. ``mount_points``: where disks of
         groups are mounted while they are here."""
-        found = []
+        problems = []
         for name, resource in sorted(resources.items()):
             if resource.spec.on_start_failure != pb.Continue and not resource.metadata.HasField("deleting"):
-                why = await self._of(resource, points, bare=not _brought(resource, resources))
-                found += [f"{name}: {why}"] if why else []
-        return "; ".join(found)
+                problem = await self._check_resource(
+                    resource, mount_points, independent=not _has_provider(resource, resources)
+                )
+                problems += [f"{name}: {problem}"] if problem else []
+        return "; ".join(problems)
 
-    async def _of(self, resource: Resource, points: Collection[str], *, bare: bool) -> str:
-        """``bare``: nothing before it brings anything."""
+    async def _check_resource(self, resource: Resource, mount_points: Collection[str], *, independent: bool) -> str:
+        """``independent``: nothing before it brings anything."""
         match resource:
             case pb.SystemdUnit():
                 try:
-                    return await refused(resource.spec.unit, self.systemctl)
-                except Temporary:
+                    return await preflight_error(resource.spec.unit, self.systemctl)
+                except TemporaryError:
                     return ""
-            case pb.SharedDisk() if bare and not self.mounts.disk(resource.spec.device).number:
+            case pb.SharedDisk() if independent and not self.mounts.disk(resource.spec.device).number:
                 return f"{resource.spec.device} is no block device on this node: connect it or correct spec.device"
             case pb.ReplicatedDirectory():
-                return _fuse()
+                return _check_fuse()
             case pb.LoadBalancer():
-                return await Kernel().lacking()
+                return await KernelIpvs().preflight_error()
             case pb.DnsName():
-                return await dns_name.lacking(resource.spec)
-            case pb.VirtualIP() if gets(resource.spec, self.node):
-                named = interface_on(resource.spec, self.node)
-                return self.conflict(resource) if named else settings.unnamed(self.node)
+                return await dns_name.preflight_error(resource.spec)
+            case pb.VirtualIP() if applies_to_node(resource.spec, self.node):
+                interface = interface_on(resource.spec, self.node)
+                return self.conflict(resource) if interface else settings.no_interface_message(self.node)
             case pb.Application() | pb.Database() | pb.CommandStep():
-                return await _program(_command(resource), points, bare=bare)
+                return await _check_program(_start_command(resource), mount_points, independent=independent)
         return ""
 
 
-def _fuse() -> str:
+def _check_fuse() -> str:
     try:
         os.close(mount.open_device())
     except OSError as e:
@@ -81,17 +83,17 @@ def _fuse() -> str:
     return ""
 
 
-def _brought(resource: Resource, resources: Mapping[str, Resource]) -> bool:
+def _has_provider(resource: Resource, resources: Mapping[str, Resource]) -> bool:
     """May a step before it make what it needs?"""
-    seen, left = set[str](), list(resource.spec.after)
-    while left:
-        if (name := left.pop()) not in seen and name in resources:
+    seen, pending = set[str](), list(resource.spec.after)
+    while pending:
+        if (name := pending.pop()) not in seen and name in resources:
             seen.add(name)
-            left += resources[name].spec.after
-    return any(isinstance(resources[name], _BRING) for name in seen)
+            pending += resources[name].spec.after
+    return any(isinstance(resources[name], _PROVIDER_KINDS) for name in seen)
 
 
-def _command(resource: pb.Application | pb.Database | pb.CommandStep) -> Command:
+def _start_command(resource: pb.Application | pb.Database | pb.CommandStep) -> CommandSpec:
     """That it starts with."""
     source: pb.Run | pb.Script
     if isinstance(resource, pb.Database):
@@ -102,24 +104,28 @@ def _command(resource: pb.Application | pb.Database | pb.CommandStep) -> Command
     else:
         source = resource.spec.run
     directory, user = settings.text(source, "working_directory"), settings.text(source, "user")
-    return Command(tuple(source.command), user, directory, dict(source.env))
+    return CommandSpec(tuple(source.command), user, directory, dict(source.env))
 
 
-async def _program(command: Command, points: Collection[str], *, bare: bool) -> str:
+async def _check_program(command: CommandSpec, mount_points: Collection[str], *, independent: bool) -> str:
     try:
-        await look_up(command)
-    except Temporary:
+        await validate_command(command)
+    except TemporaryError:
         return ""
-    except Permanent as e:
-        with anyio.move_on_after(LOOKUP):
-            known = bare or ("/" not in command.argv[0] and command.directory == "/")
-            if known and not await to_thread.run_sync(_elsewhere, command, points, abandon_on_cancel=True):
+    except PermanentError as e:
+        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):
+            conclusive = independent or ("/" not in command.argv[0] and command.directory == "/")
+            if conclusive and not await to_thread.run_sync(
+                _may_be_on_group_disk, command, mount_points, abandon_on_cancel=True
+            ):
                 return str(e)
     return ""
 
 
-def _elsewhere(command: Command, points: Collection[str]) -> bool:
+def _may_be_on_group_disk(command: CommandSpec, mount_points: Collection[str]) -> bool:
     """May it lie on a disk of a group, links followed? May block."""
-    folders = [command.directory] if "/" in command.argv[0] else command.environment.get("PATH", PATH).split(":")
-    places = [command.directory, *(os.path.join(folder, command.argv[0]) for folder in folders)]
-    return any(Path(os.path.realpath(place)).is_relative_to(point) for place in places for point in points)
+    directories = (
+        [command.directory] if "/" in command.argv[0] else command.environment.get("PATH", DEFAULT_PATH).split(":")
+    )
+    candidates = [command.directory, *(os.path.join(directory, command.argv[0]) for directory in directories)]
+    return any(Path(os.path.realpath(path)).is_relative_to(point) for path in candidates for point in mount_points)

@@ -12,42 +12,42 @@ from typing import NamedTuple
 
 import anyio
 
-from hasys.procfs import text
+from hasys.procfs import read_value
 from hasys.resources.cgroup import Cgroup
 
-PATIENCE = 10.0
+DEFAULT_GRACE_SECONDS = 10.0
 """Seconds from the signal to SIGKILL for what no setting gives a time."""
 
 
-class _Process(NamedTuple):
+class _ProcessInfo(NamedTuple):
     parent: int
-    hears: bool
+    accepts_signal: bool
 
 
-async def ask(cgroup: Cgroup, number: int, within: float) -> bool:
+async def terminate(cgroup: Cgroup, signum: int, timeout: float) -> bool:
     """Send the signal and wait for all that do not ignore it. False: so many seconds were not enough."""
-    over, asked, step = anyio.current_time() + within, set[int](), 0.0005
-    while (there := _look(cgroup, number)) and any(one.hears for one in there.values()):
-        left = over - anyio.current_time()
-        if left <= 0:
+    deadline, signalled, delay = anyio.current_time() + timeout, set[int](), 0.0005
+    while (procs := _live_processes(cgroup, signum)) and any(proc.accepts_signal for proc in procs.values()):
+        remaining = deadline - anyio.current_time()
+        if remaining <= 0:
             return False
-        for pid, one in there.items():
-            if pid not in asked and not (one.parent in there and there[one.parent].hears):
-                asked.add(pid)
+        for pid, proc in procs.items():
+            if pid not in signalled and not (proc.parent in procs and procs[proc.parent].accepts_signal):
+                signalled.add(pid)
                 with suppress(ProcessLookupError):
-                    os.kill(pid, number)
-        await anyio.sleep(min(step, left))
-        step = min(step * 2, 0.05)
+                    os.kill(pid, signum)
+        await anyio.sleep(min(delay, remaining))
+        delay = min(delay * 2, 0.05)
     return True
 
 
-def _look(cgroup: Cgroup, number: int) -> dict[int, _Process]:
+def _live_processes(cgroup: Cgroup, signum: int) -> dict[int, _ProcessInfo]:
     """Those that live, by their number."""
-    found = {}
+    procs = {}
     for pid in cgroup.pids():
-        told = dict(line.partition(":\t")[::2] for line in text(f"/proc/{pid}/status").splitlines())
-        if told.get("State", "Z")[0] not in "ZX":
+        status = dict(line.partition(":\t")[::2] for line in read_value(f"/proc/{pid}/status").splitlines())
+        if status.get("State", "Z")[0] not in "ZX":
             # who blocks it takes it otherwise: MySQL waits for it, sigwait(3)
-            ignored = int(told["SigIgn"], 16) & ~int(told["SigBlk"], 16)
-            found[pid] = _Process(int(told["PPid"]), not ignored >> (number - 1) & 1)
-    return found
+            ignored = int(status["SigIgn"], 16) & ~int(status["SigBlk"], 16)
+            procs[pid] = _ProcessInfo(int(status["PPid"]), not ignored >> (signum - 1) & 1)
+    return procs

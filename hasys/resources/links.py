@@ -10,17 +10,17 @@ import errno
 import os
 from typing import Any
 
-from hasys.netlink import IFF_LOWER_UP, IFF_UP, NLM_F_DUMP_INTR, READINGS, Link
+from hasys.netlink import IFF_LOWER_UP, IFF_UP, MAX_DUMP_ATTEMPTS, NLM_F_DUMP_INTR, Link
 
-MASTERS = ("bridge", "bond", "team")
+MASTER_KINDS = ("bridge", "bond", "team")
 
 
-def load() -> None:
-    """Import what :func:`interfaces` needs: where the disk is slow that takes longer than the kernel may."""
+def preload() -> None:
+    """Import what :func:`list_interfaces` needs: where the disk is slow that takes longer than the kernel may."""
     import pyroute2  # noqa: F401
 
 
-def interfaces() -> list[Link]:
+def list_interfaces() -> list[Link]:
     """Every interface, as they were at one moment: pyroute2 does not look whether the kernel says that they changed
     while they were read. Raises ``OSError``."""
     from pyroute2 import IPRoute
@@ -28,30 +28,30 @@ def interfaces() -> list[Link]:
 
     try:
         with IPRoute() as kernel:
-            for _ in range(READINGS):
-                found = list(kernel.get_links())
-                if not any(m["header"]["flags"] & NLM_F_DUMP_INTR for m in found):
-                    names = {m["index"]: m.get_attr("IFLA_IFNAME") for m in found}
-                    return [_link(m, names) for m in found]
+            for _ in range(MAX_DUMP_ATTEMPTS):
+                messages = list(kernel.get_links())
+                if not any(message["header"]["flags"] & NLM_F_DUMP_INTR for message in messages):
+                    names = {message["index"]: message.get_attr("IFLA_IFNAME") for message in messages}
+                    return [_parse_link(message, names) for message in messages]
     except NetlinkError as e:
         raise OSError(e.code, os.strerror(e.code)) from None
     raise OSError(errno.EAGAIN, "the interfaces change all the time")
 
 
-def _link(m: Any, names: dict[int, str]) -> Link:
-    master, info = m.get_attr("IFLA_MASTER"), m.get_attr("IFLA_LINKINFO")
-    properties = m.get_attr("IFLA_PROP_LIST")
-    port = master and info is not None and info.get_attr("IFLA_INFO_SLAVE_KIND") in MASTERS
+def _parse_link(message: Any, names: dict[int, str]) -> Link:
+    master, info = message.get_attr("IFLA_MASTER"), message.get_attr("IFLA_LINKINFO")
+    properties = message.get_attr("IFLA_PROP_LIST")
+    is_port = master and info is not None and info.get_attr("IFLA_INFO_SLAVE_KIND") in MASTER_KINDS
     return Link(
-        name=m.get_attr("IFLA_IFNAME"),
-        index=m["index"],
-        mac=_packed(m.get_attr("IFLA_ADDRESS")),
-        up=bool(m["flags"] & IFF_UP),
-        carrier=bool(m["flags"] & IFF_LOWER_UP),
+        name=message.get_attr("IFLA_IFNAME"),
+        index=message["index"],
+        mac=_parse_mac(message.get_attr("IFLA_ADDRESS")),
+        up=bool(message["flags"] & IFF_UP),
+        carrier=bool(message["flags"] & IFF_LOWER_UP),
         enslaved=master is not None,
-        hardware=m["ifi_type"],
-        broadcast=_packed(m.get_attr("IFLA_BROADCAST")),
-        port_of=names.get(master, "") if port else "",
+        hardware=message["ifi_type"],
+        broadcast=_parse_mac(message.get_attr("IFLA_BROADCAST")),
+        port_of=names.get(master, "") if is_port else "",
         alternative_names=tuple(properties.get_attrs("IFLA_ALT_IFNAME")) if properties else (),
     )
 
@@ -63,5 +63,5 @@ def alternative_name_fault(name: str, link: Link) -> str:
     return f"{name} is an alternative name of interface {link.name}; write interface: {link.name}"
 
 
-def _packed(address: str | None) -> bytes:
+def _parse_mac(address: str | None) -> bytes:
     return bytes.fromhex((address or "").replace(":", ""))

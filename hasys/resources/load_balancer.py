@@ -2,7 +2,7 @@
 
 A server that drains, or does not answer its check, keeps its place and gets no new clients. By UDP it is taken away
 meanwhile: a client that goes on sending from one port is no new one for IPVS, and would never leave it. The rules of a
-node that was fenced stay until its agent is back (:func:`after_fence`): no client reaches them.
+node that was fenced stay until its agent is back (:func:`clean_up_after_fence`): no client reaches them.
 """
 
 from __future__ import annotations
@@ -19,228 +19,247 @@ from hasys.config import endpoint
 from hasys.model.errors import HasysError
 from hasys.resources import settings
 from hasys.resources.ipvs import (
-    BY_PORT,
-    FALLBACK,
-    FORGETS,
-    LETS_GO,
-    PERSISTENT,
-    TAKES_ON,
-    Back,
-    Change,
+    EXPIRE_NODEST_CONN,
+    EXPIRE_QUIESCENT_TEMPLATE,
+    FLAG_FALLBACK,
+    FLAG_HASH_PORT,
+    FLAG_PERSISTENT,
+    SLOPPY_TCP,
+    Backend,
+    BackendConfig,
     Forwarding,
-    Front,
+    Frontend,
     Ipvs,
-    Server,
-    Service,
-    changes,
+    IpvsChange,
+    VirtualService,
+    compute_changes,
 )
-from hasys.resources.port import Driver, State, Surroundings, Temporary, Trace
-from hasys.resources.records import Records
+from hasys.resources.port import Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
-Look = Callable[[], Awaitable[str]]
+ServerCheck = Callable[[], Awaitable[str]]
 """Looks at a server once: what is wrong with it; empty: it may have clients."""
-KEEP = 5.0
+RECONCILE_SECONDS = 5.0
 """Seconds between two looks whether the rules are still there."""
-ATTEMPTS, AGAIN = 10, 0.5
+START_ATTEMPTS, RETRY_SECONDS = 10, 0.5
 """To start while the kernel does not answer, and the seconds in between."""
-DRAINS = "it drains"
-HASHING = ("mh", "sh")
+DRAINING_MESSAGE = "it drains"
+HASH_SCHEDULERS = ("mh", "sh")
 """Schedulers that send a client where it was, whichever node does it."""
-SLOTS = 256
+SH_TABLE_SLOTS = 256
 """Of the scheduler sh. It gives one server after the other as many as its weight, until none is left (ip_vs_sh.c)."""
 PROTOCOLS = {pb.LoadBalancerSpec.TCP: socket.IPPROTO_TCP, pb.LoadBalancerSpec.UDP: socket.IPPROTO_UDP}
 
 
-def front_of(spec: pb.LoadBalancerSpec) -> Front:
-    return Front(str(ipaddress.ip_address(spec.address)), spec.port, PROTOCOLS[spec.protocol])
+def frontend_of(spec: pb.LoadBalancerSpec) -> Frontend:
+    return Frontend(str(ipaddress.ip_address(spec.address)), spec.port, PROTOCOLS[spec.protocol])
 
 
-def back_of(spec: pb.LoadBalancerSpec, server: pb.RealServer) -> Back:
-    return Back(str(ipaddress.ip_address(server.address)), server.port or spec.port)
+def backend_of(spec: pb.LoadBalancerSpec, server: pb.RealServer) -> Backend:
+    return Backend(str(ipaddress.ip_address(server.address)), server.port or spec.port)
 
 
-def service_of(spec: pb.LoadBalancerSpec) -> Service:
+def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
     """With every server at its full weight."""
     scheduler = pb.LoadBalancerSpec.Scheduler.Name(spec.scheduler)
     persistence = round(settings.seconds(spec, "persistence"))
-    flags = PERSISTENT if persistence else 0
-    if scheduler in HASHING:
-        flags |= FALLBACK
+    flags = FLAG_PERSISTENT if persistence else 0
+    if scheduler in HASH_SCHEDULERS:
+        flags |= FLAG_FALLBACK
     if scheduler == "mh" and not persistence:
-        flags |= BY_PORT
-    way = Forwarding(pb.LoadBalancerSpec.Forwarding.Name(spec.forwarding))
-    weights = [one.weight if one.HasField("weight") else 1 for one in spec.servers]
-    weights = _in_slots(weights) if scheduler == "sh" else weights
-    servers = {back_of(spec, one): Server(weight, way) for one, weight in zip(spec.servers, weights, strict=True)}
-    return Service(scheduler, flags, persistence, servers)
+        flags |= FLAG_HASH_PORT
+    forwarding = Forwarding(pb.LoadBalancerSpec.Forwarding.Name(spec.forwarding))
+    weights = [server.weight if server.HasField("weight") else 1 for server in spec.servers]
+    weights = _scale_weights(weights) if scheduler == "sh" else weights
+    servers = {
+        backend_of(spec, server): BackendConfig(weight, forwarding)
+        for server, weight in zip(spec.servers, weights, strict=True)
+    }
+    return VirtualService(scheduler, flags, persistence, servers)
 
 
-def _in_slots(weights: list[int]) -> list[int]:
+def _scale_weights(weights: list[int]) -> list[int]:
     """The same shares in so few slots that each server gets one."""
     total = sum(weights)
-    return weights if total <= SLOTS else [1 + weight * (SLOTS - len(weights)) // total for weight in weights]
+    return (
+        weights
+        if total <= SH_TABLE_SLOTS
+        else [1 + weight * (SH_TABLE_SLOTS - len(weights)) // total for weight in weights]
+    )
 
 
-class LoadBalancer(Driver):
+class LoadBalancerDriver(Driver):
     """See the module."""
 
     def __init__(
         self,
-        around: Surroundings,
+        context: DriverContext,
         spec: pb.LoadBalancerSpec,
         ipvs: Ipvs,
-        look: Callable[[pb.RealServer], Look],
-        records: Records,
-        before: Mapping[str, str] | None = None,
+        create_check: Callable[[pb.RealServer], ServerCheck],
+        records: RuntimeRecords,
+        previous_status: Mapping[str, str] | None = None,
     ) -> None:
-        """``before``: how the node that did this last found the servers, as :meth:`_tell` says it."""
-        super().__init__(around)
+        """``previous_status``: how the node that did this last found the servers, as :meth:`_report` says it."""
+        super().__init__(context)
         self._spec = spec
         self._ipvs = ipvs
-        self._look = look
+        self._create_check = create_check
         self._records = records
-        self._before = before or {}
-        self._front, self._wanted = front_of(spec), service_of(spec)
-        self._drained = frozenset(back_of(spec, one) for one in spec.servers if one.drain)
-        self._out: dict[Back, str] = {}
+        self._previous_status = previous_status or {}
+        self._frontend, self._desired = frontend_of(spec), desired_service(spec)
+        self._drained = frozenset(backend_of(spec, server) for server in spec.servers if server.drain)
+        self._unhealthy: dict[Backend, str] = {}
         """Servers that get no clients, and why; empty: an earlier driver had found it so."""
-        self._changing = anyio.Lock()
-        self._trouble = ""
+        self._rules_lock = anyio.Lock()
+        self._error = ""
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
         try:
-            return await self._ipvs.look(self._front) is not None
+            return await self._ipvs.get_service(self._frontend) is not None
         except HasysError:
             return False
 
     async def prepare(self) -> None:
-        await self._ipvs.load()
-        await self._ipvs.look(self._front)  # the first time takes longest
+        await self._ipvs.load_module()
+        await self._ipvs.get_service(self._frontend)  # the first time takes longest
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, LoadBalancer) and earlier._front == self._front
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, LoadBalancerDriver) and previous._frontend == self._frontend
 
     async def run(self) -> None:
-        await self.around.permitted()
-        for again in reversed(range(ATTEMPTS)):
+        await self.context.wait_for_permit()
+        for attempts_left in reversed(range(START_ATTEMPTS)):
             try:
-                await self._begin()
+                await self._start()
                 break
-            except Temporary as e:
-                if not again:
+            except TemporaryError as e:
+                if not attempts_left:
                     raise
-                self.become(State.STARTING, str(e))
-                await anyio.sleep(AGAIN)
-        self._tell()
+                self.set_state(State.STARTING, str(e))
+                await anyio.sleep(RETRY_SECONDS)
+        self._report()
         async with anyio.create_task_group() as tasks:
             for server in self._spec.servers:
-                tasks.start_soon(self._watch, server)
+                tasks.start_soon(self._monitor_server, server)
             while True:
-                await anyio.sleep(KEEP)
-                if await self._keep():
-                    self.around.record("DriftRepaired", "somebody had changed its rules of IPVS")
+                await anyio.sleep(RECONCILE_SECONDS)
+                if await self._reconcile():
+                    self.context.record_event("DriftRepaired", "somebody had changed its rules of IPVS")
 
-    async def _begin(self) -> None:
-        await self._ipvs.load()
-        there = await self._ipvs.look(self._front)
-        known = there.servers if there is not None else {}
-        why = {back: self._before.get(endpoint(*back), "") for back in self._wanted.servers}
-        if there is None:  # who is connected came while these got no clients: he must not find himself there now
-            closed = {back for back, trouble in why.items() if trouble not in ("", DRAINS)}
+    async def _start(self) -> None:
+        await self._ipvs.load_module()
+        current = await self._ipvs.get_service(self._frontend)
+        existing = current.servers if current is not None else {}
+        problems = {backend: self._previous_status.get(endpoint(*backend), "") for backend in self._desired.servers}
+        if current is None:  # who is connected came while these got no clients: he must not find himself there now
+            excluded = {backend for backend, problem in problems.items() if problem not in ("", DRAINING_MESSAGE)}
         else:
-            closed = {back for back, server in known.items() if not server.weight and back in self._wanted.servers}
-            closed |= self._wanted.servers.keys() - known.keys() if self._takes_away else set()
-        self._out = {back: why[back] for back in closed - self._drained}
-        await self._note()
-        await self._change()
+            excluded = {
+                backend
+                for backend, server in existing.items()
+                if not server.weight and backend in self._desired.servers
+            }
+            excluded |= self._desired.servers.keys() - existing.keys() if self._removes_excluded else set()
+        self._unhealthy = {backend: problems[backend] for backend in excluded - self._drained}
+        await self._save_record()
+        await self._apply_rules()
 
     async def stop(self, *, force: bool) -> None:
-        place = self.around.place
-        record = self._records.read(place.group, place.name) or {}
-        await self._ipvs.drop(self._front, record.get("tuned", ()))
-        self._records.forget(place.group, place.name)
+        instance = self.context.instance
+        record = self._records.read(instance.group, instance.name) or {}
+        await self._ipvs.delete_service(self._frontend, record.get("tuned", ()))
+        self._records.delete(instance.group, instance.name)
 
-    async def _note(self) -> None:
-        """For :func:`after_fence`, and for the stop of a later agent."""
-        place = self.around.place
-        before = self._records.read(place.group, place.name) or {}
-        needed = [FORGETS]
-        needed += [TAKES_ON] if self._wanted.scheduler in HASHING and not self._takes_away else []
-        needed += [LETS_GO] if self._wanted.persistence else []
-        tuned = sorted({*before.get("tuned", ()), *await self._ipvs.tune(needed)})
-        self._records.write(place.group, place.name, {"balancer": [*self._front], "tuned": tuned})
+    async def _save_record(self) -> None:
+        """For :func:`clean_up_after_fence`, and for the stop of a later agent."""
+        instance = self.context.instance
+        previous = self._records.read(instance.group, instance.name) or {}
+        needed = [EXPIRE_NODEST_CONN]
+        needed += [SLOPPY_TCP] if self._desired.scheduler in HASH_SCHEDULERS and not self._removes_excluded else []
+        needed += [EXPIRE_QUIESCENT_TEMPLATE] if self._desired.persistence else []
+        sysctls = sorted({*previous.get("tuned", ()), *await self._ipvs.enable_sysctls(needed)})
+        self._records.write(instance.group, instance.name, {"balancer": [*self._frontend], "tuned": sysctls})
 
     # ------------------------------------------------------------ rules
     @property
-    def _takes_away(self) -> bool:
+    def _removes_excluded(self) -> bool:
         """A server that gets no new clients."""
-        return self._front.protocol == socket.IPPROTO_UDP
+        return self._frontend.protocol == socket.IPPROTO_UDP
 
-    async def _change(self) -> list[Change]:
+    async def _apply_rules(self) -> list[IpvsChange]:
         """Make it so. Returns what was different."""
-        async with self._changing:
-            there, wanted = await self._ipvs.look(self._front), self._wanted
-            if self._takes_away:
-                gone = self._drained | self._out.keys()
-                servers = {back: server for back, server in wanted.servers.items() if back not in gone}
-                wanted = replace(wanted, servers=servers)
-            todo = list(changes(there, wanted, self._drained | self._out.keys()))
-            if todo:
-                await self._ipvs.do(self._front, todo)
-            return todo
+        async with self._rules_lock:
+            current, desired = await self._ipvs.get_service(self._frontend), self._desired
+            if self._removes_excluded:
+                excluded = self._drained | self._unhealthy.keys()
+                servers = {backend: server for backend, server in desired.servers.items() if backend not in excluded}
+                desired = replace(desired, servers=servers)
+            pending = list(compute_changes(current, desired, self._drained | self._unhealthy.keys()))
+            if pending:
+                await self._ipvs.apply(self._frontend, pending)
+            return pending
 
-    async def _keep(self) -> list[Change]:
+    async def _reconcile(self) -> list[IpvsChange]:
         """The same, while it runs: what fails is told, and tried again."""
-        todo: list[Change] = []
-        self._trouble = ""
+        pending: list[IpvsChange] = []
+        self._error = ""
         try:
-            todo = await self._change()
+            pending = await self._apply_rules()
         except HasysError as e:
-            self._trouble = str(e)
-        self._tell()
-        return todo
+            self._error = str(e)
+        self._report()
+        return pending
 
     # ------------------------------------------------------------ servers
-    async def _watch(self, server: pb.RealServer) -> None:
+    async def _monitor_server(self, server: pb.RealServer) -> None:
         """The first look counts alone: what is known of a server is old, or nothing."""
         check = server.check if server.HasField("check") else self._spec.check
-        back, look, first, bad = back_of(self._spec, server), self._look(server), True, 0
-        most = check.failures if check.HasField("failures") else int(settings.default(check, "failures"))
+        backend, run_check, first, failures = backend_of(self._spec, server), self._create_check(server), True, 0
+        threshold = check.failures if check.HasField("failures") else int(settings.default(check, "failures"))
         interval = settings.seconds(check, "interval")
         while True:
-            trouble = await look()
-            bad = bad + 1 if trouble else 0
-            if not trouble or first or bad >= most:
-                await self._found(back, trouble)
+            problem = await run_check()
+            failures = failures + 1 if problem else 0
+            if not problem or first or failures >= threshold:
+                await self._on_check_result(backend, problem)
             first = False
             await anyio.sleep(interval)
 
-    async def _found(self, back: Back, trouble: str) -> None:
-        was_out = back in self._out
-        if trouble:
-            self._out[back] = trouble
+    async def _on_check_result(self, backend: Backend, problem: str) -> None:
+        was_unhealthy = backend in self._unhealthy
+        if problem:
+            self._unhealthy[backend] = problem
         else:
-            self._out.pop(back, None)
-        if was_out == bool(trouble):
-            self._tell()
+            self._unhealthy.pop(backend, None)
+        if was_unhealthy == bool(problem):
+            self._report()
             return
-        await self._keep()
-        self.around.record("ServerLeftOut" if trouble else "ServerTakenIn", trouble or endpoint(*back))
+        await self._reconcile()
+        self.context.record_event("ServerLeftOut" if problem else "ServerTakenIn", problem or endpoint(*backend))
 
-    def _tell(self) -> None:
-        out = sorted(trouble for trouble in self._out.values() if trouble)
-        why = f"no new clients for {len(out)} of {len(self._wanted.servers)} servers: {out[0]}" if out else ""
-        told = {**dict.fromkeys(self._wanted.servers, ""), **self._out, **dict.fromkeys(self._drained, DRAINS)}
-        servers = {endpoint(*back): trouble for back, trouble in told.items()}
-        self.become(State.RUNNING, self._trouble or why, servers=servers)
+    def _report(self) -> None:
+        problems = sorted(problem for problem in self._unhealthy.values() if problem)
+        summary = (
+            f"no new clients for {len(problems)} of {len(self._desired.servers)} servers: {problems[0]}"
+            if problems
+            else ""
+        )
+        statuses = {
+            **dict.fromkeys(self._desired.servers, ""),
+            **self._unhealthy,
+            **dict.fromkeys(self._drained, DRAINING_MESSAGE),
+        }
+        servers = {endpoint(*backend): problem for backend, problem in statuses.items()}
+        self.set_state(State.RUNNING, self._error or summary, servers=servers)
 
 
-async def after_fence(ipvs: Ipvs, records: Iterable[Mapping[str, Any]]) -> None:
-    """What a fence has left of the balancers that these records are of. Raises ``Temporary``."""
+async def clean_up_after_fence(ipvs: Ipvs, records: Iterable[Mapping[str, Any]]) -> None:
+    """What a fence has left of the balancers that these records are of. Raises ``TemporaryError``."""
     for record in records:
-        if front := record.get("balancer"):
-            await ipvs.drop(Front(*front), record.get("tuned", ()))
+        if frontend := record.get("balancer"):
+            await ipvs.delete_service(Frontend(*frontend), record.get("tuned", ()))

@@ -1,7 +1,7 @@
 """Reads a name at the server that has its zone, and replaces it there, with dig and nsupdate of BIND.
 
 An update says what must be there still, exactly (RFC 2136, 2.4): so nothing is replaced that its writer has not seen.
-Beside the addresses stands who wrote them (:class:`Stamp`), as a TXT record with a name of its own.
+Beside the addresses stands who wrote them (:class:`OwnerStamp`), as a TXT record with a name of its own.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from typing import NamedTuple
 
 from anyio import to_thread
 
-from hasys.files import in_memory, refuse_exposed
+from hasys.files import check_private, memory_file
 from hasys.model.errors import HasysError, Refused
 from hasys.model.lines import one_line
-from hasys.resources.programs import Programs
+from hasys.resources.programs import CommandRunner
 
-LIMIT = 5.0
+TIMEOUT_SECONDS = 5.0
 """Seconds for one program: what does not answer by then is asked again later."""
-MISSING = "is not installed on this node: apt install bind9-dnsutils"
-BESIDE = "_hasys."
+NOT_INSTALLED_MESSAGE = "is not installed on this node: apt install bind9-dnsutils"
+OWNER_PREFIX = "_hasys."
 """Before a name: that of the record that says who wrote it."""
-_ASKED = ("SOA", "A", "AAAA", "TXT")
+_QUERY_TYPES = ("SOA", "A", "AAAA", "TXT")
 _STAMP = re.compile(r"hasys: history=(\d{1,10}) epoch=(\d{1,20}) node=([a-z0-9-]{1,63})", re.ASCII)
 _STATUS = re.compile(r"->>HEADER<<-.* status: (\w+)")
 _FLAGS = re.compile(r"^;; flags:([^;]*);", re.M)
 _RECORD = re.compile(r"^([^;\s]\S*)\s+\d+\s+IN\s+([A-Z]+)\s+(.*)$", re.M)
 _UNVERIFIED = re.compile(r"could not be validated|Couldn't verify")
-_CLOCK = re.compile(r"BADTIME|clocks are unsynchronized")
-_APART = "its clock and this node's are more than 5 minutes apart"
-_KEY = re.compile(r"BADKEY|BADSIG")
-_SILENT = re.compile(r"timed out|connection refused|unreachable")
-_WHY = {
+_CLOCK_SKEW = re.compile(r"BADTIME|clocks are unsynchronized")
+_CLOCK_SKEW_MESSAGE = "its clock and this node's are more than 5 minutes apart"
+_BAD_KEY = re.compile(r"BADKEY|BADSIG")
+_UNREACHABLE = re.compile(r"timed out|connection refused|unreachable")
+_RCODE_MESSAGES = {
     "NXRRSET": "somebody else has just changed it", "YXRRSET": "somebody else has just changed it",
     "REFUSED": "it lets this node change nothing there: see its allow-update or update-policy",
     "NOTAUTH": "it has no such zone, or does not know the key", "SERVFAIL": "it failed itself: see its log",
@@ -44,24 +44,24 @@ _WHY = {
 }  # fmt: skip
 
 
-class Unwritten(HasysError):
+class DnsError(HasysError):
     """A name is not as it should be at one server; one line for people."""
 
 
-class Stamp(NamedTuple):
+class OwnerStamp(NamedTuple):
     """Who wrote the addresses: a later writer has a greater one."""
 
-    history: int
+    generation: int
     """Of the cluster: another site that takes over begins the next one."""
     epoch: int
     node: str
 
     def __str__(self) -> str:
-        return f"hasys: history={self.history} epoch={self.epoch} node={self.node}"
+        return f"hasys: history={self.generation} epoch={self.epoch} node={self.node}"
 
 
 @dataclass(frozen=True, slots=True)
-class Signer:
+class DnsCredentials:
     """How a server knows who asks; neither: by the address."""
 
     key: str = ""
@@ -70,14 +70,14 @@ class Signer:
     """File with the keys of an account of Kerberos (GSS-TSIG)."""
 
     async def check(self) -> None:
-        """Raises :class:`Unwritten` when it cannot be used."""
+        """Raises :class:`DnsError` when it cannot be used."""
         for name in filter(None, (self.key, self.keytab)):
             try:
-                await to_thread.run_sync(refuse_exposed, Path(name))
+                await to_thread.run_sync(check_private, Path(name))
             except OSError as e:
-                raise Unwritten(f"{name}: {e.strerror}") from None
+                raise DnsError(f"{name}: {e.strerror}") from None
             except Refused as e:
-                raise Unwritten(str(e)) from None
+                raise DnsError(str(e)) from None
 
     @property
     def environment(self) -> Mapping[str, str]:
@@ -86,13 +86,13 @@ class Signer:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class NameRecords:
     """What a server says of a name."""
 
     zone: str
     addresses: Mapping[str, Sequence[str]]
     """Type of record -> what it says."""
-    beside: Sequence[str]
+    owner_texts: Sequence[str]
     """The texts of the record beside it."""
     may_be_wildcard: bool = False
     """The name beside it seems to exist but has no stamp, as happens below a wildcard. A wildcard answers queries for
@@ -100,161 +100,178 @@ class Found:
     is_alias: bool = False
     """The answer was a CNAME, and the zone may be unknown."""
 
-    def stamp(self) -> Stamp | None:
-        """None: nobody. Raises :class:`Unwritten`."""
-        if not self.beside or self.may_be_wildcard:
+    def owner(self) -> OwnerStamp | None:
+        """None: nobody. Raises :class:`DnsError`."""
+        if not self.owner_texts or self.may_be_wildcard:
             return None
-        found = _STAMP.fullmatch(self.beside[0]) if len(self.beside) == 1 else None
-        if found is None:
-            raise _foreign_record(self.beside[0])
-        return Stamp(int(found[1]), int(found[2]), found[3])
+        match = _STAMP.fullmatch(self.owner_texts[0]) if len(self.owner_texts) == 1 else None
+        if match is None:
+            raise _foreign_record_error(self.owner_texts[0])
+        return OwnerStamp(int(match[1]), int(match[2]), match[3])
 
 
-class _PrerequisiteFailed(Unwritten):
+class _PrerequisiteFailed(DnsError):
     """The server's records are not those that the update requires."""
 
 
-def _foreign_record(text: str) -> Unwritten:
-    return Unwritten(f"the record beside it says {one_line(text)[:60]!r}, which hasys never wrote")
+def _foreign_record_error(text: str) -> DnsError:
+    return DnsError(f"the record beside it says {one_line(text)[:60]!r}, which hasys never wrote")
 
 
-def _alias(server: str, name: str) -> Unwritten:
-    return Unwritten(f"{name} is an alias (CNAME) at {server}: delete that record, or name what it leads to")
+def _alias_error(server: str, name: str) -> DnsError:
+    return DnsError(f"{name} is an alias (CNAME) at {server}: delete that record, or name what it leads to")
 
 
-async def read(server: str, name: str, signer: Signer) -> Found:
-    """Raises :class:`Unwritten`."""
-    await signer.check()
-    words = ["dig", "-r", f"@{server}", "+tcp", "+time=2", "+tries=1", "+norecurse", "+nocmd", "+noall", "+comments"]
-    words += ["+answer", "+authority", *(("-k", signer.key) if signer.key else ())]
-    for kind in _ASKED:
-        words += ["-q", f"{BESIDE}{name}" if kind == "TXT" else name, "-t", kind]
-    _, said = await _run(words, {}, "")
-    return parse(server, name, said)
+async def query(server: str, name: str, credentials: DnsCredentials) -> NameRecords:
+    """Raises :class:`DnsError`."""
+    await credentials.check()
+    argv = ["dig", "-r", f"@{server}", "+tcp", "+time=2", "+tries=1", "+norecurse", "+nocmd", "+noall", "+comments"]
+    argv += ["+answer", "+authority", *(("-k", credentials.key) if credentials.key else ())]
+    for rtype in _QUERY_TYPES:
+        argv += ["-q", f"{OWNER_PREFIX}{name}" if rtype == "TXT" else name, "-t", rtype]
+    _, output = await _run(argv, {}, "")
+    return parse_dig_output(server, name, output)
 
 
-def parse(server: str, name: str, said: str) -> Found:
-    """What dig printed for the four questions. Raises :class:`Unwritten`."""
-    if _CLOCK.search(said):
-        raise Unwritten(f"{server}: {_APART}")
-    if _UNVERIFIED.search(said):
-        raise Unwritten(f"{server} does not know the key")
-    answers = re.split(r"^(?=;; ->>HEADER<<-)", said, flags=re.M)[1:]
-    if len(answers) != len(_ASKED):
-        raise Unwritten(f"{server} does not answer")
-    zone, found, aliases, existing = "", dict[str, list[str]](), set[str](), set[str]()
-    for kind, answer in zip(_ASKED, answers, strict=True):
+def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
+    """What dig printed for the four questions. Raises :class:`DnsError`."""
+    if _CLOCK_SKEW.search(output):
+        raise DnsError(f"{server}: {_CLOCK_SKEW_MESSAGE}")
+    if _UNVERIFIED.search(output):
+        raise DnsError(f"{server} does not know the key")
+    answers = re.split(r"^(?=;; ->>HEADER<<-)", output, flags=re.M)[1:]
+    if len(answers) != len(_QUERY_TYPES):
+        raise DnsError(f"{server} does not answer")
+    zone, values, aliases, existing = "", dict[str, list[str]](), set[str](), set[str]()
+    for rtype, answer in zip(_QUERY_TYPES, answers, strict=True):
         status, flags = _STATUS.search(answer), _FLAGS.search(answer)
         if status is not None and status[1] == "REFUSED":
-            raise Unwritten(f"{server} does not have the zone of {name}, or tells this node nothing of it")
+            raise DnsError(f"{server} does not have the zone of {name}, or tells this node nothing of it")
         if status is None or status[1] not in ("NOERROR", "NXDOMAIN"):
-            raise Unwritten(f"{server} answers {status[1] if status else 'nothing that dig understands'}")
+            raise DnsError(f"{server} answers {status[1] if status else 'nothing that dig understands'}")
         if flags is None or "aa" not in flags[1].split():
-            raise Unwritten(f"{server} does not have the zone of {name}")
-        records = [(owner.rstrip(".").lower(), of, data.strip()) for owner, of, data in _RECORD.findall(answer)]
-        if any(of in ("CNAME", "DNAME") for _, of, _ in records):
-            aliases.add(kind)
+            raise DnsError(f"{server} does not have the zone of {name}")
+        records = [
+            (owner.rstrip(".").lower(), record_type, data.strip())
+            for owner, record_type, data in _RECORD.findall(answer)
+        ]
+        if any(record_type in ("CNAME", "DNAME") for _, record_type, _ in records):
+            aliases.add(rtype)
             records = []  # they belong to the alias's target
-        if status[1] == "NOERROR" or kind in aliases:
-            existing.add(kind)
-        if kind == "SOA":
-            zone = next((owner for owner, of, _ in records if of == kind), "")
-        found[kind] = [data for _, of, data in records if of == kind]
-    beside, is_alias = [_text(data) for data in found["TXT"]], "A" in aliases
-    may_be_wildcard = "TXT" in existing and not any(map(_STAMP.fullmatch, beside))
+        if status[1] == "NOERROR" or rtype in aliases:
+            existing.add(rtype)
+        if rtype == "SOA":
+            zone = next((owner for owner, record_type, _ in records if record_type == rtype), "")
+        values[rtype] = [data for _, record_type, data in records if record_type == rtype]
+    owner_texts, is_alias = [_join_txt_strings(data) for data in values["TXT"]], "A" in aliases
+    may_be_wildcard = "TXT" in existing and not any(map(_STAMP.fullmatch, owner_texts))
     if is_alias and not may_be_wildcard:
-        raise _alias(server, name)
+        raise _alias_error(server, name)
     if not zone and not is_alias:
-        raise Unwritten(f"{server} does not have the zone of {name}")
-    return Found(zone, {kind: found[kind] for kind in ("A", "AAAA")}, beside, may_be_wildcard, is_alias)
+        raise DnsError(f"{server} does not have the zone of {name}")
+    return NameRecords(zone, {rtype: values[rtype] for rtype in ("A", "AAAA")}, owner_texts, may_be_wildcard, is_alias)
 
 
-async def replace(
-    server: str, name: str, seen: Found, addresses: Sequence[str], stamp: Stamp, ttl: int, signer: Signer
+async def replace_records(
+    server: str,
+    name: str,
+    current: NameRecords,
+    addresses: Sequence[str],
+    stamp: OwnerStamp,
+    ttl: int,
+    credentials: DnsCredentials,
 ) -> None:
-    """If it is still as it was ``seen``. Raises :class:`Unwritten`."""
-    await signer.check()
-    if not seen.may_be_wildcard:
-        await _send(server, update(server, name, seen, addresses, stamp, ttl), signer)
+    """If it is still as it was ``current``. Raises :class:`DnsError`."""
+    await credentials.check()
+    if not current.may_be_wildcard:
+        await _send_update(server, build_update(server, name, current, addresses, stamp, ttl), credentials)
         return
     # Either neither name exists, or the addresses are real and the wildcard is below the name.
-    for real in ({"A": (), "AAAA": ()}, *(() if seen.is_alias else (seen.addresses,))):
+    for real in ({"A": (), "AAAA": ()}, *(() if current.is_alias else (current.addresses,))):
         with suppress(_PrerequisiteFailed):
-            assumed = Found(seen.zone, real, (), may_be_wildcard=True)
-            await _send(server, update(server, name, assumed, addresses, stamp, ttl), signer)
+            assumed = NameRecords(current.zone, real, (), may_be_wildcard=True)
+            await _send_update(server, build_update(server, name, assumed, addresses, stamp, ttl), credentials)
             return
-    if seen.is_alias:
-        raise _alias(server, name)
-    raise _foreign_record(seen.beside[0]) if seen.beside else Unwritten(f"{server}: {_WHY['YXRRSET']}")
+    if current.is_alias:
+        raise _alias_error(server, name)
+    raise (
+        _foreign_record_error(current.owner_texts[0])
+        if current.owner_texts
+        else DnsError(f"{server}: {_RCODE_MESSAGES['YXRRSET']}")
+    )
 
 
-async def _send(server: str, lines: Iterable[str], signer: Signer) -> None:
-    signed = ["-k", signer.key] if signer.key else ["-g"] if signer.keytab else []
-    words = ["nsupdate", "-v", "-t", str(round(LIMIT)), *signed]
-    code, said = await _run(words, signer.environment, "\n".join((*lines, "")))
+async def _send_update(server: str, lines: Iterable[str], credentials: DnsCredentials) -> None:
+    auth_args = ["-k", credentials.key] if credentials.key else ["-g"] if credentials.keytab else []
+    argv = ["nsupdate", "-v", "-t", str(round(TIMEOUT_SECONDS)), *auth_args]
+    code, output = await _run(argv, credentials.environment, "\n".join((*lines, "")))
     if code:
-        kind = _PrerequisiteFailed if re.search(r"update failed: [NY]XRRSET", said) else Unwritten
-        raise kind(f"{server}: {_reason(said)}")
+        error_type = _PrerequisiteFailed if re.search(r"update failed: [NY]XRRSET", output) else DnsError
+        raise error_type(f"{server}: {_explain_failure(output)}")
 
 
-def update(
-    server: str, name: str, seen: Found, addresses: Sequence[str], stamp: Stamp, ttl: int
+def build_update(
+    server: str, name: str, current: NameRecords, addresses: Sequence[str], stamp: OwnerStamp, ttl: int
 ) -> Iterator[str]:  # fmt: skip
     """The lines for nsupdate: one message, which is carried out as a whole or not at all."""
-    beside = f"{BESIDE}{name}"
+    owner_name = f"{OWNER_PREFIX}{name}"
     yield f"server {server}"
-    if seen.zone:  # otherwise nsupdate looks it up
-        yield f"zone {seen.zone}."
-    if seen.may_be_wildcard:  # a server silently ignores a record that is added to a real alias
-        yield from (*_still(name, "CNAME", ()), *_still(beside, "CNAME", ()))
-    for owner, kind, data in ((name, "A", seen.addresses["A"]), (name, "AAAA", seen.addresses["AAAA"])):
-        yield from _still(owner, kind, data)
-    yield from _still(beside, "TXT", [f'"{text}"' for text in seen.beside])
-    for owner, kind in ((name, "A"), (name, "AAAA"), (beside, "TXT")):
-        yield f"update delete {owner}. {kind}"
+    if current.zone:  # otherwise nsupdate looks it up
+        yield f"zone {current.zone}."
+    if current.may_be_wildcard:  # a server silently ignores a record that is added to a real alias
+        yield from (*_prerequisites(name, "CNAME", ()), *_prerequisites(owner_name, "CNAME", ()))
+    for owner, rtype, data in ((name, "A", current.addresses["A"]), (name, "AAAA", current.addresses["AAAA"])):
+        yield from _prerequisites(owner, rtype, data)
+    yield from _prerequisites(owner_name, "TXT", [f'"{text}"' for text in current.owner_texts])
+    for owner, rtype in ((name, "A"), (name, "AAAA"), (owner_name, "TXT")):
+        yield f"update delete {owner}. {rtype}"
     for address in addresses:
-        yield f"update add {name}. {ttl} {_kind(address)} {address}"
-    yield f'update add {beside}. {ttl} TXT "{stamp}"'
+        yield f"update add {name}. {ttl} {_record_type(address)} {address}"
+    yield f'update add {owner_name}. {ttl} TXT "{stamp}"'
     yield "send"
 
 
-def _still(owner: str, kind: str, data: Sequence[str]) -> Iterator[str]:
+def _prerequisites(owner: str, rtype: str, data: Sequence[str]) -> Iterator[str]:
     if not data:
-        yield f"prereq nxrrset {owner}. {kind}"
-    for one in data:
-        yield f"prereq yxrrset {owner}. {kind} {one}"
+        yield f"prereq nxrrset {owner}. {rtype}"
+    for value in data:
+        yield f"prereq yxrrset {owner}. {rtype} {value}"
 
 
-def _kind(address: str) -> str:
+def _record_type(address: str) -> str:
     return "A" if ipaddress.ip_address(address).version == 4 else "AAAA"
 
 
-def _text(data: str) -> str:
+def _join_txt_strings(data: str) -> str:
     """Of a TXT record: its strings are one."""
     return "".join(re.findall(r'"((?:[^"\\]|\\.)*)"', data))
 
 
-def _reason(said: str) -> str:
+def _explain_failure(output: str) -> str:
     """Of nsupdate's last words."""
-    if _CLOCK.search(said):
-        return _APART
-    if _KEY.search(said):
+    if _CLOCK_SKEW.search(output):
+        return _CLOCK_SKEW_MESSAGE
+    if _BAD_KEY.search(output):
         return "it does not know the key"
-    failed = re.search(r"update failed: (\w+)", said)
+    failed = re.search(r"update failed: (\w+)", output)
     if failed is not None:
-        return _WHY.get(failed[1], failed[1])
-    return "it does not answer" if _SILENT.search(said) else one_line(said)[:200] or "nsupdate does not say why"
+        return _RCODE_MESSAGES.get(failed[1], failed[1])
+    return (
+        "it does not answer" if _UNREACHABLE.search(output) else one_line(output)[:200] or "nsupdate does not say why"
+    )
 
 
-async def _run(words: Sequence[str], environment: Mapping[str, str], feed: str) -> tuple[int, str]:
-    """Raises :class:`Unwritten` when it cannot run, or does not end in time."""
+async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: str) -> tuple[int, str]:
+    """Raises :class:`DnsError` when it cannot run, or does not end in time."""
     try:
-        with in_memory(feed.encode()) as told:
-            code, said = await Programs().run(words, 2 * LIMIT, told=told, environment={"LC_ALL": "C", **environment})
+        with memory_file(input_text.encode()) as stdin:
+            code, output = await CommandRunner().run(
+                argv, 2 * TIMEOUT_SECONDS, stdin=stdin, environment={"LC_ALL": "C", **environment}
+            )
     except FileNotFoundError:
-        raise Unwritten(f"{words[0]} {MISSING}") from None
+        raise DnsError(f"{argv[0]} {NOT_INSTALLED_MESSAGE}") from None
     except OSError as e:
-        raise Unwritten(f"{words[0]}: {e.strerror}") from None
+        raise DnsError(f"{argv[0]}: {e.strerror}") from None
     if code is None:
-        raise Unwritten(f"{words[0]} did not end within {2 * LIMIT:g} s")
-    return code, said
+        raise DnsError(f"{argv[0]} did not end within {2 * TIMEOUT_SECONDS:g} s")
+    return code, output

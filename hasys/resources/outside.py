@@ -9,52 +9,54 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from hasys.resources.cgroup import Cgroup, find_mount
-from hasys.resources.port import Place
+from hasys.resources.port import ResourceInstance
 
 PROC = Path("/proc")
-MOST_NAMED = 3
-NODES = "/hasys.*"
+MAX_LISTED = 3
+NODE_CGROUP_PATTERN = "/hasys.*"
 """What is below here a guard fences: this node's, or that of another node on this machine, whose group has the same
 name."""
 
 
-def outside(place: Place, cgroup: Cgroup, pipe: Path) -> str:
+def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> str:
     """Who left, in words for people; "" when nobody did. Found by what a program inherits: the environment that hasys
     gives it, or the ``pipe`` that it prints into. What a daemon starts on request inherits neither."""
     mount = find_mount()
-    known = tuple(f"/{os.path.relpath(other, mount)}" for other in cgroup.others)
-    found = [
-        f"process {pid} ({name}) in {where}"
-        for pid, name, where in _marked(place, str(pipe))
-        if not _below(where, (NODES, *known))
+    external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
+    escaped = [
+        f"process {pid} ({name}) in {location}"
+        for pid, name, location in _find_descendants(instance, str(pipe))
+        if not _is_below_any(location, (NODE_CGROUP_PATTERN, *external))
     ]
-    if found:
-        return f"{', '.join(found[:MOST_NAMED])}: name that cgroup in runsIn"
-    if not cgroup.populated():
+    if escaped:
+        return f"{', '.join(escaped[:MAX_LISTED])}: name that cgroup in runsIn"
+    if not cgroup.is_populated():
         return "no process is in its cgroup: if somebody else runs it (Docker, libvirt), name that cgroup in runsIn"
     return ""
 
 
-def _below(where: str, known: tuple[str, ...]) -> bool:
-    return any(fnmatchcase(where, one) or fnmatchcase(where, f"{one}/*") for one in known)
+def _is_below_any(path: str, patterns: tuple[str, ...]) -> bool:
+    return any(fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*") for pattern in patterns)
 
 
-def _marked(place: Place, pipe: str) -> Iterator[tuple[int, str, str]]:
+def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[tuple[int, str, str]]:
     """Number, name and cgroup of each process that comes from this resource."""
-    marks = {f"HASYS_{key}={value}".encode() for key, value in (("GROUP", place.group), ("RESOURCE", place.name))}
-    for folder in PROC.iterdir():
-        if folder.name.isdecimal():
+    markers = {
+        f"HASYS_{key}={value}".encode() for key, value in (("GROUP", instance.group), ("RESOURCE", instance.name))
+    }
+    for proc_dir in PROC.iterdir():
+        if proc_dir.name.isdecimal():
             with suppress(OSError):  # it ended meanwhile
-                if marks <= set((folder / "environ").read_bytes().split(b"\0")) or _prints_into(folder, pipe):
-                    yield int(folder.name), (folder / "comm").read_text().strip(), _cgroup(folder)
+                if markers <= set((proc_dir / "environ").read_bytes().split(b"\0")) or _writes_to_pipe(proc_dir, pipe):
+                    yield int(proc_dir.name), (proc_dir / "comm").read_text().strip(), _cgroup_of(proc_dir)
 
 
-def _prints_into(folder: Path, pipe: str) -> bool:
-    outputs = (folder / "fd" / number for number in ("1", "2"))
+def _writes_to_pipe(proc_dir: Path, pipe: str) -> bool:
+    outputs = (proc_dir / "fd" / number for number in ("1", "2"))
     return any(os.readlink(file) == pipe for file in outputs if file.is_symlink())
 
 
-def _cgroup(folder: Path) -> str:
+def _cgroup_of(proc_dir: Path) -> str:
     """Its place in the unified hierarchy."""
-    lines = (folder / "cgroup").read_text(errors="replace").splitlines()
+    lines = (proc_dir / "cgroup").read_text(errors="replace").splitlines()
     return next((line[3:] for line in lines if line.startswith("0::")), "/")

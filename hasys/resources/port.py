@@ -14,16 +14,16 @@ State = ResourceState
 """The contract's resource states."""
 
 
-class Permanent(HasysError):
+class PermanentError(HasysError):
     """Trying again does not help until somebody changes the resource or the machine; the text says what."""
 
 
-class Temporary(HasysError):
+class TemporaryError(HasysError):
     """May pass by itself: look again."""
 
 
 @dataclass(frozen=True, slots=True)
-class AddressTrace:
+class AddressTarget:
     """This resource may put the address (without prefix length) on the interface."""
 
     interface: str
@@ -31,14 +31,14 @@ class AddressTrace:
 
 
 @dataclass(frozen=True, slots=True)
-class CgroupTrace:
+class CgroupTarget:
     """This resource may run processes in the cgroup (absolute path)."""
 
     path: str
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class MountTrace:
+class MountTarget:
     """This resource may mount the device there (absolute paths)."""
 
     device: str
@@ -50,14 +50,14 @@ class MountTrace:
 
 
 @dataclass(frozen=True, slots=True)
-class ServedTrace:
+class FuseTarget:
     """A process of this resource may serve a file system there."""
 
     point: str
 
 
 @dataclass(frozen=True, slots=True)
-class SharedTrace:
+class SharedAddressTarget:
     """This resource may put a farm's address on ``lo`` and serve a part of the clients that come by the interface. The
     fields are those of :class:`hasys.guard.entries.SharedEntry`."""
 
@@ -69,7 +69,7 @@ class SharedTrace:
 
 
 @dataclass(frozen=True, slots=True)
-class RelayTrace:
+class RelayTarget:
     """This resource may put a farm's address on the interface and answer for it there. The fields are those of
     :class:`hasys.guard.entries.RelayEntry`."""
 
@@ -78,12 +78,12 @@ class RelayTrace:
     multicast: bool = False
 
 
-Trace: TypeAlias = AddressTrace | CgroupTrace | MountTrace | ServedTrace | SharedTrace | RelayTrace
+FenceTarget: TypeAlias = AddressTarget | CgroupTarget | MountTarget | FuseTarget | SharedAddressTarget | RelayTarget
 """What a resource may leave on the machine, and the guard must be able to undo."""
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
+class ResourceCondition:
     """What is known of a resource on this node now."""
 
     state: State = State.STOPPED
@@ -100,12 +100,12 @@ class Condition:
     degraded: bool = False
     """The resource runs, but clients may not be served; ``message`` says why."""
 
-    def with_(self, **changes: object) -> Condition:
+    def with_(self, **changes: object) -> ResourceCondition:
         return replace(self, **changes)  # type: ignore[arg-type]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ResourceInstance:
     """Which resource, where, under which assignment."""
 
     node: str
@@ -115,16 +115,16 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class DriverContext:
     """What a driver may ask of the reconciler."""
 
-    place: Place
-    permitted: Callable[[], Awaitable[None]]
+    instance: ResourceInstance
+    wait_for_permit: Callable[[], Awaitable[None]]
     """Returns when the guard allows effects of this group and epoch; waits until then. Await it right before each
     effect that others could notice."""
-    changed: Callable[[], None]
+    on_change: Callable[[], None]
     """The condition changed."""
-    record: Callable[..., None]
+    record_event: Callable[..., None]
     """Record an event: reason (hasys/model/events.py), cause in one line, ``took``: the seconds that it measures."""
 
 
@@ -135,37 +135,37 @@ class Driver(ABC):
     the resource as it is: only ``stop`` undoes.
     """
 
-    flushes: ClassVar[bool] = False
+    supports_flush: ClassVar[bool] = False
     """:meth:`flush` does something."""
     flush_timeout: ClassVar[float] = 10.0
     """Seconds for which an orderly stop waits for :meth:`flush`."""
 
-    def __init__(self, around: Surroundings) -> None:
-        self.around = around
-        self._condition = Condition()
+    def __init__(self, context: DriverContext) -> None:
+        self.context = context
+        self._condition = ResourceCondition()
 
     @property
-    def condition(self) -> Condition:
+    def condition(self) -> ResourceCondition:
         return self._condition
 
     @property
-    def stays(self) -> bool:
+    def can_keep_running(self) -> bool:
         """A stop that killed its users did not end it, and it is as whole as before: it can run on here."""
         return False
 
-    def become(self, state: State, message: str = "", **changes: object) -> None:
+    def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Move to a state; the reconciler hears of it when anything differs."""
-        new = self._condition.with_(state=state, message=message, **changes)
-        if new != self._condition:
-            self._condition = new
-            self.around.changed()
+        updated = self._condition.with_(state=state, message=message, **changes)
+        if updated != self._condition:
+            self._condition = updated
+            self.context.on_change()
 
-    def take_over(self, earlier: Driver) -> None:
-        """Go on from where ``earlier`` was; see :meth:`continues`."""
-        self._condition = earlier._condition
+    def take_over(self, previous: Driver) -> None:
+        """Go on from where ``previous`` was; see :meth:`can_take_over`."""
+        self._condition = previous._condition
 
     @abstractmethod
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         """What the guard must undo when this node loses the group: known before anything is done."""
 
     @abstractmethod
@@ -185,8 +185,8 @@ class Driver(ABC):
         may be cancelled."""
         return
 
-    def continues(self, earlier: Driver) -> bool:
-        """May this one, made from a changed spec, take over what ``earlier`` runs, without a stop in between?"""
+    def can_take_over(self, previous: Driver) -> bool:
+        """May this one, made from a changed spec, take over what ``previous`` runs, without a stop in between?"""
         return False
 
     def kill(self) -> None:
@@ -201,5 +201,5 @@ class Driver(ABC):
     async def stop(self, *, force: bool) -> None:
         """Return when nothing is left of it on this machine; ``force``: at once, without asking it first.
 
-        Raises :class:`Temporary` naming what is in the way; the caller repeats.
+        Raises :class:`TemporaryError` naming what is in the way; the caller repeats.
         """

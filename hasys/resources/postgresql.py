@@ -12,12 +12,11 @@ from typing import Protocol
 
 import anyio
 
-from hasys.postgresql.copy import Copy
-from hasys.postgresql.port import Book, Peer
-from hasys.postgresql.port import State as Copied
+from hasys.postgresql.copy import PostgresReplica
+from hasys.postgresql.port import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources import settings
-from hasys.resources.port import CgroupTrace, Driver, Permanent, State, Surroundings, Trace
-from hasys.resources.service import Home
+from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
+from hasys.resources.service import ServicePaths
 from hasys.resources.supervised import RestartPolicy
 from hasys.v1 import objects_pb2 as pb
 
@@ -25,94 +24,106 @@ OPENED = "opened"
 """In the records of a group: its copy was opened here."""
 
 
-class Kept(Protocol):
+class ReplicaHandle(Protocol):
     """The copy on this node. It follows the primary until it is taken."""
 
-    told: Callable[[], None]
+    on_change: Callable[[], None]
 
     @property
     def cgroup(self) -> Path: ...
 
-    def book(self, epoch: int) -> Book: ...
+    def record_store(self, epoch: int) -> ReplicaRecordStore: ...
 
     def peers(self) -> Sequence[Peer]: ...
 
-    async def copy(self) -> Copy: ...
+    async def get_replica(self) -> PostgresReplica: ...
 
-    async def take(self) -> None: ...
+    async def stop_following(self) -> None: ...
 
     async def stop(self, *, force: bool) -> None: ...
 
 
-class PostgreSQL(Driver):
+class PostgreSQLDriver(Driver):
     """See the module."""
 
     kind = "PostgreSQL"
-    flushes = True
+    supports_flush = True
     flush_timeout = 30.0  # whatever remains of the checkpoint is written during the outage
 
-    def __init__(self, around: Surroundings, spec: pb.PostgreSQLSpec, home: Home, kept: Kept) -> None:
-        """``home``: where the traces of a resource of this epoch are; the copy has its own."""
-        super().__init__(around)
-        self._home = home
-        self._kept = kept
-        self._first_copy = spec.first_copy
-        self._copy: Copy | None = None
-        self._alone_goes_on = spec.alone == pb.PostgreSQLSpec.GoOn
+    def __init__(
+        self, context: DriverContext, spec: pb.PostgreSQLSpec, paths: ServicePaths, handle: ReplicaHandle
+    ) -> None:
+        """``paths``: where the traces of a resource of this epoch are; the copy has its own."""
+        super().__init__(context)
+        self._paths = paths
+        self._handle = handle
+        self._first_replica = spec.first_copy
+        self._replica: PostgresReplica | None = None
+        self._allow_alone = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
             retries=settings.retries(spec.restart),
             start_time=settings.seconds(spec.restart, "start_time"),
             backoff=settings.seconds(spec.restart, "backoff"),
         )
 
-    def traces(self) -> tuple[Trace, ...]:
-        return (CgroupTrace(str(self._kept.cgroup)),)
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return (CgroupTarget(str(self._handle.cgroup)),)
 
     async def adopt(self) -> bool:
-        return self._home.is_now(self._home.remembered())
+        return self._paths.is_current(self._paths.load_record())
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, PostgreSQL) and earlier._kept is self._kept
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
 
     async def run(self) -> None:
         """Restarted in place first: it has everything, and so has its partner."""
-        place = self.around.place
+        instance = self.context.instance
         # The store refuses this too, but only after the server of this node has been stopped and changed.
-        if not self._kept.book(place.epoch).record.primary and self._first_copy not in ("", place.node):
-            raise Permanent(f"the first copy is that on {self._first_copy}, not on {place.node} (spec.firstCopy)")
-        await self._kept.take()
-        copy = self._copy = await self._kept.copy()
-        self._kept.told = lambda: self._show(copy)
+        if not self._handle.record_store(instance.epoch).record.primary and self._first_replica not in (
+            "",
+            instance.node,
+        ):
+            raise PermanentError(
+                f"the first copy is that on {self._first_replica}, not on {instance.node} (spec.firstCopy)"
+            )
+        await self._handle.stop_following()
+        replica = self._replica = await self._handle.get_replica()
+        self._handle.on_change = lambda: self._report(replica)
         self._policy.used = 0
         while True:
-            self.become(State.STARTING, self.condition.message)
-            await self.around.permitted()
-            self._home.remember()
-            began = anyio.current_time()
-            ending = await copy.lead(
-                self._kept.book(self.around.place.epoch), self.around.permitted, self._kept.peers, self._alone_goes_on
+            self.set_state(State.STARTING, self.condition.message)
+            await self.context.wait_for_permit()
+            self._paths.save_record()
+            started_at = anyio.current_time()
+            result = await replica.run_primary(
+                self._handle.record_store(self.context.instance.epoch),
+                self.context.wait_for_permit,
+                self._handle.peers,
+                self._allow_alone,
             )
-            delay = self._policy.failed(anyio.current_time() - began)
+            delay = self._policy.record_failure(anyio.current_time() - started_at)
             if delay is None:
-                self.become(State.FAILED, f"{ending.cause}: gave up after {self._policy.told}", exit_code=ending.code)
+                self.set_state(
+                    State.FAILED, f"{result.cause}: gave up after {self._policy.restarts_text}", exit_code=result.code
+                )
                 return
-            message = f"{ending.cause}: restart {self._policy.used} of {self._policy.retries}"
+            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
             count = self.condition.restarts + 1
-            self.become(State.STARTING, message, restarts=count, exit_code=ending.code)
-            self.around.record("ResourceRestarted", message)
+            self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
+            self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
 
     async def flush(self) -> None:
         """Run a checkpoint before the virtual IP goes, so that the shutdown checkpoint has little to write."""
-        if self._copy is not None:
-            await self._copy.checkpoint()
+        if self._replica is not None:
+            await self._replica.checkpoint()
 
     async def stop(self, *, force: bool) -> None:
-        await self._kept.stop(force=force)
-        self._kept.told = lambda: None
-        self._home.forget()
+        await self._handle.stop(force=force)
+        self._handle.on_change = lambda: None
+        self._paths.delete_record()
 
-    def _show(self, copy: Copy) -> None:
-        standing = copy.standing
-        state = State.RUNNING if standing.state is Copied.PRIMARY else State.STARTING
-        self.become(State.FAILED if copy.hangs else state, standing.message)
+    def _report(self, replica: PostgresReplica) -> None:
+        status = replica.status
+        state = State.RUNNING if status.state is ReplicaState.PRIMARY else State.STARTING
+        self.set_state(State.FAILED if replica.is_disk_hung else state, status.message)

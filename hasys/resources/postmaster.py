@@ -13,20 +13,20 @@ from pathlib import Path
 
 def data_directory(command: Sequence[str], environment: Mapping[str, str]) -> str:
     """Where the command that starts it says that the data are; "" when it does not say, or is no PostgreSQL."""
-    names = [word.rpartition("/")[2] for word in command]
+    names = [arg.rpartition("/")[2] for arg in command]
     if not {"pg_ctl", "postgres"} & set(names):
         return ""
-    for word, following in zip(command, [*command[1:], ""], strict=True):
-        if word in ("-D", "--pgdata"):
-            return following
-        if word.startswith("--pgdata="):
-            return word.partition("=")[2]
-        if word.startswith("-D"):
-            return word[2:]
+    for arg, next_arg in zip(command, [*command[1:], ""], strict=True):
+        if arg in ("-D", "--pgdata"):
+            return next_arg
+        if arg.startswith("--pgdata="):
+            return arg.partition("=")[2]
+        if arg.startswith("-D"):
+            return arg[2:]
     return environment.get("PGDATA", "")
 
 
-def forget_dead(directory: str) -> bool:
+def remove_if_stale(directory: str) -> bool:
     """Remove the file if the process that it names lives and is another one: a postmaster works in its data directory.
     Was it removed? May block. What is not certain is left to PostgreSQL."""
     file = Path(directory, "postmaster.pid")

@@ -10,13 +10,13 @@ from typing import IO
 import anyio
 from anyio.abc import Process
 
-KILLED = 1.0
+KILL_TIMEOUT_SECONDS = 1.0
 """Seconds for a program that was killed to be gone."""
-MOST = 256 * 1024
+MAX_OUTPUT_BYTES = 256 * 1024
 """Bytes of its output that are kept."""
 
 
-class Hangs(Exception):
+class CommandHung(Exception):
     """An earlier program of this kind hangs in the kernel, where no kill reaches it: none is started beside it."""
 
     def __init__(self, pid: int) -> None:
@@ -24,52 +24,52 @@ class Hangs(Exception):
         self.pid = pid
 
 
-class Programs:
+class CommandRunner:
     """What hangs in the kernel is left behind and remembered, one for each ``kind``."""
 
     def __init__(self) -> None:
-        self.left: dict[object, Process] = {}
+        self.hung: dict[object, Process] = {}
 
     async def run(
         self,
         argv: Sequence[str],
-        limit: float | None = None,
+        timeout: float | None = None,
         *,
-        kind: object = "",
-        told: int | IO[bytes] = subprocess.DEVNULL,
-        own_session: bool = False,
+        key: object = "",
+        stdin: int | IO[bytes] = subprocess.DEVNULL,
+        new_session: bool = False,
         environment: Mapping[str, str] | None = None,
     ) -> tuple[int | None, str]:
-        """Exit status (None: it did not end within ``limit`` seconds, and was killed) and output, errors included.
-        ``told``: its standard input; ``environment``: what it has beside that of this process. Raises :class:`Hangs`,
+        """Exit status (None: it did not end within ``timeout`` seconds, and was killed) and output, errors included.
+        ``stdin``: its standard input; ``environment``: what it has beside that of this process. Raises :class:`CommandHung`,
         and ``OSError`` when it cannot be started."""
-        left = self.left.pop(kind, None)
-        if left is not None and left.returncode is None:
-            self.left[kind] = left
-            raise Hangs(left.pid)
+        previous = self.hung.pop(key, None)
+        if previous is not None and previous.returncode is None:
+            self.hung[key] = previous
+            raise CommandHung(previous.pid)
         with anyio.CancelScope(shield=True):  # a cancelled start would leave a process behind that nobody waits for
             process = await anyio.open_process(
-                argv, stdin=told, stderr=subprocess.STDOUT, start_new_session=own_session,
+                argv, stdin=stdin, stderr=subprocess.STDOUT, start_new_session=new_session,
                 env={**os.environ, **(environment or {})},
             )  # fmt: skip
-        said, code = b"", None
+        output, code = b"", None
         try:
-            with anyio.move_on_after(limit):
+            with anyio.move_on_after(timeout):
                 assert process.stdout is not None
-                async for part in process.stdout:
-                    said += part[: MOST - len(said)]
+                async for chunk in process.stdout:
+                    output += chunk[: MAX_OUTPUT_BYTES - len(output)]
                 code = await process.wait()
         finally:
             with anyio.CancelScope(shield=True):
-                await self._end(process, kind)
-        return code, said.decode(errors="replace")
+                await self._kill_and_close(process, key)
+        return code, output.decode(errors="replace")
 
-    async def _end(self, process: Process, kind: object) -> None:
+    async def _kill_and_close(self, process: Process, key: object) -> None:
         if process.returncode is None:
             process.kill()
-            with anyio.move_on_after(KILLED):
+            with anyio.move_on_after(KILL_TIMEOUT_SECONDS):
                 await process.wait()
         if process.returncode is None:
-            self.left[kind] = process
+            self.hung[key] = process
         else:
             await process.aclose()

@@ -5,74 +5,76 @@ from __future__ import annotations
 import anyio
 
 from hasys.api.schema.kinds import Resource
-from hasys.postgresql.opened import Opened
-from hasys.resources.application import application, database
+from hasys.postgresql.opened import DrillClone
+from hasys.resources.application import create_application_driver, create_database_driver
 from hasys.resources.cgroup import find_mount
-from hasys.resources.command import Command
-from hasys.resources.config_file import ConfigFile
-from hasys.resources.delay import Delay
-from hasys.resources.port import Driver, State, Surroundings, Trace
-from hasys.resources.service import Home
-from hasys.resources.supervised import Supervised
+from hasys.resources.command import CommandDriver
+from hasys.resources.config_file import ConfigFileDriver
+from hasys.resources.delay import DelayDriver
+from hasys.resources.port import Driver, DriverContext, FenceTarget, State
+from hasys.resources.service import ServicePaths
+from hasys.resources.supervised import SupervisedDriver
 from hasys.resources.systemctl import Systemctl
-from hasys.resources.systemd_unit import systemd_unit
+from hasys.resources.systemd_unit import create_systemd_unit_driver
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
-_INSTEAD = "at a quiet time 'hasys switchover' tries the same for real"
+_SWITCHOVER_HINT = "at a quiet time 'hasys switchover' tries the same for real"
 
 
-def rehearsed(resource: Resource, around: Surroundings, home: Home, systemctl: Systemctl) -> Driver | None:
+def create_drill_driver(
+    resource: Resource, context: DriverContext, paths: ServicePaths, systemctl: Systemctl
+) -> Driver | None:
     """Its driver behind the walls of a drill; None: it is left out. ``systemctl``: of the systemd there."""
     match resource:
         case pb.Application():
-            return application(around, resource.spec, home)
+            return create_application_driver(context, resource.spec, paths)
         case pb.Database():
-            return database(around, resource.spec, home)
+            return create_database_driver(context, resource.spec, paths)
         case pb.CommandStep():
-            return Command(around, resource.spec, home)
+            return CommandDriver(context, resource.spec, paths)
         case pb.ConfigFile():
-            return ConfigFile(around, resource, home, _nowhere)
+            return ConfigFileDriver(context, resource, paths, _discard_edit)
         case pb.SystemdUnit():
-            return systemd_unit(around, resource.spec, home, find_mount(), systemctl)
+            return create_systemd_unit_driver(context, resource.spec, paths, find_mount(), systemctl)
         case pb.PostgreSQL():
-            return Supervised(around, Opened(home, resource.spec.cluster), resource.spec.restart)
+            return SupervisedDriver(context, DrillClone(paths, resource.spec.cluster), resource.spec.restart)
         case pb.Delay():
-            return Delay(around, resource.spec, home.records)
+            return DelayDriver(context, resource.spec, paths.records)
         case pb.VirtualIP() | pb.ReplicatedDirectory():
-            return Given(around)
+            return PreprovisionedDriver(context)
         case _:
             return None
 
 
-def hindrance(resource: Resource) -> str:
+def drill_obstacle(resource: Resource) -> str:
     """Why a group that has this cannot be drilled; "" when it can."""
     match resource:
         case pb.SharedDisk() | pb.ReplicatedVolume():
-            return f"its files can be seen on one node at a time; {_INSTEAD}"
+            return f"its files can be seen on one node at a time; {_SWITCHOVER_HINT}"
         case pb.Application() | pb.Database() if resource.spec.runs_in:
-            who = ", ".join(resource.spec.runs_in)
-            return f"a service of the machine runs it ({who}), and no drill may reach that; {_INSTEAD}"
+            cgroups = ", ".join(resource.spec.runs_in)
+            return f"a service of the machine runs it ({cgroups}), and no drill may reach that; {_SWITCHOVER_HINT}"
         case _:
             return ""
 
 
-class Given(Driver):
+class PreprovisionedDriver(Driver):
     """It is there when the drill begins."""
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
         return True
 
     async def run(self) -> None:
-        self.become(State.RUNNING)
+        self.set_state(State.RUNNING)
         await anyio.sleep_forever()
 
     async def stop(self, *, force: bool) -> None:
         return
 
 
-async def _nowhere(edited: api_pb2.SaveFileRequest) -> None:
+async def _discard_edit(request: api_pb2.SaveFileRequest) -> None:
     """An edit of a drill is thrown away like all that it writes."""

@@ -11,73 +11,82 @@ from pathlib import Path
 from typing import Protocol
 
 from hasys.directories.talk import Role
-from hasys.directories.talk import State as Worker
-from hasys.resources.port import CgroupTrace, Driver, ServedTrace, State, Surroundings, Trace
-from hasys.resources.service import Home
+from hasys.directories.talk import State as WorkerState
+from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, FuseTarget, State
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2 as pb
 
-NEXT_TIME = (
+RESTART_REQUIRED_MESSAGE = (
     "it is new, and is replicated when the group starts again, with the files that lie there: "
     "hasys stop {group}, then hasys start {group} --to {node}"
 )
 
 
-class Kept(Protocol):
+class WorkerHandle(Protocol):
     """The worker of the group on this node."""
 
     @property
     def cgroup(self) -> Path: ...
 
-    def serves(self, path: str) -> bool:
+    def is_serving(self, path: str) -> bool:
         """Does the application see it through the worker?"""
 
-    async def serve(self, name: str, epoch: int, show: Callable[[Worker | None, str], None]) -> str: ...
+    async def serve(self, name: str, epoch: int, on_status: Callable[[WorkerState | None, str], None]) -> str: ...
 
     async def close(self, name: str, *, force: bool) -> None: ...
 
 
-class ReplicatedDirectory(Driver):
+class ReplicatedDirectoryDriver(Driver):
     """See the module."""
 
-    def __init__(self, around: Surroundings, spec: pb.ReplicatedDirectorySpec, home: Home, kept: Kept) -> None:
-        """``home``: where it is remembered that this epoch began here."""
-        super().__init__(around)
+    def __init__(
+        self, context: DriverContext, spec: pb.ReplicatedDirectorySpec, paths: ServicePaths, worker: WorkerHandle
+    ) -> None:
+        """``paths``: where it is remembered that this epoch began here."""
+        super().__init__(context)
         self._path = spec.path
-        self._home = home
-        self._kept = kept
-        self._ran = False
+        self._paths = paths
+        self._worker = worker
+        self._has_run = False
 
     @property
     def was_mounted(self) -> bool:
         """Return whether programs may have files open in a mount of this directory, alive or dead."""
-        return self._ran or self._kept.serves(self._path)
+        return self._has_run or self._worker.is_serving(self._path)
 
-    def traces(self) -> tuple[Trace, ...]:
-        return ServedTrace(self._path), CgroupTrace(str(self._kept.cgroup))
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return FuseTarget(self._path), CgroupTarget(str(self._worker.cgroup))
 
     async def adopt(self) -> bool:
-        return self._home.is_now(self._home.remembered())
+        return self._paths.is_current(self._paths.load_record())
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, ReplicatedDirectory) and earlier._kept is self._kept and earlier._path == self._path
+    def can_take_over(self, previous: Driver) -> bool:
+        return (
+            isinstance(previous, ReplicatedDirectoryDriver)
+            and previous._worker is self._worker
+            and previous._path == self._path
+        )
 
     async def run(self) -> None:
-        self.become(State.STARTING, self.condition.message)
-        await self.around.permitted()
-        self._home.remember()
-        place = self.around.place
-        why = await self._kept.serve(place.name, place.epoch, self._show)
-        self.become(State.FAILED, why)
+        self.set_state(State.STARTING, self.condition.message)
+        await self.context.wait_for_permit()
+        self._paths.save_record()
+        instance = self.context.instance
+        error = await self._worker.serve(instance.name, instance.epoch, self._on_worker_status)
+        self.set_state(State.FAILED, error)
 
-    def _show(self, worker: Worker | None, trouble: str) -> None:
-        if worker is None or worker.role not in (Role.WRITING, Role.ENDING):
-            self.become(State.STARTING, trouble)
-        elif self._kept.serves(self._path):
-            self._ran = True
-            self.become(State.RUNNING, trouble)
+    def _on_worker_status(self, state: WorkerState | None, message: str) -> None:
+        if state is None or state.role not in (Role.WRITING, Role.ENDING):
+            self.set_state(State.STARTING, message)
+        elif self._worker.is_serving(self._path):
+            self._has_run = True
+            self.set_state(State.RUNNING, message)
         else:
-            self.become(State.STARTING, NEXT_TIME.format(group=self.around.place.group, node=self.around.place.node))
+            self.set_state(
+                State.STARTING,
+                RESTART_REQUIRED_MESSAGE.format(group=self.context.instance.group, node=self.context.instance.node),
+            )
 
     async def stop(self, *, force: bool) -> None:
-        await self._kept.close(self.around.place.name, force=force)
-        self._home.forget()
+        await self._worker.close(self.context.instance.name, force=force)
+        self._paths.delete_record()

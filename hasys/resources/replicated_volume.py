@@ -13,95 +13,99 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.drbd import Down
-from hasys.model.drbd import HOPELESS, Volume
+from hasys.drbd import VolumeDown
+from hasys.model.drbd import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
 from hasys.resources import settings
-from hasys.resources.drbd import Drbd
-from hasys.resources.port import Permanent, Surroundings, Temporary
-from hasys.resources.whole import Whole
+from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.port import DriverContext, PermanentError, TemporaryError
+from hasys.resources.whole import InSyncRecorder
 from hasys.v1 import objects_pb2
 
-AGAIN = 0.5
+RETRY_SECONDS = 0.5
 """Seconds between attempts to promote."""
 
 
-class Replica:
+class DrbdReplica:
     """What makes a :class:`SharedDisk` of DRBD usable here, and gives it up again."""
 
     def __init__(
-        self, around: Surroundings, spec: objects_pb2.ReplicatedVolumeSpec, drbd: Drbd, whole: Whole | None = None
+        self,
+        context: DriverContext,
+        spec: objects_pb2.ReplicatedVolumeSpec,
+        drbd: DrbdAdmin,
+        recorder: InSyncRecorder | None = None,
     ) -> None:
-        """``whole``: None: nobody records which copies are."""
-        self._around = around
+        """``recorder``: None: nobody records which copies are."""
+        self._context = context
         self._drbd = drbd
-        self._whole = whole
+        self._recorder = recorder
         self.resource, self._device = spec.drbd_resource, spec.device
-        self._limit = settings.seconds(spec, "promote_timeout")
+        self._timeout = settings.seconds(spec, "promote_timeout")
 
-    async def release(self) -> None:
-        """Secondary, or not up at all. Raises :class:`Temporary`."""
+    async def demote(self) -> None:
+        """Secondary, or not up at all. Raises :class:`TemporaryError`."""
         try:
-            primary = (await self._drbd.look(self.resource, self._device)).primary
-            why = await self._drbd.become("secondary", self.resource, self._limit) if primary else ""
-        except Down:
+            is_primary = (await self._drbd.status(self.resource, self._device)).is_primary
+            error = await self._drbd.set_role("secondary", self.resource, self._timeout) if is_primary else ""
+        except VolumeDown:
             return
         except HasysError as e:
-            raise Temporary(str(e)) from None
-        if why:
-            raise Temporary(why)
+            raise TemporaryError(str(e)) from None
+        if error:
+            raise TemporaryError(error)
 
-    async def claim(self, waiting: Callable[[str], None]) -> None:
-        """Promote; wait while what is in the way may pass by itself, and say for what. Raises :class:`Permanent`."""
-        end = anyio.current_time() + self._limit
-        while why := await self._promote():
-            if anyio.current_time() >= end:
-                raise Permanent(f"{self.resource} is not promoted: {why} (for {self._limit:g} s)")
-            waiting(f"waiting: {self.resource}: {why}")
-            await anyio.sleep(AGAIN)
-        if self._whole is not None:  # before anything is written that only this copy has
+    async def promote(self, on_wait: Callable[[str], None]) -> None:
+        """Promote; wait while what is in the way may pass by itself, and say for what. Raises :class:`PermanentError`."""
+        deadline = anyio.current_time() + self._timeout
+        while error := await self._try_promote():
+            if anyio.current_time() >= deadline:
+                raise PermanentError(f"{self.resource} is not promoted: {error} (for {self._timeout:g} s)")
+            on_wait(f"waiting: {self.resource}: {error}")
+            await anyio.sleep(RETRY_SECONDS)
+        if self._recorder is not None:  # before anything is written that only this copy has
             try:
-                await self._whole.tell(await self._drbd.look(self.resource, self._device))
+                await self._recorder.update(await self._drbd.status(self.resource, self._device))
             except HasysError as e:
-                raise Permanent(f"{self.resource}: {e}") from None
+                raise PermanentError(f"{self.resource}: {e}") from None
 
-    async def _promote(self) -> str:
-        """One attempt. Returns what is in the way; "" when it is Primary. Raises :class:`Permanent`."""
+    async def _try_promote(self) -> str:
+        """One attempt. Returns what is in the way; "" when it is Primary. Raises :class:`PermanentError`."""
         try:
-            volume = await self._drbd.look(self.resource, self._device)
-        except Down as e:
-            raise Permanent(str(e)) from None
+            volume = await self._drbd.status(self.resource, self._device)
+        except VolumeDown as e:
+            raise PermanentError(str(e)) from None
         except HasysError as e:
             return str(e)
-        if volume.disk in HOPELESS:
-            raise Permanent(f"{self.resource} is not promoted: {volume.refusal()}")
-        if (why := volume.refusal()) or volume.primary:
-            return why
-        await self._around.permitted()
+        if volume.disk in FAILED_DISK_STATES:
+            raise PermanentError(f"{self.resource} is not promoted: {volume.start_blocker()}")
+        if (error := volume.start_blocker()) or volume.is_primary:
+            return error
+        await self._context.wait_for_permit()
         try:
-            why = await self._drbd.become("primary", self.resource, self._limit)
-            promoted = why or (await self._drbd.look(self.resource, self._device)).primary
+            error = await self._drbd.set_role("primary", self.resource, self._timeout)
+            promoted = error or (await self._drbd.status(self.resource, self._device)).is_primary
         except HasysError as e:
             return str(e)
         if not promoted:
-            raise Permanent(f"{self.resource} was promoted, and {self._device} is not: correct spec.device")
-        return why
+            raise PermanentError(f"{self.resource} was promoted, and {self._device} is not: correct spec.device")
+        return error
 
-    async def trouble(self) -> str:
+    async def check_replication(self) -> str:
         """What keeps the copies from being the same, for people and for the store."""
         try:
-            volume = await self._drbd.look(self.resource, self._device)
-            trouble = volume.trouble()
-            if self._whole is not None:
-                await self._tell(self._whole, volume, trouble)
+            volume = await self._drbd.status(self.resource, self._device)
+            problem = volume.replication_problems()
+            if self._recorder is not None:
+                await self._record_replicas(self._recorder, volume, problem)
         except HasysError as e:
             return str(e)
-        return trouble
+        return problem
 
-    async def _tell(self, whole: Whole, volume: Volume, trouble: str) -> None:
-        before = whole.partner
-        await whole.tell(volume)
-        if before and not whole.partner:
-            self._around.record("PartnerDropped", f"{before} may not take over any more: {trouble}")
-        elif whole.partner != before:
-            self._around.record("PartnerJoined", f"{whole.partner} has everything, and may take over")
+    async def _record_replicas(self, recorder: InSyncRecorder, volume: Volume, problem: str) -> None:
+        before = recorder.in_sync_peer
+        await recorder.update(volume)
+        if before and not recorder.in_sync_peer:
+            self._context.record_event("PartnerDropped", f"{before} may not take over any more: {problem}")
+        elif recorder.in_sync_peer != before:
+            self._context.record_event("PartnerJoined", f"{recorder.in_sync_peer} has everything, and may take over")

@@ -11,26 +11,26 @@ from anyio import to_thread
 
 from hasys import cgroup
 from hasys.model.errors import HasysError
-from hasys.model.readiness import not_yet
-from hasys.model.reasons import reason
+from hasys.model.readiness import is_not_ready
+from hasys.model.reasons import best_error_line
 from hasys.resources import output, process, scripts, settings
-from hasys.resources.leaving import PATIENCE, ask
-from hasys.resources.port import Permanent, State, Temporary
-from hasys.resources.service import Ending, Home, Service, Standing, StartFailed, command_of
+from hasys.resources.leaving import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.port import PermanentError, State, TemporaryError
+from hasys.resources.service import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed, build_command
 from hasys.v1 import objects_pb2
 
-NOT_RUNNING = 7
+EXIT_NOT_RUNNING = 7
 """The exit status of a stop script that found nothing to stop: LSB, init script actions."""
-TIDY = 5.0
+CLEANUP_TIMEOUT_SECONDS = 5.0
 """Seconds that a disk gets for it."""
-LOOK = 1.0
+MAX_POLL_SECONDS = 1.0
 """Most seconds between two questions to a service that comes up."""
-NOT_RUN = (126, 127)
+EXEC_FAILURE_CODES = (126, 127)
 """Exit statuses of a shell that could not run what it was told: they say nothing of the service."""
 
 
 @dataclass(frozen=True, slots=True)
-class Scripts:
+class ScriptConfig:
     """What a manifest says of such a service."""
 
     start: objects_pb2.Script
@@ -40,220 +40,236 @@ class Scripts:
     """Seconds between two runs of the status script."""
     start_time: float
     """Seconds after the start for which a bad answer does not count."""
-    tidy: Callable[[], None] = lambda: None
+    cleanup: Callable[[], None] = lambda: None
     """Takes away what a dead machine left and the start would stumble over. May block."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Answer:
+class _ScriptFailure:
     """How a script ended that did not succeed."""
 
     cause: str
     code: int | None
-    not_yet: bool
+    is_starting: bool
 
     @property
-    def no(self) -> bool:
+    def means_stopped(self) -> bool:
         """As an answer to "does it run?"."""
-        return self.code is not None and self.code not in NOT_RUN and not self.not_yet
+        return self.code is not None and self.code not in EXEC_FAILURE_CODES and not self.is_starting
 
 
-NOBODY = _Answer("", None, not_yet=False)
+NO_STATUS_SCRIPT = _ScriptFailure("", None, is_starting=False)
 """Of a service that nobody can ask."""
 
 
-def _by_itself(answer: _Answer) -> str:
-    return f"it will serve by itself ({answer.cause})"
+def _starting_message(failure: _ScriptFailure) -> str:
+    return f"it will serve by itself ({failure.cause})"
 
 
-class Scripted(Service):
+class ScriptedService(Service):
     """What the start script leaves running belongs to the service's cgroup; without a status script the service counts
     as dead when that cgroup, once inhabited, is empty."""
 
-    WATCH_PERIOD = 0.5
+    CGROUP_POLL_SECONDS = 0.5
     """Seconds between looks at the cgroup when there is no status script."""
 
-    def __init__(self, home: Home, by: Scripts) -> None:
-        super().__init__(home)
-        self._by = by
-        self._inhabited = False
-        self._coming_since = 0.0
+    def __init__(self, paths: ServicePaths, config: ScriptConfig) -> None:
+        super().__init__(paths)
+        self._config = config
+        self._had_processes = False
+        self._starting_since = 0.0
 
     async def adopt(self) -> bool:
-        record = self.home.remembered()
-        self._inhabited = self.home.cgroup.populated()
-        return record.get("script") == "started" and self.home.is_now(record)
+        record = self.paths.load_record()
+        self._had_processes = self.paths.cgroup.is_populated()
+        return record.get("script") == "started" and self.paths.is_current(record)
 
-    def take_over(self, earlier: Service) -> None:
-        super().take_over(earlier)
-        self._inhabited = self.home.cgroup.populated()
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        self._had_processes = self.paths.cgroup.is_populated()
 
     # ------------------------------------------------------------ start
     async def start(self) -> None:
-        limit = anyio.current_time() + settings.seconds(self._by.start, "timeout")
-        before = self.home.remembered()
-        under_way = before.get("script") == "starting" and self.home.is_now(before)  # begun by an agent that is gone
-        if not (under_way and await self._arrives(limit)):
-            await self._begin(limit)
-        self.home.remember(script="started")
-        self._inhabited = self.home.cgroup.populated()
-        self.since = anyio.current_time()
-        self.standing = Standing()
+        deadline = anyio.current_time() + settings.seconds(self._config.start, "timeout")
+        record = self.paths.load_record()
+        in_progress = record.get("script") == "starting" and self.paths.is_current(
+            record
+        )  # begun by an agent that is gone
+        if not (in_progress and await self._wait_until_up(deadline)):
+            await self._run_start_script(deadline)
+        self.paths.save_record(script="started")
+        self._had_processes = self.paths.cgroup.is_populated()
+        self.started_at = anyio.current_time()
+        self.status = ServiceStatus()
 
-    async def _begin(self, limit: float) -> None:
-        clean = await self._clear()
-        with anyio.move_on_after(TIDY):
-            await to_thread.run_sync(self._by.tidy, abandon_on_cancel=True)
-        self.home.remember(script="starting")
+    async def _run_start_script(self, deadline: float) -> None:
+        clean = await self._stop_remnants()
+        with anyio.move_on_after(CLEANUP_TIMEOUT_SECONDS):
+            await to_thread.run_sync(self._config.cleanup, abandon_on_cancel=True)
+        self.paths.save_record(script="starting")
         try:
             # Not cancelled half way: a start script may have a half-made world to finish. Its own timeout bounds it.
             with anyio.CancelScope(shield=True):
-                answer = await self._run(self._by.start, "start")
+                failure = await self._run_script(self._config.start, "start")
         except HasysError:  # it was never run
-            self._not_started(clean)
+            self._record_failed_start(clean)
             raise
-        if answer is not None and not await self._arrives(limit):
-            if answer.code is None:
-                raise StartFailed(f"{answer.cause}: it must return once the service runs")
-            self._not_started(clean)
-            raise StartFailed(answer.cause, answer.code)
+        if failure is not None and not await self._wait_until_up(deadline):
+            if failure.code is None:
+                raise StartFailed(f"{failure.cause}: it must return once the service runs")
+            self._record_failed_start(clean)
+            raise StartFailed(failure.cause, failure.code)
 
-    async def _arrives(self, limit: float) -> bool:
+    async def _wait_until_up(self, deadline: float) -> bool:
         """Does what was started come up without the start script? pg_ctl gives the waiting up after a minute, while the
-        database goes on with its recovery. As long as the status says "not yet" it gets the time until ``limit``."""
-        while self._by.status is not None and self.home.cgroup.populated() and anyio.current_time() < limit:
-            answer = await self._run(self._by.status, "status")
-            if answer is None or not answer.not_yet:
-                return answer is None
-            self._is(State.STARTING, _by_itself(answer))
-            await anyio.sleep(min(self._by.interval, LOOK))
+        database goes on with its recovery. As long as the status says "not yet" it gets the time until ``deadline``."""
+        while self._config.status is not None and self.paths.cgroup.is_populated() and anyio.current_time() < deadline:
+            failure = await self._run_script(self._config.status, "status")
+            if failure is None or not failure.is_starting:
+                return failure is None
+            self._set_status(State.STARTING, _starting_message(failure))
+            await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
         return False
 
-    async def _clear(self) -> bool:
+    async def _stop_remnants(self) -> bool:
         """Stop what is left of an earlier start; was it stopped for sure?"""
-        sure, before = True, self.home.cgroup.pids()
+        stopped, pids = True, self.paths.cgroup.pids()
         try:
-            await self.ask_to_stop()
-        except Temporary:
-            sure = False
-        await self.home.cgroup.empty()
-        await process.reaped(before)
-        return sure
+            await self.stop_gracefully()
+        except TemporaryError:
+            stopped = False
+        await self.paths.cgroup.destroy()
+        await process.wait_until_reaped(pids)
+        return stopped
 
-    def _not_started(self, clean: bool) -> None:
+    def _record_failed_start(self, clean: bool) -> None:
         if clean:
-            self.home.remember(script="failed")
+            self.paths.save_record(script="failed")
 
     # ------------------------------------------------------------ watch
-    async def ended(self) -> Ending:
+    async def wait_for_exit(self) -> ServiceExit:
         while True:
-            if self._by.status is None:
-                await anyio.sleep(self.WATCH_PERIOD)
-                if self._inhabited and not self.home.cgroup.populated():
-                    return Ending("no process of it is left")
+            if self._config.status is None:
+                await anyio.sleep(self.CGROUP_POLL_SECONDS)
+                if self._had_processes and not self.paths.cgroup.is_populated():
+                    return ServiceExit("no process of it is left")
                 continue
-            await anyio.sleep(self._by.interval)
-            ending = await self._ask(self._by.status)
-            if ending is not None:
-                return ending
+            await anyio.sleep(self._config.interval)
+            result = await self._check_status(self._config.status)
+            if result is not None:
+                return result
 
-    async def _ask(self, status: objects_pb2.Script) -> Ending | None:
+    async def _check_status(self, status: objects_pb2.Script) -> ServiceExit | None:
         """Ask once how it is; an ending when it is over."""
-        answer = await self._run(status, "status")
-        if answer is None:
-            self._is(State.RUNNING)
+        failure = await self._run_script(status, "status")
+        if failure is None:
+            self._set_status(State.RUNNING)
             return None
         now = anyio.current_time()
-        if self.standing.state is State.RUNNING:
-            self._coming_since = now
-        ending = self._judge(answer, now)
-        if ending is None:
-            self._is(State.STARTING, _by_itself(answer) if answer.not_yet else answer.cause)
-        return ending
+        if self.status.state is State.RUNNING:
+            self._starting_since = now
+        result = self._evaluate_failure(failure, now)
+        if result is None:
+            self._set_status(State.STARTING, _starting_message(failure) if failure.is_starting else failure.cause)
+        return result
 
-    def _judge(self, answer: _Answer, now: float) -> Ending | None:
+    def _evaluate_failure(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
         """What a bad answer means; None: it is on its way, as long as its processes live."""
-        dead = Ending(answer.cause, answer.code)
-        if self._inhabited and not self.home.cgroup.populated():
+        dead = ServiceExit(failure.cause, failure.code)
+        if self._had_processes and not self.paths.cgroup.is_populated():
             return dead
-        if now < self.since + self._by.start_time:
+        if now < self.started_at + self._config.start_time:
             return None
-        if not answer.not_yet:
+        if not failure.is_starting:
             return dead
-        limit = settings.seconds(self._by.start, "timeout")
-        if now < self._coming_since + limit:
+        timeout = settings.seconds(self._config.start, "timeout")
+        if now < self._starting_since + timeout:
             return None
-        return Ending(f"{answer.cause}: for longer than {limit:g} s, which its start may take", answer.code)
+        return ServiceExit(f"{failure.cause}: for longer than {timeout:g} s, which its start may take", failure.code)
 
-    def _is(self, state: State, message: str = "") -> None:
-        if self.standing != Standing(state, message):
-            self.standing = Standing(state, message)
-            self.changed()
+    def _set_status(self, state: State, message: str = "") -> None:
+        if self.status != ServiceStatus(state, message):
+            self.status = ServiceStatus(state, message)
+            self.on_change()
 
     # ------------------------------------------------------------ stop
     async def stop(self, *, force: bool) -> str:
         """A stop script may return before the service has ended (apachectl, Tomcat's shutdown.sh): it gets the rest of
         the script's time, and a signal in case that it was not asked at all."""
-        limit = settings.seconds(self._by.stop, "timeout") if self._by.stop else PATIENCE
-        over = anyio.current_time() + limit
-        trouble = "" if force else await self.ask_to_stop()
-        if not force and not trouble:
-            await self._going(limit / 2)
-        if not force and not await ask(self.home.cgroup, signal.SIGTERM, over - anyio.current_time()):
-            trouble = trouble or f"did not end within {limit:g} s: killed"
+        timeout = settings.seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
+        deadline = anyio.current_time() + timeout
+        error = "" if force else await self.stop_gracefully()
+        if not force and not error:
+            await self._wait_for_shutdown(timeout / 2)
+        if not force and not await terminate(self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()):
+            error = error or f"did not end within {timeout:g} s: killed"
         await super().stop(force=True)
-        return trouble
+        return error
 
-    async def ask_to_stop(self) -> str:
-        known = self.home.remembered()
-        if self._by.stop is None or not known:
+    async def stop_gracefully(self) -> str:
+        record = self.paths.load_record()
+        if self._config.stop is None or not record:
             return ""
         try:
-            answer = await self._run(self._by.stop, "stop")
-        except Permanent as e:
-            answer = _Answer(f"stop script: {e}", None, not_yet=False)
-        if answer is None:
+            failure = await self._run_script(self._config.stop, "stop")
+        except PermanentError as e:
+            failure = _ScriptFailure(f"stop script: {e}", None, is_starting=False)
+        if failure is None:
             return ""
-        if self.home.cgroup.populated():
-            return answer.cause  # what it did not stop is killed
-        if self._inhabited or known.get("script") == "failed" or answer.code == NOT_RUNNING or await self._is_off():
+        if self.paths.cgroup.is_populated():
+            return failure.cause  # what it did not stop is killed
+        if (
+            self._had_processes
+            or record.get("script") == "failed"
+            or failure.code == EXIT_NOT_RUNNING
+            or await self._reports_stopped()
+        ):
             return ""
-        raise Temporary(f"{answer.cause}; nothing else is known to stop it")
+        raise TemporaryError(f"{failure.cause}; nothing else is known to stop it")
 
-    async def _going(self, within: float) -> None:
+    async def _wait_for_shutdown(self, timeout: float) -> None:
         """Wait while it still says that it runs, or while somebody else runs it: who was asked is not asked twice. A
         signal to the emulator of a virtual machine that shuts down would be a power cut."""
-        with anyio.move_on_after(within):
-            while self._by.stop is not None and self.home.cgroup.populated():
-                if not any(map(cgroup.populated, self.home.cgroup.others)) and not await self._serves():
+        with anyio.move_on_after(timeout):
+            while self._config.stop is not None and self.paths.cgroup.is_populated():
+                if (
+                    not any(map(cgroup.is_populated, self.paths.cgroup.external_paths))
+                    and not await self._reports_running()
+                ):
                     return
-                await anyio.sleep(min(self._by.interval, LOOK))
+                await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
 
-    async def _serves(self) -> bool:
+    async def _reports_running(self) -> bool:
         """Does the status script say that it runs, or will?"""
-        answer = await self._run(self._by.status, "status") if self._by.status is not None else NOBODY
-        return answer is None or answer.not_yet
+        failure = (
+            await self._run_script(self._config.status, "status")
+            if self._config.status is not None
+            else NO_STATUS_SCRIPT
+        )
+        return failure is None or failure.is_starting
 
-    async def _is_off(self) -> bool:
+    async def _reports_stopped(self) -> bool:
         """Does the status script say that it does not run?"""
-        if self._by.status is None:
+        if self._config.status is None:
             return False
         try:
-            answer = await self._run(self._by.status, "status")
+            failure = await self._run_script(self._config.status, "status")
         except HasysError:
             return False
-        return answer is not None and answer.no
+        return failure is not None and failure.means_stopped
 
-    async def _run(self, script: objects_pb2.Script, name: str) -> _Answer | None:
+    async def _run_script(self, script: objects_pb2.Script, name: str) -> _ScriptFailure | None:
         """Run a script to its end; None when it succeeded. What the start script leaves running is the service."""
-        own = self.home.cgroup if name == "start" else self.home.helpers
+        script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
         timeout = settings.seconds(script, "timeout")
-        printed = output.size(self.log)
-        ended = await scripts.run(command_of(script, self.home), own, self.pipe, timeout, keep=name == "start")
-        if ended.code == 0:
+        offset = output.file_size(self.log_file)
+        result = await scripts.run(
+            build_command(script, self.paths), script_cgroup, self.output_pipe, timeout, keep_children=name == "start"
+        )
+        if result.code == 0:
             return None
-        text = output.tail(self.log, printed)
-        said = reason(text) if ended.code is not None else ""
-        cause = f"{name} script{'' if ended.code is None else ':'} {ended.cause}{': ' + said if said else ''}"
-        coming = name == "status" and not_yet(script.command, ended.code, text)
-        return _Answer(cause, ended.code, coming)
+        text = output.tail(self.log_file, offset)
+        detail = best_error_line(text) if result.code is not None else ""
+        cause = f"{name} script{'' if result.code is None else ':'} {result.cause}{': ' + detail if detail else ''}"
+        is_starting = name == "status" and is_not_ready(script.command, result.code, text)
+        return _ScriptFailure(cause, result.code, is_starting)

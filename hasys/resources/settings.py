@@ -14,8 +14,8 @@ from hasys.v1 import objects_pb2, rules_pb2
 
 def seconds(message: Message, field: str) -> float:
     """A duration in seconds; the schema's default when absent, 0 when there is none."""
-    given = message.HasField(field)
-    return convert.seconds(getattr(message, field) if given else parse_duration(default(message, field) or "0s"))
+    is_set = message.HasField(field)
+    return convert.seconds(getattr(message, field) if is_set else parse_duration(default(message, field) or "0s"))
 
 
 def text(message: Message, field: str) -> str:
@@ -36,16 +36,16 @@ def retries(restart: objects_pb2.Restart) -> int:
     return int(default(restart, "retries"))
 
 
-def unnamed(node: str) -> str:
+def no_interface_message(node: str) -> str:
     """For people: the virtual IP has no interface there."""
     return f"no interface is named for {node}: add {node} to spec.interface"
 
 
 def address_of(spec: objects_pb2.VirtualIPSpec) -> str:
     """The address of a virtual IP in canonical spelling, without prefix length."""
-    return _bare(spec.address)
+    return _strip_prefix(spec.address)
 
 
 @lru_cache(maxsize=4096)  # asked for each of hundreds, again and again
-def _bare(address: str) -> str:
+def _strip_prefix(address: str) -> str:
     return str(ipaddress.ip_interface(address).ip)

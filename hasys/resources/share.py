@@ -17,29 +17,29 @@ import anyio
 from anyio import to_thread
 
 from hasys.disks.family import is_below
-from hasys.disks.namespaces import table
-from hasys.files import PUBLIC, replace_file
+from hasys.disks.namespaces import mount_table
+from hasys.files import PUBLIC_MODE, replace_file
 from hasys.model.errors import HasysError
 from hasys.model.mounts import Mount
-from hasys.model.reasons import reason
-from hasys.resources.port import Driver, Permanent, State, Surroundings, Temporary, Trace
-from hasys.resources.programs import Hangs, Programs
+from hasys.model.reasons import best_error_line
+from hasys.resources.port import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.resources.programs import CommandHung, CommandRunner
 from hasys.v1 import objects_pb2 as pb
 
-LOOK = 5.0
+CHECK_SECONDS = 5.0
 """Seconds between two looks whether the share is still offered."""
-LIMIT = 10.0
+COMMAND_TIMEOUT_SECONDS = 10.0
 """Seconds that a program may take."""
-RUN = Path("/run/hasys")
+RUN_DIR = Path("/run/hasys")
 """Where the shares of SMB are: gone after a reboot, as they must be."""
 PACKAGES = {"exportfs": "nfs-kernel-server (nfs-utils)", "testparm": "samba", "smbcontrol": "samba"}
 
 
-class Server(ABC):
+class ShareExporter(ABC):
     """Offers one share."""
 
     def __init__(self) -> None:
-        self._programs = Programs()
+        self._runner = CommandRunner()
 
     @abstractmethod
     async def open(self) -> None:
@@ -50,28 +50,32 @@ class Server(ABC):
         """Also when it is not open. ``force``: nothing else is stopped in order. Raises ``HasysError``."""
 
     @abstractmethod
-    async def trouble(self) -> str:
+    async def check(self) -> str:
         """Why clients may not find it; empty: it is offered. Raises ``HasysError``."""
 
     @abstractmethod
-    async def succeed(self, earlier: Server) -> None:
+    async def withdraw_obsolete(self, previous: ShareExporter) -> None:
         """End what an earlier one of the same share offers and this one will not."""
 
-    async def _do(self, *argv: str) -> str:
+    async def _run(self, *argv: str) -> str:
         """What a program printed. Raises ``HasysError``."""
         try:
-            code, said = await self._programs.run(argv, LIMIT)
-        except Hangs as e:
-            raise Temporary(f"{argv[0]}: an earlier one hangs ({e})") from None
+            code, output = await self._runner.run(argv, COMMAND_TIMEOUT_SECONDS)
+        except CommandHung as e:
+            raise TemporaryError(f"{argv[0]}: an earlier one hangs ({e})") from None
         except OSError as e:
-            raise Permanent(f"{argv[0]}: {e.strerror}: install {PACKAGES[argv[0]]} on this node") from None
+            raise PermanentError(f"{argv[0]}: {e.strerror}: install {PACKAGES[argv[0]]} on this node") from None
         if code != 0:
-            cause = f"no answer within {LIMIT:g} s" if code is None else reason(said) or f"exit status {code}"
-            raise Temporary(f"{' '.join(argv[:2])}: {cause}")
-        return said
+            cause = (
+                f"no answer within {COMMAND_TIMEOUT_SECONDS:g} s"
+                if code is None
+                else best_error_line(output) or f"exit status {code}"
+            )
+            raise TemporaryError(f"{' '.join(argv[:2])}: {cause}")
+        return output
 
 
-class NFS(Server):
+class NfsExporter(ShareExporter):
     """The kernel's server: one per machine, for all shares.
 
     What a client of NFSv4 has open keeps the disk in use until the server forgets the client, which by itself may take
@@ -79,8 +83,8 @@ class NFS(Server):
     the next node would not give the clients their locks back.
     """
 
-    KERNEL = Path("/proc/fs/nfsd")
-    MOVES = RUN / "nfs-server"
+    NFSD_DIR = Path("/proc/fs/nfsd")
+    FLOATING_SERVER_FILE = RUN_DIR / "nfs-server"
     """Written by who started the server: the folder that it moves with."""
 
     def __init__(self, spec: pb.ShareSpec, uid: str) -> None:
@@ -94,174 +98,174 @@ class NFS(Server):
         self._exports = [f"{f'[{client}]' if ':' in client else client}:{spec.path}" for client in spec.clients]
 
     async def open(self) -> None:
-        if why := self._down():
-            raise Permanent(why)
+        if error := self._server_error():
+            raise PermanentError(error)
         for export in self._exports:
-            await self._do("exportfs", "-o", self._options, export)
+            await self._run("exportfs", "-o", self._options, export)
 
     async def close(self, *, force: bool) -> None:
         for export in self._exports:
             with suppress(HasysError):  # it was not exported
-                await self._do("exportfs", "-u", export)
-        with suppress(Permanent):  # no such program, no exports
-            await self._do("exportfs", "-f")
-        with anyio.move_on_after(LIMIT):  # a server that waits for a dead disk lets nobody go
-            await to_thread.run_sync(self._let_go, force, abandon_on_cancel=True)
+                await self._run("exportfs", "-u", export)
+        with suppress(PermanentError):  # no such program, no exports
+            await self._run("exportfs", "-f")
+        with anyio.move_on_after(COMMAND_TIMEOUT_SECONDS):  # a server that waits for a dead disk lets nobody go
+            await to_thread.run_sync(self._release_client_state, force, abandon_on_cancel=True)
 
-    def _let_go(self, force: bool) -> None:
+    def _release_client_state(self, force: bool) -> None:
         """Nothing that clients have open or locked keeps the disk from being unmounted."""
-        if self.MOVES.exists() and self.MOVES.read_text().rstrip("\n") == self._path:
+        if self.FLOATING_SERVER_FILE.exists() and self.FLOATING_SERVER_FILE.read_text().rstrip("\n") == self._path:
             if force:
-                (self.KERNEL / "threads").write_text("0\n")
+                (self.NFSD_DIR / "threads").write_text("0\n")
             return
         with suppress(OSError):  # NFSv3
-            (self.KERNEL / "unlock_filesystem").write_text(self._path)
-        mark = _mark(self._path, table())
-        for client in self.KERNEL.glob("clients/*") if mark else ():
+            (self.NFSD_DIR / "unlock_filesystem").write_text(self._path)
+        marker = _superblock_marker(self._path, mount_table())
+        for client in self.NFSD_DIR.glob("clients/*") if marker else ():
             with suppress(OSError):  # it has just gone
-                if mark in (client / "states").read_text(errors="replace"):
+                if marker in (client / "states").read_text(errors="replace"):
                     (client / "ctl").write_text("expire\n")
 
-    async def succeed(self, earlier: Server) -> None:
-        for export in set(earlier._exports) - set(self._exports) if isinstance(earlier, NFS) else ():
-            await self._do("exportfs", "-u", export)
+    async def withdraw_obsolete(self, previous: ShareExporter) -> None:
+        for export in set(previous._exports) - set(self._exports) if isinstance(previous, NfsExporter) else ():
+            await self._run("exportfs", "-u", export)
 
-    async def trouble(self) -> str:
-        if why := self._down():
-            return why
-        offered = {line.split()[0] for line in (await self._do("exportfs", "-s")).splitlines() if line.strip()}
-        return "" if self._path in offered else f"{self._path} is not exported"
+    async def check(self) -> str:
+        if error := self._server_error():
+            return error
+        exported = {line.split()[0] for line in (await self._run("exportfs", "-s")).splitlines() if line.strip()}
+        return "" if self._path in exported else f"{self._path} is not exported"
 
-    def _down(self) -> str:
+    def _server_error(self) -> str:
         try:
-            runs = int((self.KERNEL / "threads").read_text()) > 0
+            is_running = int((self.NFSD_DIR / "threads").read_text()) > 0
         except (OSError, ValueError):
-            runs = False
-        return "" if runs else "no NFS server runs on this node: systemctl enable --now nfs-server"
+            is_running = False
+        return "" if is_running else "no NFS server runs on this node: systemctl enable --now nfs-server"
 
 
-def _mark(path: str, mounts: Iterable[Mount]) -> str:
+def _superblock_marker(path: str, mounts: Iterable[Mount]) -> str:
     """How the server's list of what clients have open names the file system; empty: it is not mounted."""
-    above = [mount for mount in mounts if is_below(path, mount.point)]
-    if not above:
+    parents = [mount for mount in mounts if is_below(path, mount.point)]
+    if not parents:
         return ""
-    major, minor = max(reversed(above), key=lambda mount: len(mount.point)).device.split(":")
+    major, minor = max(reversed(parents), key=lambda mount: len(mount.point)).device.split(":")
     return f'superblock: "{int(major):02x}:{int(minor):02x}:'
 
 
-class SMB(Server):
+class SmbExporter(ShareExporter):
     """Samba."""
 
-    def __init__(self, spec: pb.ShareSpec, group: str, name: str, folder: Path = RUN) -> None:
+    def __init__(self, spec: pb.ShareSpec, group: str, name: str, directory: Path = RUN_DIR) -> None:
         super().__init__()
         self._spec = spec
         self._name = spec.name or name
-        self._included = folder / "smb.conf"
+        self._index_file = directory / "smb.conf"
         """Names the file of each share, because Samba includes no folders."""
-        self._file = folder / "smb" / f"{group}.{name}.conf"
+        self._file = directory / "smb" / f"{group}.{name}.conf"
 
     async def open(self) -> None:
-        await to_thread.run_sync(self._write)
-        await self._do("smbcontrol", "all", "reload-config")
-        if why := await self.trouble():
-            raise Permanent(why)
+        await to_thread.run_sync(self._write_config)
+        await self._run("smbcontrol", "all", "reload-config")
+        if error := await self.check():
+            raise PermanentError(error)
 
     async def close(self, *, force: bool) -> None:
         if not self._file.exists():
             return
-        await to_thread.run_sync(self._take_away)
+        await to_thread.run_sync(self._remove_config)
         with suppress(HasysError):  # no server, no clients
-            await self._do("smbcontrol", "all", "reload-config")
-            await self._do("smbcontrol", "smbd", "close-share", self._name)
+            await self._run("smbcontrol", "all", "reload-config")
+            await self._run("smbcontrol", "smbd", "close-share", self._name)
 
-    async def succeed(self, earlier: Server) -> None:
-        if isinstance(earlier, SMB) and earlier._name != self._name:
-            await self._do("smbcontrol", "smbd", "close-share", earlier._name)
+    async def withdraw_obsolete(self, previous: ShareExporter) -> None:
+        if isinstance(previous, SmbExporter) and previous._name != self._name:
+            await self._run("smbcontrol", "smbd", "close-share", previous._name)
 
-    async def trouble(self) -> str:
-        if f"[{self._name}]" not in (await self._do("testparm", "-s")).splitlines():
-            return f"Samba does not know the share: put 'include = {self._included}' at the end of its smb.conf"
+    async def check(self) -> str:
+        if f"[{self._name}]" not in (await self._run("testparm", "-s")).splitlines():
+            return f"Samba does not know the share: put 'include = {self._index_file}' at the end of its smb.conf"
         try:
-            await self._do("smbcontrol", "smbd", "ping")
-        except Temporary:
+            await self._run("smbcontrol", "smbd", "ping")
+        except TemporaryError:
             return "Samba does not run on this node: systemctl enable --now smbd"
         return ""
 
-    def _write(self) -> None:
+    def _write_config(self) -> None:
         spec = self._spec
         lines = [f"[{self._name}]", f"path = {spec.path}", f"read only = {'yes' if spec.read_only else 'no'}"]
         lines += [f"hosts allow = {' '.join(spec.clients)}", *spec.options, ""]
         try:
             self._file.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(self._file, "\n".join(lines).encode(), PUBLIC)
-            self._list()
+            replace_file(self._file, "\n".join(lines).encode(), PUBLIC_MODE)
+            self._write_index()
         except OSError as e:
-            raise Temporary(f"{self._file}: {e.strerror}") from None
+            raise TemporaryError(f"{self._file}: {e.strerror}") from None
 
-    def _take_away(self) -> None:
+    def _remove_config(self) -> None:
         self._file.unlink(missing_ok=True)
-        self._list()
+        self._write_index()
 
-    def _list(self) -> None:
+    def _write_index(self) -> None:
         files = sorted(self._file.parent.glob("*.conf"))
-        replace_file(self._included, "".join(f"include = {file}\n" for file in files).encode(), PUBLIC)
+        replace_file(self._index_file, "".join(f"include = {file}\n" for file in files).encode(), PUBLIC_MODE)
 
 
-class Share(Driver):
+class ShareDriver(Driver):
     """See the module."""
 
-    def __init__(self, around: Surroundings, server: Server) -> None:
-        super().__init__(around)
-        self._server = server
-        self._earlier: Server | None = None
+    def __init__(self, context: DriverContext, exporter: ShareExporter) -> None:
+        super().__init__(context)
+        self._exporter = exporter
+        self._previous: ShareExporter | None = None
 
-    def traces(self) -> tuple[Trace, ...]:
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
 
     async def adopt(self) -> bool:
         try:
-            return not await self._server.trouble()
+            return not await self._exporter.check()
         except HasysError:
             return False
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, Share)
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, ShareDriver)
 
-    def take_over(self, earlier: Driver) -> None:
-        super().take_over(earlier)
-        assert isinstance(earlier, Share)
-        self._earlier = earlier._server
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        assert isinstance(previous, ShareDriver)
+        self._previous = previous._exporter
 
     async def run(self) -> None:
-        await self.around.permitted()
+        await self.context.wait_for_permit()
         try:
-            if self._earlier is not None:
-                await self._server.succeed(self._earlier)
-            await self._server.open()
+            if self._previous is not None:
+                await self._exporter.withdraw_obsolete(self._previous)
+            await self._exporter.open()
         except HasysError as e:
-            self.become(State.FAILED, str(e))
+            self.set_state(State.FAILED, str(e))
             return
-        self.become(State.RUNNING)
+        self.set_state(State.RUNNING)
         while True:
-            await anyio.sleep(LOOK)
+            await anyio.sleep(CHECK_SECONDS)
             try:
-                if why := await self._server.trouble():
-                    await self._server.open()  # somebody typed exportfs -au, or restarted the server
+                if error := await self._exporter.check():
+                    await self._exporter.open()  # somebody typed exportfs -au, or restarted the server
             except HasysError as e:
-                why = str(e)
-            self.become(State.RUNNING, why)
+                error = str(e)
+            self.set_state(State.RUNNING, error)
 
     async def stop(self, *, force: bool) -> None:
         try:
-            await self._server.close(force=force)
+            await self._exporter.close(force=force)
         except HasysError as e:
             if not force:
-                raise Temporary(str(e)) from None
+                raise TemporaryError(str(e)) from None
 
 
-def share(around: Surroundings, resource: pb.Share) -> Share:
+def create_share_driver(context: DriverContext, resource: pb.Share) -> ShareDriver:
     """The driver of a share."""
     spec, meta = resource.spec, resource.metadata
     if spec.protocol == pb.ShareSpec.SMB:
-        return Share(around, SMB(spec, around.place.group, meta.name))
-    return Share(around, NFS(spec, meta.uid))
+        return ShareDriver(context, SmbExporter(spec, context.instance.group, meta.name))
+    return ShareDriver(context, NfsExporter(spec, meta.uid))

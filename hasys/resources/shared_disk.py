@@ -14,355 +14,374 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
-from hasys.disks.device import Disk, gone, number_of
-from hasys.disks.family import shows
+from hasys.disks.device import Disk, is_removed, number_of
+from hasys.disks.family import is_mount_of
 from hasys.model import mounts as tables
 from hasys.model.mounts import Mount
-from hasys.model.view import WOULD_FAIL
+from hasys.model.view import MOVE_BLOCKED_MARKER
 from hasys.resources import output, scripts, settings
-from hasys.resources.mounts import Mounts
-from hasys.resources.port import Driver, MountTrace, Permanent, State, Surroundings, Temporary, Trace
-from hasys.resources.process import Command
-from hasys.resources.replicated_volume import Replica
-from hasys.resources.service import Home
+from hasys.resources.mounts import MountManager
+from hasys.resources.port import Driver, DriverContext, FenceTarget, MountTarget, PermanentError, State, TemporaryError
+from hasys.resources.process import CommandSpec
+from hasys.resources.replicated_volume import DrbdReplica
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2
 
-WATCH_PERIOD = 1.0
+POLL_SECONDS = 1.0
 """Seconds between looks at the mount table."""
-LOOKS_FOR_A_PROBE = 5
+POLLS_PER_PROBE = 5
 """Looks at the table for one question to a file system whose type does not say there that it was stopped."""
-LOOKS_FOR_TROUBLES = 10
+POLLS_PER_RISK_CHECK = 10
 """Looks at the table for one at what would keep the disk here."""
-IN_USE_AGAIN = 0.2
+BUSY_RETRY_SECONDS = 0.2
 """Seconds between attempts while the device is claimed."""
-CHECKED = (0, 1)
+FSCK_OK_CODES = (0, 1)
 """Exit statuses of fsck(8) after which the file system is sound: nothing found, everything corrected."""
-PROTECTION = 5.0
+MMP_CHECK_SECONDS = 5.0
 """Seconds that the look of ext4's multi-mount protection takes at least: twice its interval, which is 5 s or more."""
-PATH_TIME = 5.0
+PATH_TIMEOUT_SECONDS = 5.0
 """Seconds for the folders above the mount point, which may lie on another disk."""
 
 
-class Busy(Permanent):
+class DeviceBusy(PermanentError):
     """The device was claimed when it was to be mounted."""
 
 
-class SharedDisk(Driver):
-    flushes = True
+class SharedDiskDriver(Driver):
+    supports_flush = True
 
     def __init__(
         self,
-        around: Surroundings,
+        context: DriverContext,
         spec: objects_pb2.SharedDiskSpec | objects_pb2.ReplicatedVolumeSpec,
-        home: Home,
-        mounts: Mounts,
-        replica: Replica | None = None,
+        paths: ServicePaths,
+        mounts: MountManager,
+        replica: DrbdReplica | None = None,
     ) -> None:
         """``replica``: of a ReplicatedVolume, which is Primary here before it is mounted."""
-        super().__init__(around)
+        super().__init__(context)
         self._replica = replica
         self._spec = spec
-        self._home = home
+        self._paths = paths
         self._mounts = mounts
         self._device, self._point = spec.device, spec.mount_point
-        self._real = self._point
+        self._real_point = self._point
         """The mount point without symbolic links: what the kernel's table says."""
-        self._type = settings.text(spec, "fs_type")
+        self._fs_type = settings.text(spec, "fs_type")
         self._kill_after = settings.seconds(spec, "kill_after")
         self._busy_since: float | None = None
         self._disk: Disk | None = None
         """What is mounted here, or about to be. The device's name may lead elsewhere meanwhile: to a copy that the
         storage shows, to the same disk after its path was lost. None: what the name says counts."""
-        self._ours = False
+        self._mounted_by_us = False
         """It was mounted here, by this driver or one before: what uses the device may be what is left of that."""
-        self._killed = ""
+        self._killed_holders = ""
         """Who was in the way when users were last killed at a stop."""
-        self._trouble = ""
+        self._warning = ""
         """What would keep the disk here, as last said."""
 
     @property
-    def stays(self) -> bool:
-        return bool(self._killed) and self._mount() is not None
+    def can_keep_running(self) -> bool:
+        return bool(self._killed_holders) and self._find_mount() is not None
 
-    def traces(self) -> tuple[Trace, ...]:
-        disk = self._held
-        return (MountTrace(self._device, self._point, disk.number, disk.seq),)
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        disk = self._current_disk
+        return (MountTarget(self._device, self._point, disk.number, disk.seq),)
 
     @property
-    def _held(self) -> Disk:
+    def _current_disk(self) -> Disk:
         return self._disk or self._mounts.disk(self._device)
 
     async def adopt(self) -> bool:
-        await self._find_point()
-        known = self._home.remembered()
-        number, seq = known.get("disk"), known.get("seq")
-        noted = [Disk(self._device, number, seq)] if isinstance(number, str) and isinstance(seq, int) else []
-        for disk in (*noted, self._mounts.disk(self._device)):
+        await self._resolve_mount_point()
+        record = self._paths.load_record()
+        number, seq = record.get("disk"), record.get("seq")
+        recorded = [Disk(self._device, number, seq)] if isinstance(number, str) and isinstance(seq, int) else []
+        for disk in (*recorded, self._mounts.disk(self._device)):
             self._disk = disk
-            self._ours = self._mount() is not None
-            if self._ours:
+            self._mounted_by_us = self._find_mount() is not None
+            if self._mounted_by_us:
                 return True
         self._disk = None
         return False
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, SharedDisk) and earlier._identity == self._identity
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, SharedDiskDriver) and previous._identity == self._identity
 
     @property
     def _identity(self) -> tuple[str, str, str]:
         return self._device, self._point, self._replica.resource if self._replica is not None else ""
 
-    def take_over(self, earlier: Driver) -> None:
-        super().take_over(earlier)
-        assert isinstance(earlier, SharedDisk)
-        self._real, self._ours, self._trouble = earlier._real, earlier._ours, earlier._trouble
-        self._disk = earlier._disk
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        assert isinstance(previous, SharedDiskDriver)
+        self._real_point, self._mounted_by_us, self._warning = (
+            previous._real_point,
+            previous._mounted_by_us,
+            previous._warning,
+        )
+        self._disk = previous._disk
 
     async def run(self) -> None:
-        if not await self._cleared():
+        if not await self._unmount_if_failed():
             return
         while True:
-            if self._mount() is None:
-                self.become(State.STARTING)
+            if self._find_mount() is None:
+                self.set_state(State.STARTING)
                 try:
-                    await self._bring_up()
-                except Permanent as e:
-                    if await self._resized():
+                    await self._check_and_mount()
+                except PermanentError as e:
+                    if await self._rescan_size():
                         continue
-                    self.become(State.FAILED, str(e), output=output.tail(self._home.printed()))
+                    self.set_state(State.FAILED, str(e), output=output.tail(self._paths.output_file()))
                     return
-            mount = self._mount()
-            if mount is not None and await self._stopped(mount):
+            mount = self._find_mount()
+            if mount is not None and await self._fail_if_broken(mount):
                 return
             if mount is not None:
-                self.become(State.RUNNING, self._trouble)
+                self.set_state(State.RUNNING, self._warning)
                 await self._watch(mount)
-            if self._mount() is None:
-                self.around.record("DriftRepaired", f"{self._device} was unmounted from {self._point}")
+            if self._find_mount() is None:
+                self.context.record_event("DriftRepaired", f"{self._device} was unmounted from {self._point}")
 
-    async def _resized(self) -> bool:
+    async def _rescan_size(self) -> bool:
         """Let the kernel ask for the size of the disk: it may have been enlarged while another node had it. Was it?"""
-        size = await self._mounts.resized(self._device, settings.seconds(self._spec, "mount_timeout"))
+        size = await self._mounts.rescan_size(self._device, settings.seconds(self._spec, "mount_timeout"))
         if size:
-            self.around.record("DriftRepaired", f"{self._device} has another size: {size} bytes")
+            self.context.record_event("DriftRepaired", f"{self._device} has another size: {size} bytes")
         return size > 0
 
     async def flush(self) -> None:
-        if self._mount() is not None:
-            await self._mounts.flush(self._real)
+        if self._find_mount() is not None:
+            await self._mounts.flush(self._real_point)
 
     async def stop(self, *, force: bool) -> None:
-        if self._mount() is not None or (self._ours and await self._mounts.in_use(self._held)):
+        if self._find_mount() is not None or (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
             await self._unmount(force=force)
         if self._replica is not None:
             try:
-                await self._replica.release()
-            except Temporary:  # it is no longer mounted, and may be open all the same
-                await self._unmount(force=force, opened=True)
-                await self._replica.release()
-        self._disk, self._ours, self._busy_since, self._killed = None, False, None, ""
-        self._home.forget()
+                await self._replica.demote()
+            except TemporaryError:  # it is no longer mounted, and may be open all the same
+                await self._unmount(force=force, include_device=True)
+                await self._replica.demote()
+        self._disk, self._mounted_by_us, self._busy_since, self._killed_holders = None, False, None, ""
+        self._paths.delete_record()
 
     # ------------------------------------------------------------------------------------------------ up
 
-    async def _cleared(self) -> bool:
+    async def _unmount_if_failed(self) -> bool:
         """A file system that stopped before this start, here or by a fence, is checked and mounted anew."""
-        mount = self._mount()
-        if mount is not None and "ro" not in self._spec.options and not await self._serves(mount):
+        mount = self._find_mount()
+        if mount is not None and "ro" not in self._spec.options and not await self._is_writable(mount):
             try:
                 await self._unmount(force=True)
-            except Temporary as e:
-                self.become(State.FAILED, f"{self._point} stopped writing before and cannot be unmounted: {e}")
+            except TemporaryError as e:
+                self.set_state(State.FAILED, f"{self._point} stopped writing before and cannot be unmounted: {e}")
                 return False
         return True
 
-    async def _bring_up(self) -> None:
-        """Check and mount. Raises :class:`Permanent`."""
-        await self.around.permitted()
+    async def _check_and_mount(self) -> None:
+        """Check and mount. Raises :class:`PermanentError`."""
+        await self.context.wait_for_permit()
         if self._replica is not None:
-            await self._replica.claim(lambda why: self.become(State.STARTING, why))
-        found = self._mounts.disk(self._device)
-        if not found.number:
-            raise Permanent(f"{self._device} is no block device on this node: connect it or correct spec.device")
-        await self._find_point()
-        other = tables.at(self._mounts.table(), self._real)
+            await self._replica.promote(lambda message: self.set_state(State.STARTING, message))
+        disk = self._mounts.disk(self._device)
+        if not disk.number:
+            raise PermanentError(f"{self._device} is no block device on this node: connect it or correct spec.device")
+        await self._resolve_mount_point()
+        other = tables.mount_at(self._mounts.table(), self._real_point)
         if other is not None and other.type != "autofs":
-            raise Permanent(f"{other.source} is mounted on {self._point} already: unmount it there")
-        if not (self._ours and await self._mounts.in_use(self._held)):  # else unmounted lazily: it is still the same
-            await self._until_free()
-            await self._check()
-        elif self._held.number != found.number:
-            raise Permanent(f"{self._device} is another disk now, and the one before it is still in use here")
-        self._disk = found
-        with suppress(Temporary):  # only an agent that comes later needs it
-            self._home.remember(disk=found.number, seq=found.seq)
-        await self.around.permitted()
-        await self._make_point()
-        await self._find_point()
-        self._ours = True
-        await self._mount_here()
-        if self._mount() is None:
-            raise Permanent(f"mount ended well, but {self._device} is not on {self._point}")
+            raise PermanentError(f"{other.source} is mounted on {self._point} already: unmount it there")
+        if not (
+            self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)
+        ):  # else unmounted lazily: it is still the same
+            await self._wait_until_unclaimed()
+            await self._fsck()
+        elif self._current_disk.number != disk.number:
+            raise PermanentError(f"{self._device} is another disk now, and the one before it is still in use here")
+        self._disk = disk
+        with suppress(TemporaryError):  # only an agent that comes later needs it
+            self._paths.save_record(disk=disk.number, seq=disk.seq)
+        await self.context.wait_for_permit()
+        await self._create_mount_point()
+        await self._resolve_mount_point()
+        self._mounted_by_us = True
+        await self._mount_with_retry()
+        if self._find_mount() is None:
+            raise PermanentError(f"mount ended well, but {self._device} is not on {self._point}")
 
     @property
-    def _mounting(self) -> tuple[str, ...]:
+    def _mount_command(self) -> tuple[str, ...]:
         options = ["-o", ",".join(self._spec.options)] if self._spec.options else []
-        return ("mount", "-t", self._type, *options, self._device, self._point)
+        return ("mount", "-t", self._fs_type, *options, self._device, self._point)
 
-    async def _make_point(self) -> None:
-        """Raises :class:`Permanent`."""
+    async def _create_mount_point(self) -> None:
+        """Raises :class:`PermanentError`."""
         try:
-            with anyio.fail_after(PATH_TIME):
+            with anyio.fail_after(PATH_TIMEOUT_SECONDS):
                 make = partial(os.makedirs, self._point, exist_ok=True)
                 await to_thread.run_sync(make, abandon_on_cancel=True)
         except TimeoutError:
-            raise Permanent(f"the folder above {self._point} does not answer: is it on a disk that hangs?") from None
+            raise PermanentError(
+                f"the folder above {self._point} does not answer: is it on a disk that hangs?"
+            ) from None
         except FileExistsError as e:
-            raise Permanent(f"{e.filename} is a file: move it away, or correct spec.mountPoint") from None
+            raise PermanentError(f"{e.filename} is a file: move it away, or correct spec.mountPoint") from None
         except OSError as e:
-            raise Permanent(f"{self._point} cannot be made: {e.strerror}: make this folder yourself") from None
+            raise PermanentError(f"{self._point} cannot be made: {e.strerror}: make this folder yourself") from None
 
-    async def _find_point(self) -> None:
+    async def _resolve_mount_point(self) -> None:
         """Follow the links of the mount point; the folders above it may be slow, and then it stays as it is."""
-        with anyio.move_on_after(PATH_TIME):
-            self._real = await to_thread.run_sync(os.path.realpath, self._point, abandon_on_cancel=True)
+        with anyio.move_on_after(PATH_TIMEOUT_SECONDS):
+            self._real_point = await to_thread.run_sync(os.path.realpath, self._point, abandon_on_cancel=True)
 
-    async def _until_free(self) -> None:
+    async def _wait_until_unclaimed(self) -> None:
         """Wait while something on this machine has claimed the device."""
-        why = ""
+        claim = ""
         with anyio.move_on_after(settings.seconds(self._spec, "mount_timeout")):
-            while why := await self._mounts.claimed(self._device):
-                self.become(State.STARTING, f"waiting: {self._device} is in use on this machine ({why})")
-                await anyio.sleep(IN_USE_AGAIN)
+            while claim := await self._mounts.describe_claim(self._device):
+                self.set_state(State.STARTING, f"waiting: {self._device} is in use on this machine ({claim})")
+                await anyio.sleep(BUSY_RETRY_SECONDS)
             return
-        raise Permanent(f"{self._device} stays in use on this machine ({why}): a second mount is refused")
+        raise PermanentError(f"{self._device} stays in use on this machine ({claim}): a second mount is refused")
 
-    async def _check(self) -> None:
+    async def _fsck(self) -> None:
         """What this machine read of the disk while another one wrote to it is forgotten first: fsck(8) would bring an
         old journal back."""
-        await self._do(("blockdev", "--flushbufs", self._device), "mount_timeout", (0,))
-        if await self._mounts.exceeded(self._device):  # else fsck(8) would take it for damage, and check everything
-            await self._resized()
+        await self._run_tool(("blockdev", "--flushbufs", self._device), "mount_timeout", (0,))
+        if await self._mounts.is_fs_larger_than_disk(
+            self._device
+        ):  # else fsck(8) would take it for damage, and check everything
+            await self._rescan_size()
         if self._spec.check == objects_pb2.SharedDiskSpec.Never:
             return
-        self.become(State.STARTING, f"checking {self._device}")
+        self.set_state(State.STARTING, f"checking {self._device}")
         full = self._spec.check == objects_pb2.SharedDiskSpec.Full
-        if full and self._type == "xfs":
-            await self._replay()
-        await self._do((f"fsck.{self._type}", *(("-f",) if full else ()), "-p", self._device), "check_timeout", CHECKED)
+        if full and self._fs_type == "xfs":
+            await self._replay_journal()
+        await self._run_tool(
+            (f"fsck.{self._fs_type}", *(("-f",) if full else ()), "-p", self._device), "check_timeout", FSCK_OK_CODES
+        )
 
-    async def _replay(self) -> None:
+    async def _replay_journal(self) -> None:
         """xfs_repair(8) refuses a journal that a crash left: only a mount replays it."""
-        await self.around.permitted()
-        await self._make_point()
-        self._ours = True
-        await self._mount_here()
-        await self._do(("umount", "--", self._point), "check_timeout", (0,))
+        await self.context.wait_for_permit()
+        await self._create_mount_point()
+        self._mounted_by_us = True
+        await self._mount_with_retry()
+        await self._run_tool(("umount", "--", self._point), "check_timeout", (0,))
 
-    async def _do(self, argv: tuple[str, ...], timeout: str, good: tuple[int, ...]) -> None:
-        """Run a tool. Raises :class:`Permanent` with the last thing it said."""
-        file = self._home.printed()
-        limit = settings.seconds(self._spec, timeout)
-        ended = await scripts.run(Command(argv), self._home.helpers, output.pipe_of(file), limit)
-        self._home.outputs.drain(file)
-        if ended.code not in good:
-            all_of_it, said = output.tail(file), output.last_line(file)
-            if "MMP: device currently active" in all_of_it:
-                raise Permanent(self._protected)
-            what = f"{argv[0]} {ended.cause}{': ' + said if said else ''}"
-            raise (Busy if "already mounted or mount point busy" in all_of_it else Permanent)(what)
+    async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
+        """Run a tool. Raises :class:`PermanentError` with the last thing it said."""
+        file = self._paths.output_file()
+        timeout = settings.seconds(self._spec, timeout_field)
+        result = await scripts.run(CommandSpec(argv), self._paths.helper_cgroup, output.pipe_path(file), timeout)
+        self._paths.outputs.drain(file)
+        if result.code not in ok_codes:
+            output_tail, detail = output.tail(file), output.last_line(file)
+            if "MMP: device currently active" in output_tail:
+                raise PermanentError(self._mmp_message)
+            message = f"{argv[0]} {result.cause}{': ' + detail if detail else ''}"
+            raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
 
     @property
-    def _protected(self) -> str:
+    def _mmp_message(self) -> str:
         return f"{self._device} is in use on another node: its multi-mount protection says so"
 
-    async def _mount_here(self) -> None:
+    async def _mount_with_retry(self) -> None:
         """mount(8) calls busy what somebody only looks at in that moment, and also what another node has mounted: the
         protection of ext4 takes its time to find out."""
-        end = anyio.current_time() + settings.seconds(self._spec, "mount_timeout")
+        deadline = anyio.current_time() + settings.seconds(self._spec, "mount_timeout")
         while True:
-            begun = anyio.current_time()
+            started_at = anyio.current_time()
             try:
-                await self._do(self._mounting, "mount_timeout", (0,))
+                await self._run_tool(self._mount_command, "mount_timeout", (0,))
                 return
-            except Busy:
-                if await self._mounts.claimed(self._device) or anyio.current_time() > end:
+            except DeviceBusy:
+                if await self._mounts.describe_claim(self._device) or anyio.current_time() > deadline:
                     raise
-                if anyio.current_time() - begun > PROTECTION:
-                    raise Permanent(self._protected) from None
-            await anyio.sleep(IN_USE_AGAIN)
+                if anyio.current_time() - started_at > MMP_CHECK_SECONDS:
+                    raise PermanentError(self._mmp_message) from None
+            await anyio.sleep(BUSY_RETRY_SECONDS)
 
     # ------------------------------------------------------------------------------------------------ while it runs
 
     async def _watch(self, mount: Mount) -> None:
         """Returns when the mount is not as it was, or was stopped."""
-        looks = 0
-        while self._mount() == mount:
-            if looks % LOOKS_FOR_TROUBLES == 0:
-                self._look_for_troubles()
-            if looks % LOOKS_FOR_A_PROBE == 0 and await self._mounts.stopped(mount):
+        polls = 0
+        while self._find_mount() == mount:
+            if polls % POLLS_PER_RISK_CHECK == 0:
+                self._check_risks()
+            if polls % POLLS_PER_PROBE == 0 and await self._mounts.has_failed(mount):
                 return
-            self.become(State.RUNNING, await self._message())
-            looks += 1
-            await anyio.sleep(WATCH_PERIOD)  # the kernel announces changes by POLLPRI alone
+            self.set_state(State.RUNNING, await self._status_message())
+            polls += 1
+            await anyio.sleep(POLL_SECONDS)  # the kernel announces changes by POLLPRI alone
 
-    async def _message(self) -> str:
+    async def _status_message(self) -> str:
         """What is to be said of a disk that runs."""
-        replicated = await self._replica.trouble() if self._replica is not None else ""
-        return "; ".join(filter(None, [replicated, self._trouble]))
+        replication = await self._replica.check_replication() if self._replica is not None else ""
+        return "; ".join(filter(None, [replication, self._warning]))
 
-    def _look_for_troubles(self) -> None:
+    def _check_risks(self) -> None:
         """What would make the next move fail is said now."""
-        here = "; ".join(self._mounts.troubles(self._held, self._real))
-        others = "; ".join(self._mounts.mounted_by_others(self._held, self._real))
-        renamed = self._mounts.renamed(self._held)
-        said = [*([f"{WOULD_FAIL}{here}"] if here else []), *filter(None, (others, renamed))]
-        trouble = "; ".join(["runs", *said]) if said else ""
-        if here and here not in self._trouble:
-            self.around.record("CannotLetGo", here)
-        if others and others not in self._trouble:
-            self.around.record("OthersMayMount", others)
-        if renamed and renamed not in self._trouble:
-            self.around.record("RiskFound", renamed)
-        self._trouble = trouble
+        blockers = "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point))
+        other_mounters = "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point))
+        renamed = self._mounts.rename_warning(self._current_disk)
+        findings = [
+            *([f"{MOVE_BLOCKED_MARKER}{blockers}"] if blockers else []),
+            *filter(None, (other_mounters, renamed)),
+        ]
+        warning = "; ".join(["runs", *findings]) if findings else ""
+        if blockers and blockers not in self._warning:
+            self.context.record_event("CannotLetGo", blockers)
+        if other_mounters and other_mounters not in self._warning:
+            self.context.record_event("OthersMayMount", other_mounters)
+        if renamed and renamed not in self._warning:
+            self.context.record_event("RiskFound", renamed)
+        self._warning = warning
 
-    async def _stopped(self, mount: Mount) -> bool:
+    async def _fail_if_broken(self, mount: Mount) -> bool:
         """Did the file system fail? Then the group does not serve from it any longer."""
-        if "ro" in self._spec.options or await self._serves(mount):
+        if "ro" in self._spec.options or await self._is_writable(mount):
             return False
-        what = "lost its disk" if gone(mount.device) else "became read-only"
-        why = f"{self._point} {what}: the kernel's log says why; the next start checks it"
-        self.become(State.FAILED, why)
+        symptom = "lost its disk" if is_removed(mount.device) else "became read-only"
+        message = f"{self._point} {symptom}: the kernel's log says why; the next start checks it"
+        self.set_state(State.FAILED, message)
         return True
 
-    async def _serves(self, mount: Mount) -> bool:
-        return mount.writable and not await self._mounts.stopped(mount)
+    async def _is_writable(self, mount: Mount) -> bool:
+        return mount.writable and not await self._mounts.has_failed(mount)
 
     # ------------------------------------------------------------------------------------------------ down
 
-    async def _unmount(self, *, force: bool, opened: bool = False) -> None:
-        """Ask first; after the grace time kill who uses it. ``opened``: also who has only the device open. Raises
-        :class:`Temporary` naming them."""
+    async def _unmount(self, *, force: bool, include_device: bool = False) -> None:
+        """Ask first; after the grace time kill who uses it. ``include_device``: also who has only the device open. Raises
+        :class:`TemporaryError` naming them."""
         if self._busy_since is None:
             self._busy_since = anyio.current_time()
-        blocker = await self._mounts.unmount(self._held, self._real, kill=False, opened=opened)
+        blocker = await self._mounts.unmount(
+            self._current_disk, self._real_point, kill=False, include_device=include_device
+        )
         if blocker:
-            self.become(State.STOPPING, self._used_by(blocker))
+            self.set_state(State.STOPPING, self._busy_message(blocker))
         if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):
-            if blocker != self._killed and "process " in blocker:
-                self.around.record("MountUsersKilled", f"{self._point} is used by {blocker}")
-            self._killed = blocker
-            blocker = await self._mounts.unmount(self._held, self._real, kill=True, opened=opened)
+            if blocker != self._killed_holders and "process " in blocker:
+                self.context.record_event("MountUsersKilled", f"{self._point} is used by {blocker}")
+            self._killed_holders = blocker
+            blocker = await self._mounts.unmount(
+                self._current_disk, self._real_point, kill=True, include_device=include_device
+            )
         if blocker:
-            raise Temporary(self._used_by(blocker))
+            raise TemporaryError(self._busy_message(blocker))
 
-    def _used_by(self, blocker: str) -> str:
-        return f"{self.around.place.node} still uses {self._device}: {blocker}"
+    def _busy_message(self, blocker: str) -> str:
+        return f"{self.context.instance.node} still uses {self._device}: {blocker}"
 
     # ------------------------------------------------------------------------------------------------ looks
 
-    def _mount(self) -> Mount | None:
+    def _find_mount(self) -> Mount | None:
         """Our mount, if it is there."""
-        number = self._held.now
-        at_point = (m for m in reversed(self._mounts.table()) if m.point in (self._real, self._point))
-        return next((m for m in at_point if shows(m, {number}, number_of)), None)
+        number = self._current_disk.current_number
+        at_point = (m for m in reversed(self._mounts.table()) if m.point in (self._real_point, self._point))
+        return next((m for m in at_point if is_mount_of(m, {number}, number_of)), None)

@@ -11,13 +11,13 @@ from google.protobuf.message import Message
 
 from hasys.model.errors import HasysError
 from hasys.resources import output, settings
-from hasys.resources.outside import outside
-from hasys.resources.port import CgroupTrace, Driver, Permanent, State, Surroundings, Trace
-from hasys.resources.process import LOOKUP
-from hasys.resources.service import Ending, Service, StartFailed
+from hasys.resources.outside import describe_escaped
+from hasys.resources.port import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
+from hasys.resources.process import LOOKUP_TIMEOUT_SECONDS
+from hasys.resources.service import Service, ServiceExit, StartFailed
 from hasys.v1 import objects_pb2
 
-STABLE_RUN = 60.0
+STABLE_RUN_SECONDS = 60.0
 """A run of at least this many seconds (or ten start times, when longer) forgets earlier failures: the retries are meant
 for a program that does not come up, not for one that dies once a week."""
 
@@ -33,14 +33,14 @@ class RestartPolicy:
 
     @property
     def stable_after(self) -> float:
-        return max(STABLE_RUN, 10 * self.start_time)
+        return max(STABLE_RUN_SECONDS, 10 * self.start_time)
 
     @property
-    def told(self) -> str:
+    def restarts_text(self) -> str:
         """How many restarts were used, for people."""
         return f"{self.used} restart{'' if self.used == 1 else 's'}"
 
-    def failed(self, ran_for: float) -> float | None:
+    def record_failure(self, ran_for: float) -> float | None:
         """A run ended by itself after ``ran_for``: the wait before the next start, or None when retries are used up.
 
         The first restart is at once, each further one after ``backoff``.
@@ -53,16 +53,16 @@ class RestartPolicy:
         return 0.0 if self.used == 1 else self.backoff
 
 
-class Supervised(Driver):
+class SupervisedDriver(Driver):
     """See the module. ``service`` is what it keeps running."""
 
-    def __init__(self, around: Surroundings, service: Service, restart: objects_pb2.Restart) -> None:
-        super().__init__(around)
+    def __init__(self, context: DriverContext, service: Service, restart: objects_pb2.Restart) -> None:
+        super().__init__(context)
         self._service = service
-        self._service.changed = self._show
-        self._settled = False
+        self._service.on_change = self._report
+        self._start_time_passed = False
         """It has lived for its start time."""
-        self._outside = ""
+        self._escaped = ""
         """What of it runs where a fence does not reach."""
         self._policy = RestartPolicy(
             retries=settings.retries(restart),
@@ -70,102 +70,107 @@ class Supervised(Driver):
             backoff=settings.seconds(restart, "backoff"),
         )
 
-    def traces(self) -> tuple[Trace, ...]:
-        cgroup = self._service.home.cgroup
-        return tuple(CgroupTrace(path) for path in (str(cgroup.path), *cgroup.others))
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        cgroup = self._service.paths.cgroup
+        return tuple(CgroupTarget(path) for path in (str(cgroup.path), *cgroup.external_paths))
 
     async def adopt(self) -> bool:
         return await self._service.adopt()
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, Supervised) and earlier._service.home.programs == self._service.home.programs
+    def can_take_over(self, previous: Driver) -> bool:
+        return (
+            isinstance(previous, SupervisedDriver)
+            and previous._service.paths.fingerprint == self._service.paths.fingerprint
+        )
 
-    def take_over(self, earlier: Driver) -> None:
-        super().take_over(earlier)
-        if isinstance(earlier, Supervised):
-            self._service.take_over(earlier._service)
+    def take_over(self, previous: Driver) -> None:
+        super().take_over(previous)
+        if isinstance(previous, SupervisedDriver):
+            self._service.take_over(previous._service)
 
     async def run(self) -> None:
         self._policy.used = 0
         running = await self._service.adopt()
         while True:
             try:
-                ending = await (self._watch() if running else self._once())
-            except Permanent as e:  # a missing command, an unknown user: starting again cannot help
-                self.become(State.FAILED, str(e))
+                result = await (self._watch() if running else self._start_and_watch())
+            except PermanentError as e:  # a missing command, an unknown user: starting again cannot help
+                self.set_state(State.FAILED, str(e))
                 return
             running = False
-            ran_for = max(0.0, anyio.current_time() - self._service.since)
-            delay = self._policy.failed(ran_for)
-            said = output.tail(self._service.log)
+            ran_for = max(0.0, anyio.current_time() - self._service.started_at)
+            delay = self._policy.record_failure(ran_for)
+            output_tail = output.tail(self._service.log_file)
             if delay is None:
-                self.become(State.FAILED, self._given_up(ending), exit_code=ending.code, output=said)
+                self.set_state(State.FAILED, self._give_up_message(result), exit_code=result.code, output=output_tail)
                 return
             count = self.condition.restarts + 1
-            message = f"{ending.cause}: restart {self._policy.used} of {self._policy.retries}"
-            self.become(State.STARTING, message, restarts=count, exit_code=ending.code, output=said)
-            self.around.record("ResourceRestarted", message)
+            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
+            self.set_state(State.STARTING, message, restarts=count, exit_code=result.code, output=output_tail)
+            self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
 
     def kill(self) -> None:
-        self._service.home.cgroup.kill()
+        self._service.paths.cgroup.kill()
 
     async def stop(self, *, force: bool) -> None:
-        trouble = await self._service.stop(force=force)
-        if trouble:
-            self.around.record("StopFailed", trouble)
+        error = await self._service.stop(force=force)
+        if error:
+            self.context.record_event("StopFailed", error)
 
-    async def _once(self) -> Ending:
+    async def _start_and_watch(self) -> ServiceExit:
         """Start it and keep watch; returns when it has ended or did not come up."""
-        self.become(State.STARTING, self.condition.message)
-        await self.around.permitted()
-        self._service.since = anyio.current_time()
+        self.set_state(State.STARTING, self.condition.message)
+        await self.context.wait_for_permit()
+        self._service.started_at = anyio.current_time()
         try:
             await self._service.start()
         except StartFailed as e:
-            return Ending(str(e), e.code)
-        except Permanent:
+            return ServiceExit(str(e), e.code)
+        except PermanentError:
             raise
         except HasysError as e:  # no memory to fork, an earlier process that does not die
-            return Ending(str(e))
+            return ServiceExit(str(e))
         return await self._watch()
 
-    async def _watch(self) -> Ending:
+    async def _watch(self) -> ServiceExit:
         """Running once it has lived for the start time."""
-        self._settled = False
-        left = self._service.since + self._policy.start_time - anyio.current_time()
-        if left > 0:
-            with anyio.move_on_after(left):
-                return await self._service.ended()
-        self._settled = True
-        await self._look_outside()
-        self._show()
-        return await self._service.ended()
+        self._start_time_passed = False
+        remaining = self._service.started_at + self._policy.start_time - anyio.current_time()
+        if remaining > 0:
+            with anyio.move_on_after(remaining):
+                return await self._service.wait_for_exit()
+        self._start_time_passed = True
+        await self._check_for_escaped()
+        self._report()
+        return await self._service.wait_for_exit()
 
-    def _show(self) -> None:
+    def _report(self) -> None:
         """How the service says it is."""
-        standing = self._service.standing
-        message = "; ".join(filter(None, (standing.message, self._outside if self._settled else "")))
-        self.become(standing.state if self._settled else State.STARTING, message)
+        status = self._service.status
+        message = "; ".join(filter(None, (status.message, self._escaped if self._start_time_passed else "")))
+        self.set_state(status.state if self._start_time_passed else State.STARTING, message)
 
-    async def _look_outside(self) -> None:
+    async def _check_for_escaped(self) -> None:
         """What a fence could not end is said now."""
-        home = self._service.home
-        if not self._service.inherits:
+        paths = self._service.paths
+        if not self._service.inherits_environment:
             return
-        with anyio.move_on_after(LOOKUP):  # the kernel may keep what it knows of a process whose disk hangs
-            place = home.place, home.cgroup, output.pipe_of(home.printed())
-            found = await to_thread.run_sync(outside, *place, abandon_on_cancel=True)
-            if found and found != self._outside:
-                self.around.record("NotFenceable", found)
-            self._outside = found
+        with anyio.move_on_after(
+            LOOKUP_TIMEOUT_SECONDS
+        ):  # the kernel may keep what it knows of a process whose disk hangs
+            args = paths.instance, paths.cgroup, output.pipe_path(paths.output_file())
+            escaped = await to_thread.run_sync(describe_escaped, *args, abandon_on_cancel=True)
+            if escaped and escaped != self._escaped:
+                self.context.record_event("NotFenceable", escaped)
+            self._escaped = escaped
 
-    def _given_up(self, ending: Ending) -> str:
+    def _give_up_message(self, result: ServiceExit) -> str:
         if not self._policy.retries:
-            return ending.cause
-        return f"{ending.cause}: gave up after {self._policy.told}"
+            return result.cause
+        return f"{result.cause}: gave up after {self._policy.restarts_text}"
 
 
-def programs_of(message: Message) -> str:
+def command_fingerprint(message: Message) -> str:
     """Changes when what is run changes: give it what is run alone, not limits, intervals or the flow."""
     return hashlib.blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()

@@ -25,350 +25,364 @@ import anyio
 
 from hasys.resources import settings, unit_rules
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.leaving import PATIENCE, ask
-from hasys.resources.port import Permanent, Surroundings, Temporary
-from hasys.resources.service import Ending, Home, Service, Standing, StartFailed
-from hasys.resources.supervised import Supervised, programs_of
-from hasys.resources.systemctl import RELOAD, Seen, Systemctl
+from hasys.resources.leaving import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.port import DriverContext, PermanentError, TemporaryError
+from hasys.resources.service import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
+from hasys.resources.supervised import SupervisedDriver, command_fingerprint
+from hasys.resources.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus
 from hasys.v1 import objects_pb2
 
 log = logging.getLogger(__name__)
 
-HOLDER = "hasys.holder"
+START_LINK = "hasys.holder"
 """Beside the drop-in: a link that leads to the living agent, or to / when hasys has nothing against a start."""
-EARLIER = "50-hasys.conf"
+LEGACY_DROP_IN = "50-hasys.conf"
 """The drop-in of versions before 0.2: it counted before the operator's."""
-SLACK = 5.0
+TIMEOUT_MARGIN_SECONDS = 5.0
 """Seconds that systemd's own limits are longer than those of the manifest: hasys's come first."""
 
 
-def systemd_unit(
-    around: Surroundings, spec: objects_pb2.SystemdUnitSpec, home: Home, mount: Path, systemctl: Systemctl
-) -> Supervised:
-    """The driver of a SystemdUnit. ``mount``: where the cgroup file system is mounted."""
-    home = replace(home, programs=programs_of(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
-    known = home.remembered().get("cgroup")
-    place = known if isinstance(known, str) else str(mount / Seen({}).cgroup(spec.unit))
-    home = replace(home, cgroup=Cgroup(Path(place)))
-    return Supervised(around, UnitService(home, spec, mount, systemctl, around), spec.restart)
+def create_systemd_unit_driver(
+    context: DriverContext,
+    spec: objects_pb2.SystemdUnitSpec,
+    paths: ServicePaths,
+    cgroup_root: Path,
+    systemctl: Systemctl,
+) -> SupervisedDriver:
+    """The driver of a SystemdUnit. ``cgroup_root``: where the cgroup file system is mounted."""
+    paths = replace(paths, fingerprint=command_fingerprint(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
+    recorded = paths.load_record().get("cgroup")
+    cgroup_path = recorded if isinstance(recorded, str) else str(cgroup_root / UnitStatus({}).cgroup_path(spec.unit))
+    paths = replace(paths, cgroup=Cgroup(Path(cgroup_path)))
+    return SupervisedDriver(context, SystemdService(paths, spec, cgroup_root, systemctl, context), spec.restart)
 
 
-class UnitService(Service):
+class SystemdService(Service):
     """Starts, watches and stops the service by systemctl. Where systemd does not answer, the kernel does."""
 
-    inherits = False
+    inherits_environment = False
 
     def __init__(
         self,
-        home: Home,
+        paths: ServicePaths,
         spec: objects_pb2.SystemdUnitSpec,
-        mount: Path,
+        cgroup_root: Path,
         systemctl: Systemctl,
-        around: Surroundings,
+        context: DriverContext,
     ) -> None:
-        super().__init__(home)
+        super().__init__(paths)
         self._unit = spec.unit
-        self._mount = mount
+        self._cgroup_root = cgroup_root
         self._systemctl = systemctl
-        self._around = around
+        self._context = context
         self._start_timeout = settings.seconds(spec, "start_timeout")
         self._stop_timeout = settings.seconds(spec, "stop_timeout")
         self._interval = settings.seconds(spec, "check_interval")
-        self._limits = [
-            (name, settings.seconds(spec, field) + SLACK)
+        self._timeouts = [
+            (name, settings.seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
             for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
             if spec.HasField(field)  # type: ignore[arg-type]  # both are fields of it
         ]
-        self._triggers: Sequence[Seen] = ()
+        self._triggers: Sequence[UnitStatus] = ()
         self._risks = ""
         """What the last event said of them."""
-        self._unread = False
+        self._needs_reload = False
         """A drop-in was written that systemd has perhaps not read."""
 
     async def adopt(self) -> bool:
-        if self._systemctl.trouble() or not self.home.is_now(self.home.remembered()):
+        if self._systemctl.availability_error() or not self.paths.is_current(self.paths.load_record()):
             return False
-        if self.home.cgroup.populated():
+        if self.paths.cgroup.is_populated():
             return True
         try:
-            return (await self._look()).up
-        except Temporary:  # nothing of it is there that could be stopped
+            return (await self._query_unit()).is_active
+        except TemporaryError:  # nothing of it is there that could be stopped
             return False
 
-    def take_over(self, earlier: Service) -> None:
-        super().take_over(earlier)
-        self.home = replace(self.home, cgroup=earlier.home.cgroup)
-        if isinstance(earlier, UnitService):
-            self._triggers, self._risks = earlier._triggers, earlier._risks
+    def take_over(self, previous: Service) -> None:
+        super().take_over(previous)
+        self.paths = replace(self.paths, cgroup=previous.paths.cgroup)
+        if isinstance(previous, SystemdService):
+            self._triggers, self._risks = previous._triggers, previous._risks
 
     # ------------------------------------------------------------------------------------------------ start
 
     async def start(self) -> None:
-        if refusal := await refused(self._unit, self._systemctl):
-            raise Permanent(refusal)
-        seen = await self._look()
-        self._unread |= not any(path.endswith(f".d/{unit_rules.DROP_IN}") for path in seen.words("DropInPaths"))
-        if await self._take_charge(seen):
-            seen = await self._look()
-        await self._locate(seen)
-        await self._around.permitted()  # the guard knows by now where to look for it
-        self._triggers = await self._triggers_of(seen)
-        follow = [trigger["Id"] for trigger in self._triggers if unit_rules.enabled(trigger)]
-        self._remember(seen)
-        if seen.ending:
-            await self._hurry()
+        if refusal := await preflight_error(self._unit, self._systemctl):
+            raise PermanentError(refusal)
+        status = await self._query_unit()
+        self._needs_reload |= not any(
+            path.endswith(f".d/{unit_rules.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
+        )
+        if await self._install_drop_in(status):
+            status = await self._query_unit()
+        await self._update_cgroup(status)
+        await self._context.wait_for_permit()  # the guard knows by now where to look for it
+        self._triggers = await self._triggers_of(status)
+        enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_rules.is_enabled(trigger)]
+        self._save_record(status)
+        if status.is_exiting:
+            await self._expedite_exit()
         await self._systemctl.call("reset-failed", "--", self._unit)
-        code, said = 1, ""
+        code, output = 1, ""
         with anyio.move_on_after(self._start_timeout):
-            code, said = await self._systemctl.call("start", "--", *follow, self._unit, within=math.inf)
-        if code and not said:
-            said = f"did not start within {self._start_timeout:g} s"
-            await self.ask_to_stop()  # the next start would only join this one, and may wait for ever
+            code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
+        if code and not output:
+            output = f"did not start within {self._start_timeout:g} s"
+            await self.stop_gracefully()  # the next start would only join this one, and may wait for ever
         if code:
-            await self._keep_printed()
-            raise StartFailed(f"{self._unit}: {said}", code)
-        seen = await self._look()
-        if seen["ConditionResult"] == "no" and not seen.there:
+            await self._capture_journal()
+            raise StartFailed(f"{self._unit}: {output}", code)
+        status = await self._query_unit()
+        if status["ConditionResult"] == "no" and not status.is_active_or_pending:
             raise StartFailed(f"{self._unit} was not started: a Condition...= of the unit does not hold on this node")
-        await self._locate(seen)
-        if trouble := await self._missing_cgroup(seen):
-            await self.ask_to_stop()
-            raise Permanent(trouble)
+        await self._update_cgroup(status)
+        if error := await self._check_cgroup(status):
+            await self.stop_gracefully()
+            raise PermanentError(error)
 
-    async def _missing_cgroup(self, seen: Seen) -> str:
+    async def _check_cgroup(self, status: UnitStatus) -> str:
         """Return why a fence could not kill the running unit, or an empty string if it could."""
-        if seen["SubState"] != "running" or self.home.cgroup.path.is_dir():
+        if status["SubState"] != "running" or self.paths.cgroup.path.is_dir():
             return ""
-        again = await self._look()  # the cgroup is also missing for a moment when the unit ends or restarts
-        if again["SubState"] != "running" or (self._mount / again.cgroup(self._unit)).is_dir():
+        again = await self._query_unit()  # the cgroup is also missing for a moment when the unit ends or restarts
+        if again["SubState"] != "running" or (self._cgroup_root / again.cgroup_path(self._unit)).is_dir():
             return ""
         return (
-            f"{self._unit} has no cgroup below {self._mount}, so a fence could not kill it: "
+            f"{self._unit} has no cgroup below {self._cgroup_root}, so a fence could not kill it: "
             "boot with systemd.unified_cgroup_hierarchy=1"
         )
 
-    async def _hurry(self) -> None:
+    async def _expedite_exit(self) -> None:
         """What is left of a service that died gets a moment, not all the time that its unit gives it: no start would
         begin before."""
-        with anyio.move_on_after(min(PATIENCE, self._stop_timeout)):
-            while (await self._look()).ending:  # noqa: ASYNC110  # systemd tells nobody
+        with anyio.move_on_after(min(DEFAULT_GRACE_SECONDS, self._stop_timeout)):
+            while (await self._query_unit()).is_exiting:  # noqa: ASYNC110  # systemd tells nobody
                 await anyio.sleep(self._interval)
             return
         await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
 
-    async def _take_charge(self, seen: Seen) -> bool:
+    async def _install_drop_in(self, status: UnitStatus) -> bool:
         """See the module. True when something changed."""
-        folder = self._systemctl.runtime / f"{seen['Id'] or self._unit}.d"
-        file, earlier, holder = folder / unit_rules.DROP_IN, folder / EARLIER, folder / HOLDER
-        before = self._systemctl.node_unit
-        text = unit_rules.drop_in(self.home.place.group, f"{folder.name}/{HOLDER}", before, self._limits)
+        directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
+        file, legacy, link = directory / unit_rules.DROP_IN_NAME, directory / LEGACY_DROP_IN, directory / START_LINK
+        node_unit = self._systemctl.node_unit
+        text = unit_rules.render_drop_in(
+            self.paths.instance.group, f"{directory.name}/{START_LINK}", node_unit, self._timeouts
+        )
         try:
-            folder.mkdir(parents=True, exist_ok=True)
-            _point(holder, self._systemctl.agent)
-            if not self._unread and not earlier.exists() and file.exists() and file.read_text() == text:
+            directory.mkdir(parents=True, exist_ok=True)
+            _replace_symlink(link, self._systemctl.agent_sentinel)
+            if not self._needs_reload and not legacy.exists() and file.exists() and file.read_text() == text:
                 return False
-            self._unread = True
-            fresh = file.with_suffix(".new")
-            fresh.write_text(text)
-            os.replace(fresh, file)
-            earlier.unlink(missing_ok=True)
+            self._needs_reload = True
+            temp_file = file.with_suffix(".new")
+            temp_file.write_text(text)
+            os.replace(temp_file, file)
+            legacy.unlink(missing_ok=True)
         except OSError as e:
-            raise Permanent(f"{file}: {e.strerror}") from None
-        code, said = await self._systemctl.call("daemon-reload", within=RELOAD)
+            raise PermanentError(f"{file}: {e.strerror}") from None
+        code, output = await self._systemctl.call("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
         if code:
-            raise Temporary(f"systemctl daemon-reload: {said}")
-        self._unread = False
+            raise TemporaryError(f"systemctl daemon-reload: {output}")
+        self._needs_reload = False
         return True
 
-    async def _locate(self, seen: Seen) -> None:
+    async def _update_cgroup(self, status: UnitStatus) -> None:
         """Note where its processes are; the guard's plan is made anew when that is news."""
-        cgroup = Cgroup(self._mount / seen.cgroup(self._unit))
-        if cgroup.path != self.home.cgroup.path:
-            self.home = replace(self.home, cgroup=cgroup)
-            if self.home.remembered():
-                self._remember(seen)
-            self._around.changed()
+        cgroup = Cgroup(self._cgroup_root / status.cgroup_path(self._unit))
+        if cgroup.path != self.paths.cgroup.path:
+            self.paths = replace(self.paths, cgroup=cgroup)
+            if self.paths.load_record():
+                self._save_record(status)
+            self._context.on_change()
 
-    def _remember(self, seen: Seen) -> None:
-        unit = seen["Id"] or self._unit
-        self.home.remember(unit=unit, cgroup=str(self.home.cgroup.path), triggers=seen.words("TriggeredBy"))
+    def _save_record(self, status: UnitStatus) -> None:
+        unit = status["Id"] or self._unit
+        self.paths.save_record(unit=unit, cgroup=str(self.paths.cgroup.path), triggers=status.get_list("TriggeredBy"))
 
     # ------------------------------------------------------------------------------------------------ watch
 
-    async def ended(self) -> Ending:
-        self._lead_to(self._systemctl.agent)
+    async def wait_for_exit(self) -> ServiceExit:
+        self._set_start_link(self._systemctl.agent_sentinel)
         try:
             while True:
-                ending = await self._judge()
-                if ending is not None:
-                    return ending
+                result = await self._check_unit()
+                if result is not None:
+                    return result
                 await anyio.sleep(self._interval)
         finally:  # an agent that stops in order, perhaps for an earlier version of it, leaves nothing forbidden
-            self._release()
+            self._allow_start()
 
-    async def _judge(self) -> Ending | None:
+    async def _check_unit(self) -> ServiceExit | None:
         """One look: None while it is there."""
         try:
-            seen = await self._look()
-        except Temporary as e:
-            if not self.home.cgroup.populated():
-                return Ending(f"no process of {self._unit} is left; {e}")
-            self._say(str(e))
+            status = await self._query_unit()
+        except TemporaryError as e:
+            if not self.paths.cgroup.is_populated():
+                return ServiceExit(f"no process of {self._unit} is left; {e}")
+            self._set_message(str(e))
             return None
-        if seen.restarting or seen.ending or not seen.there:
-            status = seen["ExecMainStatus"]
-            code = int(status) if status.isdecimal() else None
-            await self._keep_printed()
-            return Ending(f"{self._unit} is {seen['ActiveState']} ({seen['Result'] or 'unknown'})", code)
+        if status.is_restarting or status.is_exiting or not status.is_active_or_pending:
+            exit_status = status["ExecMainStatus"]
+            code = int(exit_status) if exit_status.isdecimal() else None
+            await self._capture_journal()
+            return ServiceExit(f"{self._unit} is {status['ActiveState']} ({status['Result'] or 'unknown'})", code)
         try:
-            await self._keep(seen)
-        except (Permanent, Temporary) as e:  # it serves: what hasys cannot put right is said, and tried again
-            self._say(str(e))
+            await self._reconcile_unit(status)
+        except (PermanentError, TemporaryError) as e:  # it serves: what hasys cannot put right is said, and tried again
+            self._set_message(str(e))
         return None
 
-    async def _keep_printed(self) -> None:
+    async def _capture_journal(self) -> None:
         """What it printed is in the journal: the end of it is shown with the failure, as for any other program."""
-        printed = await self._systemctl.printed(self._unit)
+        journal = await self._systemctl.journal_tail(self._unit)
         with contextlib.suppress(OSError):
-            self.log.write_text(printed)
+            self.log_file.write_text(journal)
 
-    async def _keep(self, seen: Seen) -> None:
+    async def _reconcile_unit(self, status: UnitStatus) -> None:
         """Somebody may have changed the unit since it was started: ``systemctl revert`` takes every drop-in away."""
-        await self._locate(seen)
-        if await self._take_charge(seen):
-            seen = await self._look()
-        self._triggers = self._triggers or await self._triggers_of(seen)
-        risks = "; ".join(filter(None, (await self._missing_cgroup(seen), *unit_rules.risks(seen, self._triggers))))
-        self._say(risks)
+        await self._update_cgroup(status)
+        if await self._install_drop_in(status):
+            status = await self._query_unit()
+        self._triggers = self._triggers or await self._triggers_of(status)
+        risks = "; ".join(
+            filter(None, (await self._check_cgroup(status), *unit_rules.find_risks(status, self._triggers)))
+        )
+        self._set_message(risks)
         if risks not in ("", self._risks):
             self._risks = risks
-            self._around.record("RiskFound", risks)
+            self._context.record_event("RiskFound", risks)
 
-    def _say(self, text: str) -> None:
+    def _set_message(self, message: str) -> None:
         """What is not as it should be while it runs."""
-        standing = Standing(message=text)
-        if standing != self.standing:
-            self.standing = standing
-            self.changed()
+        status = ServiceStatus(message=message)
+        if status != self.status:
+            self.status = status
+            self.on_change()
 
-    async def _triggers_of(self, seen: Seen) -> Sequence[Seen]:
-        names = seen.words("TriggeredBy")
+    async def _triggers_of(self, status: UnitStatus) -> Sequence[UnitStatus]:
+        names = status.get_list("TriggeredBy")
         return await self._systemctl.show(*names) if names else ()
 
-    async def _look(self) -> Seen:
-        """Raises ``Temporary``."""
+    async def _query_unit(self) -> UnitStatus:
+        """Raises ``TemporaryError``."""
         return (await self._systemctl.show(self._unit))[0]
 
     # ------------------------------------------------------------------------------------------------ stop
 
-    async def ask_to_stop(self) -> str:
+    async def stop_gracefully(self) -> str:
         with anyio.move_on_after(self._stop_timeout):
-            seen = await self._look()
-            order: tuple[str, ...] = ("stop", "--")
-            if await self._node_stops():
+            status = await self._query_unit()
+            stop_args: tuple[str, ...] = ("stop", "--")
+            if await self._is_node_stopping():
                 # in systemd's order it would wait for the node's own stop, which waits for this one
-                order = ("stop", "--job-mode=ignore-dependencies", "--")
-                others = [name for how in ("BoundBy", "RequiredBy", "ConsistsOf") for name in seen.words(how)]
-                if others:
-                    await self._systemctl.call(*order, *others, within=math.inf)
-            code, said = await self._systemctl.call(*order, *seen.words("TriggeredBy"), self._unit, within=math.inf)
-            return f"{self._unit}: {said}" if code else ""
+                stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
+                dependents = [
+                    name for relation in ("BoundBy", "RequiredBy", "ConsistsOf") for name in status.get_list(relation)
+                ]
+                if dependents:
+                    await self._systemctl.call(*stop_args, *dependents, timeout=math.inf)
+            code, output = await self._systemctl.call(
+                *stop_args, *status.get_list("TriggeredBy"), self._unit, timeout=math.inf
+            )
+            return f"{self._unit}: {output}" if code else ""
         return f"{self._unit} did not stop within {self._stop_timeout:g} s: killed"
 
-    async def _node_stops(self) -> bool:
+    async def _is_node_stopping(self) -> bool:
         """Is the unit of this node being stopped, or about to be?"""
         if not self._systemctl.node_unit:
             return False
         node = (await self._systemctl.show(self._systemctl.node_unit))[0]
-        return node.ordered and node["ActiveState"] in ("active", "deactivating")
+        return node.has_job and node["ActiveState"] in ("active", "deactivating")
 
     async def stop(self, *, force: bool) -> str:
-        trouble = ""
-        if self._systemctl.trouble():
-            self.home.forget()
-            return trouble
+        error = ""
+        if self._systemctl.availability_error():
+            self.paths.delete_record()
+            return error
         try:
-            trouble = await self._stop_by_systemd(force=force)
-        except Temporary as e:
-            trouble = str(e)
+            error = await self._stop_via_systemd(force=force)
+        except TemporaryError as e:
+            error = str(e)
             if not force:
-                await ask(self.home.cgroup, signal.SIGTERM, self._stop_timeout)
-        if self.home.cgroup.populated():
-            self.home.cgroup.kill()
-            raise Temporary(f"processes of {self._unit} are still there")
-        self._release()
-        self.home.forget()
-        return trouble
+                await terminate(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
+        if self.paths.cgroup.is_populated():
+            self.paths.cgroup.kill()
+            raise TemporaryError(f"processes of {self._unit} are still there")
+        self._allow_start()
+        self.paths.delete_record()
+        return error
 
-    def _release(self) -> None:
-        self._lead_to(Path("/"))
+    def _allow_start(self) -> None:
+        self._set_start_link(Path("/"))
 
-    def _lead_to(self, target: Path) -> None:
-        _lead(self._systemctl, str(self.home.remembered().get("unit", self._unit)), target)
+    def _set_start_link(self, target: Path) -> None:
+        _retarget_start_link(self._systemctl, str(self.paths.load_record().get("unit", self._unit)), target)
 
-    async def _stop_by_systemd(self, *, force: bool) -> str:
-        trouble = ""
-        seen = await self._look()
-        if not (seen.there or seen["TriggeredBy"]):
-            return trouble
+    async def _stop_via_systemd(self, *, force: bool) -> str:
+        error = ""
+        status = await self._query_unit()
+        if not (status.is_active_or_pending or status["TriggeredBy"]):
+            return error
         if not force:
-            trouble = await self.ask_to_stop()
-        if (await self._look()).there:
+            error = await self.stop_gracefully()
+        if (await self._query_unit()).is_active_or_pending:
             await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
-            with anyio.move_on_after(PATIENCE):
-                await self.ask_to_stop()  # so that systemd calls it stopped, not failed
-        return trouble
+            with anyio.move_on_after(DEFAULT_GRACE_SECONDS):
+                await self.stop_gracefully()  # so that systemd calls it stopped, not failed
+        return error
 
 
-async def refused(unit: str, systemctl: Systemctl) -> str:
-    """Why the unit cannot run in a group on this node, and the mend; "" when it can. Raises ``Temporary``."""
-    if trouble := systemctl.trouble():
-        return trouble
-    seen = (await systemctl.show(unit))[0]
-    return unit_rules.refusal(unit, seen, _generated(unit, seen, systemctl))
+async def preflight_error(unit: str, systemctl: Systemctl) -> str:
+    """Why the unit cannot run in a group on this node, and the mend; "" when it can. Raises ``TemporaryError``."""
+    if error := systemctl.availability_error():
+        return error
+    status = (await systemctl.show(unit))[0]
+    return unit_rules.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
 
 
-def _generated(unit: str, seen: Seen, systemctl: Systemctl) -> Path | None:
+def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path | None:
     """The link by which a generator of systemd enables the unit, which ``systemctl disable`` does not take away."""
-    if seen["UnitFileState"] != "enabled-runtime":
+    if status["UnitFileState"] != "enabled-runtime":
         return None
-    links = systemctl.runtime.parent.glob("generator*/*.*/*")
-    return next((link for link in links if link.name in (unit, seen["Id"])), None)
+    links = systemctl.runtime_dir.parent.glob("generator*/*.*/*")
+    return next((link for link in links if link.name in (unit, status["Id"])), None)
 
 
-async def after_fence(systemctl: Systemctl, records: Iterable[Mapping[str, object]]) -> None:
+async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[str, object]]) -> None:
     """The guard has killed what these records speak of, without systemd: let systemd know that they are stopped, and
     what starts them too."""
     for record in records:
         unit = record.get("unit")
-        if isinstance(unit, str) and not systemctl.trouble():
+        if isinstance(unit, str) and not systemctl.availability_error():
             try:
-                await systemctl.call("stop", "--", *_triggers(record), unit)
-            except Temporary as e:
+                await systemctl.call("stop", "--", *_recorded_triggers(record), unit)
+            except TemporaryError as e:
                 log.warning("%s stays forbidden to systemd: %s", unit, e)
             else:
-                _lead(systemctl, unit, Path("/"))
+                _retarget_start_link(systemctl, unit, Path("/"))
 
 
-def _triggers(record: Mapping[str, object]) -> list[str]:
+def _recorded_triggers(record: Mapping[str, object]) -> list[str]:
     """The units by which systemd starts the one that was started."""
     names = record.get("triggers")
     return [str(name) for name in names] if isinstance(names, list) else []
 
 
-def _lead(systemctl: Systemctl, unit: str, target: Path) -> None:
+def _retarget_start_link(systemctl: Systemctl, unit: str, target: Path) -> None:
     """Systemd may start the unit as long as the target is there; / is for ever."""
-    holder = systemctl.runtime / f"{unit}.d" / HOLDER
-    if holder.is_symlink():
+    link = systemctl.runtime_dir / f"{unit}.d" / START_LINK
+    if link.is_symlink():
         with contextlib.suppress(OSError):  # no place: it stays as it is
-            _point(holder, target)
+            _replace_symlink(link, target)
 
 
-def _point(link: Path, target: Path) -> None:
+def _replace_symlink(link: Path, target: Path) -> None:
     """Let the link lead there, without a moment in which it leads nowhere."""
     if link.is_symlink() and link.readlink() == target:
         return
-    fresh = link.with_suffix(".new")
-    fresh.unlink(missing_ok=True)
-    fresh.symlink_to(target)
-    os.replace(fresh, link)
+    temp_link = link.with_suffix(".new")
+    temp_link.unlink(missing_ok=True)
+    temp_link.symlink_to(target)
+    os.replace(temp_link, link)

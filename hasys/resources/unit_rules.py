@@ -6,31 +6,31 @@ import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from hasys.resources.systemctl import Seen
+from hasys.resources.systemctl import UnitStatus
 
-DROP_IN = "zzz-hasys.conf"
+DROP_IN_NAME = "zzz-hasys.conf"
 """Drop-ins count in the order of their names, whatever folder they are in (systemd.unit(5)): this one comes after
 ``override.conf``, which ``systemctl edit`` writes."""
 
-_MENDS = {
+_LOAD_STATE_FIXES = {
     "masked": "systemctl unmask {unit}",
     "bad-setting": "systemd-analyze verify {unit} says what systemd refuses",
     "error": "systemctl status {unit} says why",
 }
 """By ``LoadState``."""
-_POSTGRESQL = re.compile(r"postgresql@(\d+(?:\.\d+)?)-(.+)\.service")
+_POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+(?:\.\d+)?)-(.+)\.service")
 
 
-def refusal(unit: str, seen: Seen, generated: Path | None) -> str:
-    """Why the unit cannot run in a group, and the mend; "" when it can. ``generated``: the link by which a generator
+def find_obstacle(unit: str, status: UnitStatus, generator_link: Path | None) -> str:
+    """Why the unit cannot run in a group, and the mend; "" when it can. ``generator_link``: the link by which a generator
     enables it."""
-    load = seen["LoadState"]
-    if load != "loaded":
-        mend = _MENDS.get(load, "install it there").format(unit=unit)
-        return f"{unit} is {load or 'unknown'} on this node: {mend}"
-    if enabled(seen):
-        return f"{unit} would start at boot on every node: {_disable(unit, seen, generated)}"
-    if seen["Type"] == "oneshot" and seen["RemainAfterExit"] == "no":
+    load_state = status["LoadState"]
+    if load_state != "loaded":
+        fix = _LOAD_STATE_FIXES.get(load_state, "install it there").format(unit=unit)
+        return f"{unit} is {load_state or 'unknown'} on this node: {fix}"
+    if is_enabled(status):
+        return f"{unit} would start at boot on every node: {_disable_advice(unit, status, generator_link)}"
+    if status["Type"] == "oneshot" and status["RemainAfterExit"] == "no":
         return (
             f"{unit} runs to its end, and nothing of it is left to keep up (Type=oneshot): make it a Command, "
             "or give it RemainAfterExit=yes"
@@ -38,53 +38,53 @@ def refusal(unit: str, seen: Seen, generated: Path | None) -> str:
     return ""
 
 
-def enabled(seen: Seen) -> bool:
+def is_enabled(status: UnitStatus) -> bool:
     """Would systemd start it at boot?"""
-    return seen["UnitFileState"] in ("enabled", "enabled-runtime")
+    return status["UnitFileState"] in ("enabled", "enabled-runtime")
 
 
-def _disable(unit: str, seen: Seen, generated: Path | None) -> str:
-    if generated is None:
-        return f"systemctl disable {'--runtime ' if seen['UnitFileState'] == 'enabled-runtime' else ''}{unit}"
-    cluster = _POSTGRESQL.fullmatch(seen["Id"] or unit)
+def _disable_advice(unit: str, status: UnitStatus, generator_link: Path | None) -> str:
+    if generator_link is None:
+        return f"systemctl disable {'--runtime ' if status['UnitFileState'] == 'enabled-runtime' else ''}{unit}"
+    cluster = _POSTGRESQL_UNIT.fullmatch(status["Id"] or unit)
     if cluster:
         file = f"/etc/postgresql/{cluster[1]}/{cluster[2]}/start.conf"
         return f"write 'manual' into {file} instead of 'auto', then systemctl daemon-reload"
     return (
-        f"a generator of systemd enables it ({generated}), which 'systemctl disable' does not change: switch it off in "
+        f"a generator of systemd enables it ({generator_link}), which 'systemctl disable' does not change: switch it off in "
         "what that generator reads, then systemctl daemon-reload"
     )
 
 
-def risks(seen: Seen, triggers: Iterable[Seen]) -> list[str]:
+def find_risks(status: UnitStatus, triggers: Iterable[UnitStatus]) -> list[str]:
     """What could go wrong at a failover though the unit runs well now, each with its mend."""
-    found = []
-    if seen["Restart"] not in ("", "no"):
-        stronger = [path for path in seen.words("DropInPaths") if Path(path).name > DROP_IN]
-        where = f" in {stronger[-1]}" if stronger else ""
-        found.append(f"systemd restarts it behind hasys (Restart={seen['Restart']}{where}): take that line out")
-    if seen["SubState"] == "exited" and not seen["ControlGroup"]:
-        parts = [name for name in seen.words("ConsistsOf") if name.endswith(".service")]
+    risks = []
+    if status["Restart"] not in ("", "no"):
+        overriding = [path for path in status.get_list("DropInPaths") if Path(path).name > DROP_IN_NAME]
+        location = f" in {overriding[-1]}" if overriding else ""
+        risks.append(f"systemd restarts it behind hasys (Restart={status['Restart']}{location}): take that line out")
+    if status["SubState"] == "exited" and not status["ControlGroup"]:
+        parts = [name for name in status.get_list("ConsistsOf") if name.endswith(".service")]
         instead = f": use {' or '.join(parts)} instead" if parts else ""
-        found.append(f"it has no process of its own, so it would never fail and never be fenced{instead}")
-    found += [
+        risks.append(f"it has no process of its own, so it would never fail and never be fenced{instead}")
+    risks += [
         f"{trigger['Id']} starts it on every node, also where the group is not: systemctl disable {trigger['Id']}; "
         f"if the service needs it, write Requires={trigger['Id']} into its unit"
         for trigger in triggers
-        if enabled(trigger)
+        if is_enabled(trigger)
     ]
-    return found
+    return risks
 
 
-def drop_in(group: str, holder: str, before: str, limits: Sequence[tuple[str, float]]) -> str:
-    """The text of the drop-in. ``holder``: the link that must lead somewhere; ``before``: the unit whose stop this one
-    waits for; ``limits``: seconds by setting."""
-    order = f"Before={before}\n" if before else ""
-    times = "".join(f"{name}={seconds:g}s\n" for name, seconds in limits)
+def render_drop_in(group: str, start_link: str, before: str, timeouts: Sequence[tuple[str, float]]) -> str:
+    """The text of the drop-in. ``start_link``: the link that must lead somewhere; ``before``: the unit whose stop this one
+    waits for; ``timeouts``: seconds by setting."""
+    before_line = f"Before={before}\n" if before else ""
+    timeout_lines = "".join(f"{name}={seconds:g}s\n" for name, seconds in timeouts)
     return f"""\
 # Made by hasys: the group {group} decides when this service runs, and on which node.
 [Unit]
-{order}AssertPathExists=%t/systemd/system/{holder}
+{before_line}AssertPathExists=%t/systemd/system/{start_link}
 [Service]
 Restart=no
-{times}"""
+{timeout_lines}"""

@@ -19,71 +19,71 @@ import anyio
 from hasys.api.schema.addresses import interface_on
 from hasys.netlink import INFINIBAND, Link
 from hasys.resources import announce, settings
-from hasys.resources.addresses import Addresses, Held
+from hasys.resources.addresses import AddressTable, AssignedAddress
 from hasys.resources.links import alternative_name_fault
-from hasys.resources.port import AddressTrace, Driver, RelayTrace, State, Surroundings, Temporary, Trace
+from hasys.resources.port import AddressTarget, Driver, DriverContext, FenceTarget, RelayTarget, State, TemporaryError
 from hasys.v1 import objects_pb2
 
-LINK_GRACE = 1.0
+LINK_GRACE_SECONDS = 1.0
 """Seconds for which a missing interface changes nothing: it is being made anew. One that was set down by hand is not
 forgiven: nobody does that by accident."""
-CLAIM_GRACE = 0.5
+CLAIM_GRACE_SECONDS = 0.5
 """Seconds after the first announcement in which another claim may be a late word of the node that had it before."""
-DEFEND = 0.25
+DEFEND_INTERVAL_SECONDS = 0.25
 """Shortest time in seconds between two announcements against a foreign machine."""
-CLAIM_OVER = 60.0
+CLAIM_EXPIRY_SECONDS = 60.0
 """Seconds of silence after which a foreign machine that speaks again is an event again."""
-CLAIM_CURRENT = 4.0
+CLAIM_DEGRADED_SECONDS = 4.0
 """Seconds after a foreign machine's last claim for which the resource is degraded. Three probes fall into this time."""
-CLAIM_EVENTS = 10.0
+CLAIM_EVENT_INTERVAL_SECONDS = 10.0
 """Shortest time in seconds between two events, however many machines are forged."""
 
-RETRY = 0.2
+RETRY_SECONDS = 0.2
 """Seconds until the next attempt when the kernel refuses."""
 
 
-Probe = Callable[[], Awaitable[None]]
+AddressProbe = Callable[[], Awaitable[None]]
 """Asks the network who has the address, and returns after any foreign machine has been reported."""
-Defended = Callable[[str, str, Callable[[str], None]], AbstractContextManager[Probe | None]]
+ClaimWatcher = Callable[[str, str, Callable[[str], None]], AbstractContextManager[AddressProbe | None]]
 """Interface, address, and who hears the MAC address of each foreign machine that claims it while the block lasts."""
-UNHEARD: Defended = lambda interface, address, challenged: nullcontext()  # noqa: E731
+NO_CLAIM_WATCHER: ClaimWatcher = lambda interface, address, challenged: nullcontext()  # noqa: E731
 """Where nobody listens."""
 
 
-class Attached:
+class LinkChecker:
     """Whether an interface can be used."""
 
-    def __init__(self, addresses: Addresses, interface: str) -> None:
+    def __init__(self, addresses: AddressTable, interface: str) -> None:
         self._addresses, self._name = addresses, interface
-        self._lost: float | None = None
+        self._lost_at: float | None = None
 
-    def trouble(self, now: float) -> tuple[str, float]:
+    def check(self, now: float) -> tuple[str, float]:
         """What is wrong with it ("" nothing), and for how many seconds more that is forgiven."""
         link = self._addresses.link(self._name)
         if link is not None and (fault := alternative_name_fault(self._name, link)):
             return fault, 0.0
         if link is not None and link.up:
-            self._lost = None
+            self._lost_at = None
             return "", 0.0
-        if self._lost is None:
-            self._lost = now
+        if self._lost_at is None:
+            self._lost_at = now
         if link is None:
-            return f"interface {self._name} does not exist", max(0.0, self._lost + LINK_GRACE - now)
+            return f"interface {self._name} does not exist", max(0.0, self._lost_at + LINK_GRACE_SECONDS - now)
         return f"interface {self._name} is down: ip link set {self._name} up", 0.0
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """It is stopped: what is wrong begins anew with the next start."""
-        self._lost = None
+        self._lost_at = None
 
 
-class VirtualIP(Driver):
+class VirtualIPDriver(Driver):
     def __init__(
         self,
-        around: Surroundings,
+        context: DriverContext,
         spec: objects_pb2.VirtualIPSpec,
-        addresses: Addresses,
+        addresses: AddressTable,
         send: Callable[[str, Link], None] | None = None,
-        defended: Defended = UNHEARD,
+        watch_claims: ClaimWatcher = NO_CLAIM_WATCHER,
         conflict: Callable[[], str] = lambda: "",
         *,
         relay: bool = False,
@@ -92,159 +92,171 @@ class VirtualIP(Driver):
         """``conflict``: why the address is not ours to have or to take away; "" when it is. ``relay``: this node
         answers for a farm; a rule of the guard's passes frames on to all nodes, and what is on ``lo`` is the seat's.
         ``first_start``: no node has run the resource yet, so the network is probed before it counts as running."""
-        super().__init__(around)
-        self._relay = relay
+        super().__init__(context)
+        self._is_relay = relay
         parsed = ipaddress.ip_interface(spec.address)
-        interface = interface_on(spec, around.place.node)
+        interface = interface_on(spec, context.instance.node)
         self.spec = spec
-        self.wanted = Held(interface, str(parsed.ip), parsed.network.prefixlen)
+        self.desired = AssignedAddress(interface, str(parsed.ip), parsed.network.prefixlen)
         self._addresses = addresses
         self._send = send or announce.Announcer().send
-        self._schedule = announce.Schedule(settings.seconds(spec, "announce_interval"))
-        self._told_mac = b""
+        self._schedule = announce.AnnouncementSchedule(settings.seconds(spec, "announce_interval"))
+        self._announced_mac = b""
         """What neighbours were told last: a bond, or a virtual machine that moved, may have another one."""
-        self._attached = Attached(addresses, interface)
-        self._defended_while = defended
+        self._link_checker = LinkChecker(addresses, interface)
+        self._watch_claims = watch_claims
         self._conflict = conflict
-        self._claim_told = ("", float("-inf"))
+        self._reported_claim = ("", float("-inf"))
         """The foreign machine of the last event, and when that was."""
-        self._claim_heard = self._defended = float("-inf")
+        self._claimed_at = self._defended_at = float("-inf")
         self._claimant = ""
         """The foreign machine that claimed the address last."""
         self._first_start = first_start
-        self._waiting: anyio.CancelScope | None = None
+        self._wait_scope: anyio.CancelScope | None = None
 
-    def traces(self) -> tuple[Trace, ...]:
-        if not self.wanted.interface or self._conflict():
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        if not self.desired.interface or self._conflict():
             return ()
-        if self._relay:
-            return (RelayTrace(self.wanted.interface, self.wanted.address, self.spec.way_in == objects_pb2.Multicast),)
-        return (AddressTrace(self.wanted.interface, self.wanted.address),)
+        if self._is_relay:
+            return (
+                RelayTarget(self.desired.interface, self.desired.address, self.spec.way_in == objects_pb2.Multicast),
+            )
+        return (AddressTarget(self.desired.interface, self.desired.address),)
 
-    def holders(self) -> tuple[Held, ...]:
+    def assignments(self) -> tuple[AssignedAddress, ...]:
         """Where the address is, as far as this resource puts it there and takes it away."""
-        found = self._addresses.holders(self.wanted.address)
-        return tuple(held for held in found if held.interface != "lo") if self._relay else found
+        assignments = self._addresses.assignments(self.desired.address)
+        return (
+            tuple(assigned for assigned in assignments if assigned.interface != "lo") if self._is_relay else assignments
+        )
 
     async def adopt(self) -> bool:
-        return not self._conflict() and self.wanted in self.holders()
+        return not self._conflict() and self.desired in self.assignments()
 
     async def prepare(self) -> None:
-        link = self._addresses.link(self.wanted.interface)
+        link = self._addresses.link(self.desired.interface)
         if link is None or not link.up or link.hardware == INFINIBAND:  # there the gate does not know ARP
             return
         if not (self._conflict() or await self.adopt()):
-            await self._addresses.add(self.wanted)
+            await self._addresses.add(self.desired)
 
     async def run(self) -> None:
-        if not self.wanted.interface:
-            self.become(State.FAILED, settings.unnamed(self.around.place.node))
+        if not self.desired.interface:
+            self.set_state(State.FAILED, settings.no_interface_message(self.context.instance.node))
             return
-        if refusal := self._conflict():
-            self.become(State.FAILED, refusal)
+        if conflict := self._conflict():
+            self.set_state(State.FAILED, conflict)
             return
         if self.condition.state is not State.RUNNING:
-            self.become(State.STARTING)
-        with self._defended_while(self.wanted.interface, self.wanted.address, self._challenged) as probe:
+            self.set_state(State.STARTING)
+        with self._watch_claims(self.desired.interface, self.desired.address, self._on_foreign_claim) as probe:
             if self._first_start and probe is not None:
                 await probe()
             self._first_start = False
             while True:
                 revision = self._addresses.revision
-                wait = await self._settle(anyio.current_time())
-                with anyio.move_on_after(wait) as self._waiting:
-                    await self._addresses.changed(revision, self.wanted.address)
+                delay = await self._reconcile(anyio.current_time())
+                with anyio.move_on_after(delay) as self._wait_scope:
+                    await self._addresses.wait_for_change(revision, self.desired.address)
 
-    def continues(self, earlier: Driver) -> bool:
-        return isinstance(earlier, VirtualIP) and earlier.wanted == self.wanted and earlier.traces() == self.traces()
+    def can_take_over(self, previous: Driver) -> bool:
+        return (
+            isinstance(previous, VirtualIPDriver)
+            and previous.desired == self.desired
+            and previous.fence_targets() == self.fence_targets()
+        )
 
     def announce(self) -> None:
-        link = self._addresses.link(self.wanted.interface)
+        link = self._addresses.link(self.desired.interface)
         if self.condition.state is State.RUNNING and link is not None:
             with suppress(OSError):  # the link went away: its event is on the way
-                self._send(self.wanted.address, link)
+                self._send(self.desired.address, link)
 
     async def stop(self, *, force: bool) -> None:
-        self._attached.forget()
-        for held in () if self._conflict() else self.holders():
+        self._link_checker.reset()
+        for assigned in () if self._conflict() else self.assignments():
             # After a fence nothing could leave, and a farm's connections go on: another node answers for it.
-            await self._addresses.remove(held, hang_up=not (force or self._relay))
+            await self._addresses.remove(assigned, reset_connections=not (force or self._is_relay))
 
-    async def _settle(self, now: float) -> float | None:
+    async def _reconcile(self, now: float) -> float | None:
         """Make it so, as far as possible; returns the seconds after which to look again."""
-        trouble, grace = self._attached.trouble(now)
-        if trouble:
-            self._schedule.begun = None  # to be announced anew when the link is back
+        error, grace = self._link_checker.check(now)
+        if error:
+            self._schedule.started_at = None  # to be announced anew when the link is back
             # Not a failure of the resource: whether another node is better off is the leader's to judge.
-            forgiven = grace > 0 and self.condition.state is State.RUNNING
-            self.become(State.RUNNING if forgiven else State.STARTING, f"waiting: {trouble}", degraded=False)
-            return grace if forgiven else None
+            tolerated = grace > 0 and self.condition.state is State.RUNNING
+            self.set_state(State.RUNNING if tolerated else State.STARTING, f"waiting: {error}", degraded=False)
+            return grace if tolerated else None
         try:
-            await self._place()
-        except Temporary as e:
-            self.become(State.STARTING, str(e))
-            return RETRY
-        link = self._addresses.link(self.wanted.interface)
+            await self._ensure_address()
+        except TemporaryError as e:
+            self.set_state(State.STARTING, str(e))
+            return RETRY_SECONDS
+        link = self._addresses.link(self.desired.interface)
         if link is not None and not link.carrier:
-            self._schedule.begun = None  # nobody hears it now
+            self._schedule.started_at = None  # nobody hears it now
         else:
-            self._announce(now)
-        due, claim_ends = self._schedule.next(), self._claim_heard + CLAIM_CURRENT
+            self._announce_if_due(now)
+        due, claim_ends = self._schedule.next_due(), self._claimed_at + CLAIM_DEGRADED_SECONDS
         if now < claim_ends:
-            claim = f"the machine {self._claimant} also answers for {self.wanted.address}; remove the address there"
-            self.become(State.RUNNING, claim, degraded=True)
+            claim = f"the machine {self._claimant} also answers for {self.desired.address}; remove the address there"
+            self.set_state(State.RUNNING, claim, degraded=True)
             due = min(due or claim_ends, claim_ends)
         else:
-            self.become(State.RUNNING, unreachable(link), degraded=False)
+            self.set_state(State.RUNNING, link_warning(link), degraded=False)
         return None if due is None else max(0.0, due - anyio.current_time())
 
-    async def _place(self) -> None:
+    async def _ensure_address(self) -> None:
         """On the right interface, with the right prefix, and nowhere else."""
-        holders = self.holders()
-        for held in holders:
-            if held != self.wanted:
-                await self._addresses.remove(held)
-                where = f"{held.address}/{held.prefix} was on {held.interface}"
-                self.around.record("ForeignAddressRemoved", where)
-        if self.wanted not in holders:
-            await self._addresses.add(self.wanted)
+        assignments = self.assignments()
+        for assigned in assignments:
+            if assigned != self.desired:
+                await self._addresses.remove(assigned)
+                message = f"{assigned.address}/{assigned.prefix} was on {assigned.interface}"
+                self.context.record_event("ForeignAddressRemoved", message)
+        if self.desired not in assignments:
+            await self._addresses.add(self.desired)
             if self.condition.state is State.RUNNING:
-                missing = f"{self.wanted.address} was missing on {self.wanted.interface}"
-                self.around.record("DriftRepaired", missing)
-            self._schedule.begun = None
+                missing = f"{self.desired.address} was missing on {self.desired.interface}"
+                self.context.record_event("DriftRepaired", missing)
+            self._schedule.started_at = None
 
-    def _announce(self, now: float) -> None:
-        link = self._addresses.link(self.wanted.interface)
-        if self._schedule.begun is None or (link is not None and link.mac != self._told_mac):
+    def _announce_if_due(self, now: float) -> None:
+        link = self._addresses.link(self.desired.interface)
+        if self._schedule.started_at is None or (link is not None and link.mac != self._announced_mac):
             self._schedule.restart(now)
-        if link is None or not self._schedule.due(now):
+        if link is None or not self._schedule.consume_due(now):
             return
-        self._told_mac = link.mac
+        self._announced_mac = link.mac
         try:
-            self._send(self.wanted.address, link)
+            self._send(self.desired.address, link)
         except OSError:
             return  # the link went away: its event is on the way, the schedule repeats
 
-    def _challenged(self, mac: str) -> None:
+    def _on_foreign_claim(self, mac: str) -> None:
         """A foreign machine claims the address: neighbours hear at once where it really is, and an operator too."""
-        now, begun = anyio.current_time(), self._schedule.begun
-        established = self.condition.state is State.RUNNING and begun is not None and now >= begun + CLAIM_GRACE
+        now, started_at = anyio.current_time(), self._schedule.started_at
+        established = (
+            self.condition.state is State.RUNNING and started_at is not None and now >= started_at + CLAIM_GRACE_SECONDS
+        )
         if not (established or self._first_start):
             return
-        told, told_at = self._claim_told
-        again = now > self._claim_heard + CLAIM_OVER
-        self._claim_heard, self._claimant = now, mac
-        if self._waiting is not None and not self.condition.degraded:
-            self._waiting.cancel()
-        if now >= self._defended + DEFEND:
-            self._defended = now
+        reported_mac, reported_at = self._reported_claim
+        is_new_claim = now > self._claimed_at + CLAIM_EXPIRY_SECONDS
+        self._claimed_at, self._claimant = now, mac
+        if self._wait_scope is not None and not self.condition.degraded:
+            self._wait_scope.cancel()
+        if now >= self._defended_at + DEFEND_INTERVAL_SECONDS:
+            self._defended_at = now
             self.announce()
-        if (mac != told or again) and now >= told_at + CLAIM_EVENTS:
-            self._claim_told = mac, now
-            self.around.record("AddressTaken", f"{mac} on {self.wanted.interface} claims {self.wanted.address}")
+        if (mac != reported_mac or is_new_claim) and now >= reported_at + CLAIM_EVENT_INTERVAL_SECONDS:
+            self._reported_claim = mac, now
+            self.context.record_event(
+                "AddressTaken", f"{mac} on {self.desired.interface} claims {self.desired.address}"
+            )
 
 
-def unreachable(link: Link | None) -> str:
+def link_warning(link: Link | None) -> str:
     """Why nobody may reach an address on this link, though it is there; "" when nothing speaks against it."""
     if link is not None and not link.carrier:
         return f"interface {link.name} has no carrier: cable or switch port"

@@ -15,66 +15,66 @@ import anyio
 from hasys.model.copies import Change, Lead, Pair
 from hasys.model.drbd import Volume
 from hasys.model.errors import HasysError, NotFound, Refused
-from hasys.postgresql.port import Book
-from hasys.resources.port import Place
+from hasys.postgresql.port import ReplicaRecordStore
+from hasys.resources.port import ResourceInstance
 
-ANSWER = 3.0
+STORE_TIMEOUT_SECONDS = 3.0
 """Seconds for the store to answer. By an operator's word a group runs without a majority, and nothing is recorded."""
-AGAIN = 0.1
+RETRY_SECONDS = 0.1
 """Seconds until it is asked again."""
 
 
-class Ledger(Protocol):
+class VolumeRecord(Protocol):
     """The store's record of one volume."""
 
-    def book(self, epoch: int) -> Book: ...
+    def record_store(self, epoch: int) -> ReplicaRecordStore: ...
 
-    def others(self) -> Sequence[str]: ...
+    def other_nodes(self) -> Sequence[str]: ...
 
 
-class Whole:
+class InSyncRecorder:
     """Told by the node that has the volume."""
 
-    def __init__(self, place: Place, uid: str, ledger: Ledger) -> None:
+    def __init__(self, instance: ResourceInstance, uid: str, volume_record: VolumeRecord) -> None:
         """``uid``: of the resource. One that is made anew under an old name has a history of its own."""
-        self._place, self._uid = place, uid
-        self._ledger, self._book = ledger, ledger.book(place.epoch)
+        self._instance, self._uid = instance, uid
+        self._volume_record, self._store = volume_record, volume_record.record_store(instance.epoch)
 
     @property
-    def partner(self) -> str:
+    def in_sync_peer(self) -> str:
         """The other node that may take over, as last recorded; "" none."""
-        return self._book.record.partner
+        return self._store.record.partner
 
-    async def tell(self, volume: Volume) -> None:
+    async def update(self, volume: Volume) -> None:
         """Record what differs, unless the store is silent. Raises :class:`Refused`: another copy counts, not this."""
-        with anyio.move_on_after(ANSWER):
-            while not await self._told(volume):  # noqa: ASYNC110  nobody tells
-                await anyio.sleep(AGAIN)
+        with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
+            while not await self._try_update(volume):  # noqa: ASYNC110  nobody tells
+                await anyio.sleep(RETRY_SECONDS)
 
-    async def _told(self, volume: Volume) -> bool:
-        known = self._book.record.generation
+    async def _try_update(self, volume: Volume) -> bool:
+        generation = self._store.record.generation
         try:
-            for change in self._changes(volume):
-                await self._book.change(change)
+            for change in self._required_changes(volume):
+                await self._store.apply(change)
         except NotFound:  # a store of an earlier version, or the resource is gone
             return True
         except Refused:
-            record = self._book.record
-            if not record.may_serve(self._place.node):
+            record = self._store.record
+            if not record.can_serve(self._instance.node):
                 raise
-            return record.generation == known  # an operator's word gave it the group, which the store learns later
+            return record.generation == generation  # an operator's word gave it the group, which the store learns later
         except HasysError:
             return False
         return True
 
-    def _changes(self, volume: Volume) -> Iterator[Change]:
-        others, record = self._ledger.others(), self._book.record
+    def _required_changes(self, volume: Volume) -> Iterator[Change]:
+        others, record = self._volume_record.other_nodes(), self._store.record
         system = self._uid if len(others) == 1 else ""  # of three copies one record cannot tell
         if not system and not record.system:
             return
-        if (record.system, record.primary, record.epoch) != (system, self._place.node, self._place.epoch):
+        if (record.system, record.primary, record.epoch) != (system, self._instance.node, self._instance.epoch):
             yield Lead(record.number, system, 0)
-        whole = any(peer.whole for peer in volume.copies)
-        partner = others[0] if system and whole else ""
-        if self._book.record.partner != partner:
-            yield Pair(partner, 0)
+        in_sync = any(peer.is_in_sync for peer in volume.replicas)
+        in_sync_peer = others[0] if system and in_sync else ""
+        if self._store.record.partner != in_sync_peer:
+            yield Pair(in_sync_peer, 0)

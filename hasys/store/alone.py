@@ -15,43 +15,43 @@ from pathlib import Path
 from hasys import procfs
 from hasys.files import replace_file
 
-EACH = 30.0
+WRITE_INTERVAL_SECONDS = 30.0
 """Seconds between two notes."""
-_LOOK = 1.0
+_POLL_SECONDS = 1.0
 
 
-class Alone:
+class TakeoverCheck:
     """A note in the run directory."""
 
-    def __init__(self, file: Path) -> None:
-        self._file = file
+    def __init__(self, path: Path) -> None:
+        self._path = path
 
-    def note(self, ago: float = 0.0) -> None:
+    def record(self, age: float = 0.0) -> None:
         """It was known so many seconds ago. Raises ``OSError``."""
-        replace_file(self._file, f"{procfs.boot_id()} {_now() - ago:.1f}\n".encode())
+        replace_file(self._path, f"{procfs.boot_id()} {_now() - age:.1f}\n".encode())
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """One has."""
-        self._file.unlink(missing_ok=True)
+        self._path.unlink(missing_ok=True)
 
-    def ago(self) -> float | None:
+    def read_age(self) -> float | None:
         """Seconds since then; None: nobody here has known it since the machine booted."""
-        boot, _, then = procfs.text(self._file).partition(" ")
+        boot_id, _, checked_at = procfs.read_value(self._path).partition(" ")
         try:
-            return max(0.0, _now() - float(then)) if boot == procfs.boot_id() else None
+            return max(0.0, _now() - float(checked_at)) if boot_id == procfs.boot_id() else None
         except ValueError:
             return None
 
-    async def keep(self, known: Callable[[], float | None]) -> None:
-        """Note for ever what ``known`` says: seconds since then, or None."""
-        noted = float("-inf")
+    async def run(self, get_age: Callable[[], float | None]) -> None:
+        """Note for ever what ``get_age`` says: seconds since then, or None."""
+        recorded_at = float("-inf")
         while True:
-            ago = known()
-            if ago is not None and _now() - ago >= noted + EACH:
+            age = get_age()
+            if age is not None and _now() - age >= recorded_at + WRITE_INTERVAL_SECONDS:
                 with suppress(OSError):  # the next process asks then
-                    await asyncio.to_thread(self.note, ago)
-                noted = _now() - ago
-            await asyncio.sleep(_LOOK)
+                    await asyncio.to_thread(self.record, age)
+                recorded_at = _now() - age
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 def _now() -> float:

@@ -12,56 +12,56 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from hasys.config import TAKING_OVER, NodeConfig
+from hasys.config import TAKEOVER_POLICIES, NodeConfig
 from hasys.model import events, level
 from hasys.model.errors import HasysError
-from hasys.model.view import View
-from hasys.placement.decide import steps
+from hasys.model.view import ClusterView
+from hasys.placement.decide import evaluate_in_steps
 from hasys.placement.decision import Change, Decision, Event
-from hasys.placement.draft import Draft
-from hasys.placement.durations import why_free
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.durations import explain_handover
 from hasys.store import seed
 from hasys.store.leases import LeaseServer
-from hasys.store.machine import Changed, Machine
-from hasys.store.picture import NOTHING, Picture, Reign, Told
-from hasys.store.port import Authority, Engine
-from hasys.store.seats import Seats
-from hasys.store.writing import command_of, recording
+from hasys.store.machine import ClusterStateMachine, ObjectChange
+from hasys.store.picture import EMPTY_METRICS, LeaderTerm, MetricsSource, ViewBuilder
+from hasys.store.port import ConsensusEngine, LeadershipProof
+from hasys.store.seats import FarmReconciler
+from hasys.store.writing import build_command, build_events_command
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 log = logging.getLogger("hasys.controllers")
 
-PROPOSAL = 3.0
+PROPOSAL_TIMEOUT_SECONDS = 3.0
 """Seconds that one write may take before it is decided anew."""
-TOGETHER = 200
+MAX_CHANGES_PER_BATCH = 200
 """Most changes of one decision that are written at once: applying them takes a tenth of a second."""
-PAUSE = 0.2
+RETRY_SECONDS = 0.2
 """Seconds before the next look after writes that the engine did not take."""
-IDLE = 5.0
+RESYNC_SECONDS = 5.0
 """Longest time between two looks: the full truth is read again however few wake-ups came."""
-SPACING = 0.005
+MIN_INTERVAL_SECONDS = 0.005
 """Shortest time between two looks that news ask for."""
-CALM, CALMER = 0.03, 0.3
+MIN_DEBOUNCE_SECONDS, MAX_DEBOUNCE_SECONDS = 0.03, 0.3
 """The same when the news are of resources alone, which clients and agents write in bursts: nobody's outage waits. 20
 times as long as the last look took, within these bounds: a leader with many groups has more to do than to look."""
-LONG, BREAK = 0.05, 0.005
+SLOW_DECISION_SECONDS, STEP_PAUSE_SECONDS = 0.05, 0.005
 """Once a decision has taken so long, each of its steps is followed by a break: gRPC takes one new call in each turn of
 the event loop, so others need many turns, not long ones."""
-FOLLOWING = 0.5
+FOLLOWER_DEBOUNCE_SECONDS = 0.5
 """The same on a member that does not lead: what it has read it needs only when it leads, and then it reads the rest."""
-OVERSLEPT = 0.1
+STALL_SECONDS = 0.1
 """Seconds of lateness after which what was heard last says nothing about silence."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Wake:
+class _NextPass:
     """When to look again, and whether something changed the picture that is to be looked at now."""
 
     at: float
     wrote: bool = False
-    calm: float = 0.0
-    """Seconds without another look for news that are not urgent, if more than :data:`CALM`."""
+    debounce: float = 0.0
+    """Seconds without another look for news that are not urgent, if more than :data:`MIN_DEBOUNCE_SECONDS`."""
 
 
 class Controllers:
@@ -70,215 +70,226 @@ class Controllers:
     def __init__(
         self,
         config: NodeConfig,
-        machine: Machine,
-        engine: Engine,
+        machine: ClusterStateMachine,
+        engine: ConsensusEngine,
         leases: LeaseServer,
-        told: Told = lambda node: NOTHING,
+        get_metrics: MetricsSource = lambda node: EMPTY_METRICS,
     ) -> None:
         self._config = config
         self._machine = machine
         self._engine = engine
         self._leases = leases
-        self._picture = Picture(config.name, machine, engine, leases, told)
-        self._seats = Seats(machine)
-        self._news = asyncio.Event()
+        self._view_builder = ViewBuilder(config.name, machine, engine, leases, get_metrics)
+        self._farms = FarmReconciler(machine)
+        self._pending = asyncio.Event()
         self._urgent = asyncio.Event()
-        """Set with ``_news`` when a group may have to move or an operation to begin."""
-        self._sharing: frozenset[str] = frozenset()
+        """Set with ``_pending`` when a group may have to move or an operation to begin."""
+        self._rebalancing: frozenset[str] = frozenset()
         """Farms whose clients this leader is sharing anew by a write that is under way."""
-        self._reign: Reign | None = None
-        self._followed = False
+        self._leader_term: LeaderTerm | None = None
+        self._has_seen_leader = False
         """This process has seen another leader, or an earlier leadership of its own: the cluster is not cold."""
-        self._deaf_until = 0.0
-        machine.subscribe(self._changed)
+        self._suspended_until = 0.0
+        machine.subscribe(self._on_change)
         engine.on_change(self.wake)
 
     # ------------------------------------------------------------ wake-ups
     def wake(self) -> None:
         """Look again now."""
         self._urgent.set()
-        self._news.set()
+        self._pending.set()
 
-    def _changed(self, index: int, changes: Sequence[Changed]) -> None:
+    def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if changes and all(
-            change.ref.kind == "Event" or (change.ref.kind == "Group" and change.ref.name in self._sharing)
+            change.ref.kind == "Event" or (change.ref.kind == "Group" and change.ref.name in self._rebalancing)
             for change in changes
         ):
             return
-        of_resources = any(change.ref.group for change in changes)  # their group changes with them
-        calm = ("Event", "Group") if of_resources else ("Event",)
-        if not changes or any(change.ref.kind not in calm and not change.ref.group for change in changes):
+        resources_changed = any(change.ref.group for change in changes)  # their group changes with them
+        non_urgent = ("Event", "Group") if resources_changed else ("Event",)
+        if not changes or any(change.ref.kind not in non_urgent and not change.ref.group for change in changes):
             self.wake()
-        elif of_resources:
-            self._news.set()
+        elif resources_changed:
+            self._pending.set()
 
     async def run(self) -> None:
         """Look, write, wait; until cancelled. An unexpected error ends it, and with it the process."""
         loop = asyncio.get_running_loop()
         while True:
-            self._news.clear()
+            self._pending.clear()
             self._urgent.clear()
             now = loop.time()
-            wake = await self._look()
-            if wake.wrote:
+            next_pass = await self._reconcile()
+            if next_pass.wrote:
                 continue
-            late = await self._wait(wake.at)
-            await self._gather(now + SPACING, min(now + max(wake.calm, CALM), wake.at))
-            if late > OVERSLEPT:
-                timing, ttl_max = seed.timings(self._config, self._machine)
-                self._deaf_until = loop.time() + 2 * timing.patient(ttl_max).keepalive
-                log.warning("overslept by %.3f s: nobody is called silent for a moment", late)
+            lateness = await self._wait_for_change(next_pass.at)
+            await self._debounce(
+                now + MIN_INTERVAL_SECONDS, min(now + max(next_pass.debounce, MIN_DEBOUNCE_SECONDS), next_pass.at)
+            )
+            if lateness > STALL_SECONDS:
+                timing, ttl_max = seed.current_timing(self._config, self._machine)
+                self._suspended_until = loop.time() + 2 * timing.relaxed_for(ttl_max).keepalive
+                log.warning("overslept by %.3f s: nobody is called silent for a moment", lateness)
 
-    async def _wait(self, until: float) -> float:
+    async def _wait_for_change(self, deadline: float) -> float:
         """Until news or a time; returns by how many seconds the timer was late."""
         loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout_at(until):
-                await self._news.wait()
+            async with asyncio.timeout_at(deadline):
+                await self._pending.wait()
         except TimeoutError:
-            return loop.time() - until
+            return loop.time() - deadline
         return 0.0
 
-    async def _gather(self, soon: float, calm: float) -> None:
-        """One look for a burst of news: not before ``soon``, and not before ``calm`` unless something is urgent."""
+    async def _debounce(self, earliest: float, debounce_until: float) -> None:
+        """One look for a burst of news: not before ``earliest``, and not before ``debounce_until`` unless something is urgent."""
         loop = asyncio.get_running_loop()
-        if loop.time() < calm and not self._urgent.is_set():
+        if loop.time() < debounce_until and not self._urgent.is_set():
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(calm):
+                async with asyncio.timeout_at(debounce_until):
                     await self._urgent.wait()
-        if loop.time() < soon:
-            await asyncio.sleep(soon - loop.time())
+        if loop.time() < earliest:
+            await asyncio.sleep(earliest - loop.time())
 
-    def ask(self, denied: Callable[[pb.Operation], str]) -> None:
+    def set_authorizer(self, denial_reason: Callable[[pb.Operation], str]) -> None:
         """Who knows why somebody may not ask for an operation any more."""
-        self._picture.denied = denied
+        self._view_builder.denial_reason = denial_reason
 
     # ------------------------------------------------------------ one look
-    def read(self) -> Iterator[None]:
+    def read_changes(self) -> Iterator[None]:
         """Before a view: read what changed, in steps that are short."""
-        return self._picture.read()
+        return self._view_builder.read_changes()
 
-    def view(self, now: float) -> View | None:
+    def view(self, now: float) -> ClusterView | None:
         """What the leader sees, also for status; None without authority."""
-        authority = self._engine.authority()
-        if authority is None:
+        proof = self._engine.leadership_proof()
+        if proof is None:
             return None
-        timing, ttl_max = seed.timings(self._config, self._machine)
-        view = self._picture.view(now, self._reign_of(authority, now), timing.patient(ttl_max))
+        timing, ttl_max = seed.current_timing(self._config, self._machine)
+        view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for(ttl_max))
         policy = self._config.policy
-        farms = self._machine.level >= level.FARMS
+        supports_farms = self._machine.level >= level.FARMS
         return replace(
             view,
             by_tokens=bool(policy),
-            taking_over=policy in TAKING_OVER,
-            farms=farms,
+            two_node_takeover=policy in TAKEOVER_POLICIES,
+            farms=supports_farms,
             prepares_moves=self._machine.level >= level.DESTINATIONS,
-            changing=self._seats.changing,
-            home=self._machine.home,
-            met_later_site=bool(self._machine.behind or self._engine.status().behind),
+            changing_instances=self._farms.restarting_instances,
+            primary_site=self._machine.primary_site,
+            met_later_site=bool(self._machine.generations_behind or self._engine.status().generations_behind),
         )
 
-    def _reign_of(self, authority: Authority, now: float) -> Reign:
-        if self._reign is None or self._reign.term != authority.term:
-            cold = not self._followed
-            self._followed = True
-            self._reign = Reign(authority.term, now, authority.silent_since, cold)
-            self._picture.forget()
-            log.info("leading in term %d%s", authority.term, ", from a cold start" if cold else "")
-        return self._reign
+    def _track_term(self, proof: LeadershipProof, now: float) -> LeaderTerm:
+        if self._leader_term is None or self._leader_term.term != proof.term:
+            cold = not self._has_seen_leader
+            self._has_seen_leader = True
+            self._leader_term = LeaderTerm(proof.term, now, proof.silent_since, cold)
+            self._view_builder.reset()
+            log.info("leading in term %d%s", proof.term, ", from a cold start" if cold else "")
+        return self._leader_term
 
-    async def _look(self) -> _Wake:
+    async def _reconcile(self) -> _NextPass:
         loop = asyncio.get_running_loop()
-        begun = loop.time()
-        await self._picture.refresh()
+        started = loop.time()
+        await self._view_builder.refresh()
         now = loop.time()
-        authority = self._engine.authority()
-        if authority is not None and self._machine.heir:
-            return _Wake(now + IDLE)  # nothing is decided here any more
-        if authority is None:
+        proof = self._engine.leadership_proof()
+        if proof is not None and self._machine.successor:
+            return _NextPass(now + RESYNC_SECONDS)  # nothing is decided here any more
+        if proof is None:
             leader = self._engine.status().leader
-            self._followed |= leader is not None and leader != self._config.name
-            self._reign = None
-            return _Wake(now + IDLE, calm=FOLLOWING)
-        housekeeping = self._housekeeping(now)
+            self._has_seen_leader |= leader is not None and leader != self._config.name
+            self._leader_term = None
+            return _NextPass(now + RESYNC_SECONDS, debounce=FOLLOWER_DEBOUNCE_SECONDS)
+        housekeeping = self._next_housekeeping(now)
         if housekeeping is not None:
-            return _Wake(now + PAUSE, wrote=await self._propose(housekeeping))
+            return _NextPass(now + RETRY_SECONDS, wrote=await self._propose(housekeeping))
         view = self.view(now)
-        if view is None or now < self._deaf_until:
-            return _Wake(self._deaf_until)
-        seen, draft = self._machine.revision, Draft(view)
-        for _ in steps(draft):
-            await asyncio.sleep(BREAK if loop.time() > now + LONG else 0)
-        decision = draft.decision()
-        handed = self._handed(view)
-        if decision.changes or handed is not None:
-            self._sharing = sharing(decision)
-            done = await self._write(decision.changes, handed, seen, authority.term)
-            calm, self._sharing = bool(self._sharing), frozenset()
-            return _Wake(now + PAUSE, wrote=done and not calm)
-        wake = min(now + IDLE, decision.next_look or now + IDLE)
-        if self._machine.revision != seen:  # seats are made of the view and the state together
-            return _Wake(min(wake, loop.time() + CALMER), calm=CALMER)
-        step = self._seats.step(view)
-        if step is None and self._seats.changing != view.changing:
-            return _Wake(now, wrote=True)
-        rest = min(20 * (loop.time() - begun), CALMER)
-        return _Wake(min(wake, self._seats.next_look), step is not None and await self._propose(step), rest)
+        if view is None or now < self._suspended_until:
+            return _NextPass(self._suspended_until)
+        revision, builder = self._machine.revision, DecisionBuilder(view)
+        for _ in evaluate_in_steps(builder):
+            await asyncio.sleep(STEP_PAUSE_SECONDS if loop.time() > now + SLOW_DECISION_SECONDS else 0)
+        decision = builder.build()
+        grant_events = self._grant_events(view)
+        if decision.changes or grant_events is not None:
+            self._rebalancing = rebalanced_farms(decision)
+            written = await self._write_changes(decision.changes, grant_events, revision, proof.term)
+            rebalanced, self._rebalancing = bool(self._rebalancing), frozenset()
+            return _NextPass(now + RETRY_SECONDS, wrote=written and not rebalanced)
+        next_at = min(now + RESYNC_SECONDS, decision.next_check or now + RESYNC_SECONDS)
+        if self._machine.revision != revision:  # seats are made of the view and the state together
+            return _NextPass(min(next_at, loop.time() + MAX_DEBOUNCE_SECONDS), debounce=MAX_DEBOUNCE_SECONDS)
+        farm_command = self._farms.next_command(view)
+        if farm_command is None and self._farms.restarting_instances != view.changing_instances:
+            return _NextPass(now, wrote=True)
+        debounce = min(20 * (loop.time() - started), MAX_DEBOUNCE_SECONDS)
+        return _NextPass(
+            min(next_at, self._farms.next_check_at),
+            farm_command is not None and await self._propose(farm_command),
+            debounce,
+        )
 
-    async def _write(self, changes: Sequence[Change], more: store_pb2.Command | None, seen: int, term: int) -> bool:
-        """What was decided at version ``seen``, while this member leads in that term. Did the engine take all of it?"""
-        for begin in range(0, len(changes) or 1, TOGETHER):
-            authority = self._engine.authority()
-            if authority is None or authority.term != term:
+    async def _write_changes(
+        self, changes: Sequence[Change], extra_command: store_pb2.Command | None, revision: int, term: int
+    ) -> bool:
+        """What was decided at version ``revision``, while this member leads in that term. Did the engine take all of it?"""
+        for offset in range(0, len(changes) or 1, MAX_CHANGES_PER_BATCH):
+            proof = self._engine.leadership_proof()
+            if proof is None or proof.term != term:
                 return False
-            some = changes[begin : begin + TOGETHER]
-            commands = [*(command_of(change, self._machine, self._config.name, seen) for change in some), more]
-            if not all(await asyncio.gather(*(self._propose(c) for c in commands if c is not None))):
+            batch = changes[offset : offset + MAX_CHANGES_PER_BATCH]
+            commands = [
+                *(build_command(change, self._machine, self._config.name, revision) for change in batch),
+                extra_command,
+            ]
+            if not all(await asyncio.gather(*(self._propose(command) for command in commands if command is not None))):
                 return False
-            more = None
+            extra_command = None
         return True
 
-    def _handed(self, view: View) -> store_pb2.Command | None:
+    def _grant_events(self, view: ClusterView) -> store_pb2.Command | None:
         """For the history: when which node was allowed to run a group, and why not sooner."""
         records, now = [], asyncio.get_running_loop().time()
-        for name, node, epoch, at in self._leases.handed():
+        for name, node, epoch, granted_at in self._leases.take_new_grants():
             group = view.groups.get(name)
             if group is not None and group.assignment.epoch == epoch and group.assignment.node == node:
-                cause = why_free(group.assignment, view.nodes.get(group.assignment.previous_node), name)
-                message = events.text("GroupGranted", group=name, node=node, cause=cause)
-                records.append((Event("GroupGranted", message, name, node, epoch, cause=cause), now - at))
-        return recording(records, self._config.name) if records else None
+                cause = explain_handover(group.assignment, view.nodes.get(group.assignment.previous_node), name)
+                message = events.format_message("GroupGranted", group=name, node=node, cause=cause)
+                records.append((Event("GroupGranted", message, name, node, epoch, cause=cause), now - granted_at))
+        return build_events_command(records, self._config.name) if records else None
 
-    def _housekeeping(self, now: float) -> store_pb2.Command | None:
+    def _next_housekeeping(self, now: float) -> store_pb2.Command | None:
         config, machine, members = self._config, self._machine, self._engine.members()
-        engine = self._engine.status()
-        missing = (
-            seed.seed(config, machine, members, engine.levels)
-            or seed.identify(config, machine)
-            or seed.raise_level(config, machine, members, engine.levels)
-            or seed.note_behind(machine, engine.behind)
+        status = self._engine.status()
+        command = (
+            seed.sync_objects(config, machine, members, status.levels)
+            or seed.record_cluster_id(config, machine)
+            or seed.raise_level(config, machine, members, status.levels)
+            or seed.record_generation_gap(machine, status.generations_behind)
         )
-        if missing is None and self._leases.granter.settled(now):
+        if command is None and self._leases.grantor.is_timing_settled(now):
             return seed.lower_ttl_max(self._machine)
-        return missing
+        return command
 
     async def _propose(self, command: store_pb2.Command) -> bool:
         """Write; False when the engine did not take it. A conflict counts as written: the picture changed."""
         try:
-            applied = await self._engine.propose(command.SerializeToString(), timeout=PROPOSAL)
+            applied = await self._engine.propose(command.SerializeToString(), timeout=PROPOSAL_TIMEOUT_SECONDS)
         except HasysError as e:
             log.warning("a decision was not written: %s", e)
             return False
-        outcome = store_pb2.Outcome.FromString(applied.answer)
+        outcome = store_pb2.Outcome.FromString(applied.response)
         if not outcome.done and outcome.code != "Conflict":
             log.error("a decision was refused: %s: %s", outcome.code, outcome.message)
             return False
         return True
 
 
-def sharing(decision: Decision) -> frozenset[str]:
+def rebalanced_farms(decision: Decision) -> frozenset[str]:
     """The farms whose clients it shares anew, if it does nothing else: then the guards have to act, and a look at a
     hundred nodes would only hold up their words."""
-    told = [[step.reason for step in change.steps if isinstance(step, Event)] for change in decision.changes]
-    only = all(reasons == ["ClientsShared"] for reasons in told)
-    return frozenset(change.name for change in decision.changes) if only else frozenset()
+    event_reasons = [[step.reason for step in change.steps if isinstance(step, Event)] for change in decision.changes]
+    only_rebalances = all(reasons == ["ClientsShared"] for reasons in event_reasons)
+    return frozenset(change.name for change in decision.changes) if only_rebalances else frozenset()

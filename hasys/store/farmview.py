@@ -4,57 +4,59 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.model.view import Group, View
-from hasys.placement.farms import percent, seats, why_none
+from hasys.model.view import ClusterView, Group
+from hasys.placement.farms import explain_no_clients, instances_by_node, to_percent
 from hasys.v1 import api_pb2 as api
 
 
-def add(answer: api.GroupView, farm: Group, view: View, told: Mapping[str, api.GroupView]) -> None:
-    """``told``: node -> what the status would say of its seat."""
-    here = seats(farm, view)
+def add_instances(
+    result: api.GroupView, farm: Group, view: ClusterView, instance_views: Mapping[str, api.GroupView]
+) -> None:
+    """``instance_views``: node -> what the status would say of its seat."""
+    instances = instances_by_node(farm, view)
     for candidate in farm.candidates:
         node = candidate.node
-        seat, said = here.get(node), told.get(node)
-        if seat is None or said is None:
-            answer.seats.add(node=node, phase="Stopped", weight=candidate.weight, why="it begins in a moment")
+        instance, status = instances.get(node), instance_views.get(node)
+        if instance is None or status is None:
+            result.seats.add(node=node, phase="Stopped", weight=candidate.weight, why="it begins in a moment")
             continue
-        answer.seats.add(
+        result.seats.add(
             node=node,
-            phase=said.phase,
-            percent=percent(farm.record.shares.get(node, 0)),
+            phase=status.phase,
+            percent=to_percent(farm.record.shares.get(node, 0)),
             weight=candidate.weight,
-            why=said.reason if said.phase == "Running" and said.reason else why_none(seat, view),
-            relay=node == answer.active,
-            resources=said.resources,
-            monitors=said.monitors,
+            why=status.reason if status.phase == "Running" and status.reason else explain_no_clients(instance, view),
+            relay=node == result.active,
+            resources=status.resources,
+            monitors=status.monitors,
         )
-    own = {resource.key for resource in farm.resources}
-    for resource in answer.resources:
-        if f"{resource.kind}/{resource.name}" not in own:
-            _sum_up(resource, told)
-    del answer.monitors[:]
-    for node, said in sorted(told.items()):
-        for monitor in said.monitors:
-            answer.monitors.add().CopyFrom(monitor)
-            answer.monitors[-1].node = monitor.node or node
+    farm_resources = {resource.key for resource in farm.resources}
+    for resource in result.resources:
+        if f"{resource.kind}/{resource.name}" not in farm_resources:
+            _aggregate_resource(resource, instance_views)
+    del result.monitors[:]
+    for node, status in sorted(instance_views.items()):
+        for monitor in status.monitors:
+            result.monitors.add().CopyFrom(monitor)
+            result.monitors[-1].node = monitor.node or node
 
 
-def _sum_up(resource: api.ResourceView, told: Mapping[str, api.GroupView]) -> None:
+def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str, api.GroupView]) -> None:
     """One state for all nodes: it runs as long as it runs somewhere, and who has not got it is named."""
-    found = {
-        node: one
-        for node, said in sorted(told.items())
-        for one in said.resources
-        if (one.kind, one.name) == (resource.kind, resource.name)
+    by_node = {
+        node: reported
+        for node, status in sorted(instance_views.items())
+        for reported in status.resources
+        if (reported.kind, reported.name) == (resource.kind, resource.name)
     }
-    states = {one.state for one in found.values()}
+    states = {reported.state for reported in by_node.values()}
     resource.node = ""
     resource.state = "Running" if "Running" in states else min(states, default="Unknown")
-    others = [f"{node}: {one.state}" for node, one in found.items() if one.state != resource.state]
-    resource.message = "; ".join(others)
+    exceptions = [f"{node}: {reported.state}" for node, reported in by_node.items() if reported.state != resource.state]
+    resource.message = "; ".join(exceptions)
 
 
-def beside(name: str, view: View | None) -> tuple[Group, ...]:
+def dependent_instances(name: str, view: ClusterView | None) -> tuple[Group, ...]:
     """The seats of a farm, on which the answer for it depends; of other groups none."""
     farm = view.groups.get(name) if view is not None else None
-    return tuple(seats(farm, view).values()) if farm is not None and view is not None and farm.farm else ()
+    return tuple(instances_by_node(farm, view).values()) if farm is not None and view is not None and farm.farm else ()

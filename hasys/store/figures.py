@@ -14,71 +14,73 @@ from hasys.api.schema.convert import duration
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
-FRESH = 30.0
+MAX_AGE_SECONDS = 30.0
 """Seconds after which figures are not shown any more: several times the period in which agents tell them."""
-RATE = 80
+MAX_REPORTS_PER_SECOND = 80
 """Figures a second that a leader asks of all nodes together, at most: each of a thousand is still fresh."""
-ENTRIES = 4_000
+MAX_ENTRIES = 4_000
 """Most interfaces, addresses, and monitors, of one node."""
-OWN = 16
+MAX_PROCESSES = 16
 """Most of hasys's own processes on one node."""
-LAST = 512
+LATENCY_SAMPLES = 512
 """Writes of which the quantiles are told."""
 
 
-class Commits:
+class CommitLatencies:
     """How long writes took. In this process's memory alone."""
 
     def __init__(self) -> None:
         self._count = 0
-        self._last: deque[float] = deque(maxlen=LAST)
+        self._samples: deque[float] = deque(maxlen=LATENCY_SAMPLES)
 
-    def note(self, seconds: float) -> None:
+    def record(self, seconds: float) -> None:
         """One write was committed and applied."""
         self._count += 1
-        self._last.append(seconds)
+        self._samples.append(seconds)
 
     def view(self) -> api.CommitView:
         """For the status; absent parts: nothing was written yet."""
-        ordered = sorted(self._last)
+        ordered = sorted(self._samples)
         if not ordered:
             return api.CommitView()
 
-        def at(share: float) -> Duration:
-            return duration(round(ordered[min(len(ordered) - 1, int(share * len(ordered)))], 6))
+        def quantile(fraction: float) -> Duration:
+            return duration(round(ordered[min(len(ordered) - 1, int(fraction * len(ordered)))], 6))
 
-        return api.CommitView(count=self._count, median=at(0.5), p90=at(0.9), p99=at(0.99), longest=at(1))
+        return api.CommitView(
+            count=self._count, median=quantile(0.5), p90=quantile(0.9), p99=quantile(0.99), longest=quantile(1)
+        )
 
 
-class Figures:
+class StoreMetrics:
     """One per store process. ``clock`` is monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._of: dict[str, tuple[float, mpb.NodeFigures]] = {}
-        self._news = asyncio.Event()
+        self._by_node: dict[str, tuple[float, mpb.NodeFigures]] = {}
+        self._updated = asyncio.Event()
 
-    def put(self, node: str, figures: mpb.NodeFigures) -> None:
+    def put(self, node: str, metrics: mpb.NodeFigures) -> None:
         """Take what a member told; the newest counts. The caller has checked who speaks."""
-        kept = mpb.NodeFigures()
-        kept.CopyFrom(figures)
-        del kept.monitors[ENTRIES:]
-        del kept.own[OWN:]
-        for table in (kept.traffic, kept.addresses, kept.unable):
-            for name in sorted(table)[ENTRIES:]:
+        stored = mpb.NodeFigures()
+        stored.CopyFrom(metrics)
+        del stored.monitors[MAX_ENTRIES:]
+        del stored.own[MAX_PROCESSES:]
+        for table in (stored.traffic, stored.addresses, stored.unable):
+            for name in sorted(table)[MAX_ENTRIES:]:
                 del table[name]
-        self._of[node] = self._clock(), kept
-        self._news.set()
+        self._by_node[node] = self._clock(), stored
+        self._updated.set()
 
-    def of(self, node: str) -> mpb.NodeFigures | None:
+    def get(self, node: str) -> mpb.NodeFigures | None:
         """What the node told lately; None: nothing. Do not change it."""
-        told, figures = self._of.get(node, (0.0, None))
-        return figures if figures is not None and self._clock() < told + FRESH else None
+        received_at, metrics = self._by_node.get(node, (0.0, None))
+        return metrics if metrics is not None and self._clock() < received_at + MAX_AGE_SECONDS else None
 
-    async def heard(self, nodes: Collection[str], patience: float) -> None:
+    async def wait_for_reports(self, nodes: Collection[str], timeout: float) -> None:
         """Return when each of these has told something lately, or after so many seconds."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(patience):
-                while any(self.of(node) is None for node in nodes):
-                    self._news.clear()
-                    await self._news.wait()
+            async with asyncio.timeout(timeout):
+                while any(self.get(node) is None for node in nodes):
+                    self._updated.clear()
+                    await self._updated.wait()

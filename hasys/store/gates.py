@@ -11,23 +11,23 @@ from hasys.api.schema.kinds import Ref
 from hasys.v1 import objects_pb2 as pb
 
 
-def closed(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, str]:
+def unmet_preconditions(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, str]:
     """Node -> what the group waits for there; a node without a closed gate is left out."""
-    found = {}
+    unmet = {}
     for node in group.spec.nodes:
         reasons = [
-            f"gate {gate}: {why}"
+            f"gate {gate}: {reason}"
             for gate in group.spec.failover.gates
-            if (why := _why_closed(group, gate, node.name, members))
+            if (reason := _unmet_reason(group, gate, node.name, members))
         ]
         if reasons:
-            found[node.name] = "; ".join(reasons)
-    return found
+            unmet[node.name] = "; ".join(reasons)
+    return unmet
 
 
-def _why_closed(group: pb.Group, gate: str, node: str, members: Mapping[Ref, pb.Object]) -> str:
+def _unmet_reason(group: pb.Group, monitor: str, node: str, members: Mapping[Ref, pb.Object]) -> str:
     """Empty: it is open."""
-    obj = members.get(Ref("Monitor", group.metadata.name, gate))
+    obj = members.get(Ref("Monitor", group.metadata.name, monitor))
     if obj is None or obj.monitor.metadata.HasField("deleting"):
         return "there is no such monitor"
     result = obj.monitor.status.nodes.get(node)

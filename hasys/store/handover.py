@@ -10,107 +10,119 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.api.schema.convert import now
-from hasys.api.schema.kinds import Ref, copy, wrap
+from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.model import events
-from hasys.model.view import Group, View
+from hasys.model.view import ClusterView, Group
 from hasys.placement import choice, destinations, directories
 from hasys.placement.conditions import condition_of
 from hasys.placement.decision import Event
-from hasys.store.machine import Machine
-from hasys.store.records import group_record, to_object
-from hasys.store.writing import event_of
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.records import group_record, write_record
+from hasys.store.writing import build_event
 from hasys.v1 import store_pb2
 
 
-def _site_nodes(group: Group, site: str, view: View) -> list[str]:
+def _site_nodes(group: Group, site: str, view: ClusterView) -> list[str]:
     """Return the nodes at the site on which the group could start, the preferred one first."""
-    nodes = [node for node in choice.ranked(group) if node in view.nodes and view.nodes[node].site == site]
+    nodes = [node for node in choice.rank_nodes(group) if node in view.nodes and view.nodes[node].site == site]
     # A member of an earlier version makes the preferred node's replicas authoritative, whatever they lack.
     return nodes if view.prepares_moves or not group.has_data else nodes[:1]
 
 
-def _last_batch_receiver(group: Group, view: View) -> str:
+def _last_batch_receiver(group: Group, view: ClusterView) -> str:
     """Return the node to which the directory writer would send its last batch if the group stopped now."""
     if group.record.destination:
         return group.record.destination
     site = view.nodes[group.assignment.node].site
-    remote = {c.node for c in group.candidates if c.node in view.nodes and view.nodes[c.node].site != site}
-    remote -= {c.node for c in group.candidates if c.takeover}
-    return next((node for node in choice.ranked(group) if node in remote), "")
+    remote = {
+        candidate.node
+        for candidate in group.candidates
+        if candidate.node in view.nodes and view.nodes[candidate.node].site != site
+    }
+    remote -= {candidate.node for candidate in group.candidates if candidate.takeover}
+    return next((node for node in choice.rank_nodes(group) if node in remote), "")
 
 
-def _obstacle(node: str, group: Group, view: View, *, prepared: bool) -> str:
+def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
     """Return why the group could not start on the node after an orderly stop, or "" if it could.
 
     With ``prepared``, assume that the node has been the group's destination for long enough.
     """
     prepared = prepared and view.prepares_moves
-    if why := choice.why_not(node, destinations.once_prepared(group, node, view) if prepared else group, view):
-        return why
-    if not prepared and directories.follows_writer(node, group, view) and node != _last_batch_receiver(group, view):
-        return directories.why_incomplete(node, group, view)
-    return choice.unable(node, group, view) if group.assignment.node else ""
+    if reason := choice.find_obstacle(
+        node, destinations.assume_prepared(group, node, view) if prepared else group, view
+    ):
+        return reason
+    if (
+        not prepared
+        and directories.can_receive_final_batch(node, group, view)
+        and node != _last_batch_receiver(group, view)
+    ):
+        return directories.explain_incomplete(node, group, view)
+    return choice.find_preflight_problem(node, group, view) if group.assignment.node else ""
 
 
-def destination(group: Group, site: str, view: View) -> str:
+def choose_destination(group: Group, site: str, view: ClusterView) -> str:
     """Return the node at the site on which the group can start once the move is prepared, or "" if there is none."""
-    able = [node for node in _site_nodes(group, site, view) if not _obstacle(node, group, view, prepared=True)]
+    eligible = [node for node in _site_nodes(group, site, view) if not _find_obstacle(node, group, view, prepared=True)]
 
     def rank(node: str) -> tuple[bool, bool]:
-        incomplete = bool(group.outdated(node) or directories.why_incomplete(node, group, view))
+        incomplete = bool(group.outdated_reason(node) or directories.explain_incomplete(node, group, view))
         return node != group.record.destination, incomplete
 
-    return min(able, key=rank, default="")
+    return min(eligible, key=rank, default="")
 
 
-def missing(group: Group, site: str, view: View, *, prepared: bool = False) -> str:
+def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool = False) -> str:
     """Return why the group could start on none of its nodes at the site, or "" if it could or has no node there."""
-    lacks = {node: _obstacle(node, group, view, prepared=prepared) for node in _site_nodes(group, site, view)}
-    return "; ".join(f"{node}: {why}" for node, why in lacks.items()) if all(lacks.values()) else ""
+    obstacles = {node: _find_obstacle(node, group, view, prepared=prepared) for node in _site_nodes(group, site, view)}
+    return "; ".join(f"{node}: {reason}" for node, reason in obstacles.items()) if all(obstacles.values()) else ""
 
 
 def _starts_after_move(group: Group) -> bool:
-    a = group.assignment
-    return bool(group.record.starts_at) if a.stopped else bool(a.node) or not group.record.paused
+    assignment = group.assignment
+    return bool(group.record.starts_at) if assignment.stopped else bool(assignment.node) or not group.record.paused
 
 
-def _needs_node_at(site: str, group: Group, view: View) -> bool:
+def _needs_node_at(site: str, group: Group, view: ClusterView) -> bool:
     """Return whether the move must wait until the group could start on a node at the site."""
     if group.has_data and not view.prepares_moves:
         return True
-    if site != view.home:
+    if site != view.primary_site:
         return _starts_after_move(group)
     # A move to the leading site only raises the cluster generation, so that the members of a site that has yielded can
     # rejoin. A group that does not run here may be waiting for one of them.
     holder = view.nodes.get(group.assignment.node)
-    return holder is not None and holder.site == site and not condition_of(holder, view).lost
+    return holder is not None and holder.site == site and not condition_of(holder, view).is_lost
 
 
-def waits_for(site: str, view: View, *, groups_run: bool, prepared: bool = False) -> Iterator[str]:
+def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: bool = False) -> Iterator[str]:
     """Yield one line for each group that prevents the move.
 
     With ``groups_run``, the groups are stopped later, and must be able to stop in order. With ``prepared``, replicas
-    that :func:`preparation` can bring in sync count as complete.
+    that :func:`prepare_destinations` can bring in sync count as complete.
     """
     for name, group in sorted(view.groups.items()):
-        a = group.assignment
-        if not groups_run and (a.node or a.before):
-            yield f"{name} on {a.node or a.previous_node} has not stopped yet"
-        elif group.moving and a.node:
-            yield f"{name} is moving from {a.previous_node} to {a.node}"
+        assignment = group.assignment
+        if not groups_run and (assignment.node or assignment.previous_holders):
+            yield f"{name} on {assignment.node or assignment.previous_node} has not stopped yet"
+        elif group.is_moving and assignment.node:
+            yield f"{name} is moving from {assignment.previous_node} to {assignment.node}"
         elif group.disk_in_use:
-            yield f"{name} cannot leave {a.node} in order: {group.disk_in_use}"
-        elif _needs_node_at(site, group, view) and (why := missing(group, site, view, prepared=prepared)):
-            yield f"{name}: {why}"
+            yield f"{name} cannot leave {assignment.node} in order: {group.disk_in_use}"
+        elif _needs_node_at(site, group, view) and (reason := site_obstacles(group, site, view, prepared=prepared)):
+            yield f"{name}: {reason}"
 
 
-def destinations_at(site: str, view: View) -> dict[str, str]:
+def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
     """Return the node at the site for each group that can start there after the move."""
     starting = (group for group in view.groups.values() if _starts_after_move(group) and not group.farm)
-    return {group.name: node for group in starting if not group.owner and (node := destination(group, site, view))}
+    return {
+        group.name: node for group in starting if not group.owner and (node := choose_destination(group, site, view))
+    }
 
 
-def preparation(machine: Machine, site: str, view: View) -> list[store_pb2.Mutation]:
+def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterView) -> list[store_pb2.Mutation]:
     """Return the writes that record or renew the destination of every running group with replicated data."""
     mutations = []
     for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
@@ -118,20 +130,27 @@ def preparation(machine: Machine, site: str, view: View) -> list[store_pb2.Mutat
         if stored is None or not group.has_data or group.assignment.node in ("", node):
             continue
         before = group_record(stored.group.status)
-        after = destinations.with_destination(before, node, view.wall)
+        after = destinations.with_destination(before, node, view.wall_time)
         if after is not before:
-            obj = copy(stored)
-            to_object(after, obj, now())
+            obj = copy_object(stored)
+            write_record(after, obj, now())
             mutations.append(store_pb2.Mutation(put_status=obj, expect_version=stored.group.metadata.resource_version))
     return mutations
 
 
-def last_entry(machine: Machine, to: str, actor: str, behind: int = 0) -> list[store_pb2.Mutation]:
-    """Of this history. ``behind``: as the engine knows it."""
+def build_final_entry(
+    machine: ClusterStateMachine, successor: str, actor: str, generations_behind: int = 0
+) -> list[store_pb2.Mutation]:
+    """Of this history. ``generations_behind``: as the engine knows it."""
     cluster = machine.cluster()
     assert cluster is not None, "it was written before anything else"
-    version, obj = cluster.metadata.resource_version, copy(wrap(cluster))
-    obj.cluster.status.heir, obj.cluster.status.behind = to, max(behind, machine.behind)
+    version, obj = cluster.metadata.resource_version, copy_object(wrap(cluster))
+    obj.cluster.status.heir, obj.cluster.status.behind = successor, max(generations_behind, machine.generations_behind)
     cause = f"by {actor}"
-    told = event_of(Event("SiteMoved", events.text("SiteMoved", node=to, cause=cause), node=to, cause=cause), now())
-    return [store_pb2.Mutation(put_status=obj, expect_version=version), store_pb2.Mutation(record=told)]
+    event = build_event(
+        Event(
+            "SiteMoved", events.format_message("SiteMoved", node=successor, cause=cause), node=successor, cause=cause
+        ),
+        now(),
+    )
+    return [store_pb2.Mutation(put_status=obj, expect_version=version), store_pb2.Mutation(record=event)]

@@ -14,247 +14,282 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from hasys.config import Member
-from hasys.lease.probing import Question, Way
-from hasys.model.networks import BY_UDP, LARGE, ONLY_SMALL
-from hasys.store.port import ChangingEngine, EngineStatus
-from hasys.store.ways import LostWays
+from hasys.lease.probing import NetworkPath, ProbeRequest
+from hasys.model.networks import LARGE_PACKETS_LOST, LARGE_PACKETS_SUFFIX, UDP_PORT_SUFFIX
+from hasys.store.port import EngineStatus, ReconfigurableEngine
+from hasys.store.ways import LostPaths
 
 log = logging.getLogger(__name__)
 
-FRESH = 2.0
+REPORT_MAX_AGE_SECONDS = 2.0
 """Seconds for which a guard's word counts."""
-SILENT = 1.2
+PROBE_GAP_SECONDS = 1.2
 """Seconds without a probe, of which two are due in that time."""
-ROUND = 0.05
+PROBE_ROUND_SECONDS = 0.05
 """Seconds within which questions of one guard belong together: one for each of its networks."""
-SETTLED, AT_ONCE = 3.0, 1.0
+FAULT_DELAY_SECONDS, MTU_FAULT_DELAY_SECONDS = 3.0, 1.0
 """Seconds for which a way must be lost before it is told: by then consensus knows whether the whole network is. A node
 that large packets do not reach at all is told sooner: it must get no group."""
-FIRST_PAUSE, LONGEST_PAUSE = 5.0, 320.0
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 5.0, 320.0
 """Seconds between two times that this member hands over for this reason; doubled each time, so that nothing that comes
 and goes keeps the leadership moving."""
 
 
 @dataclass(frozen=True, slots=True)
-class Word:
+class PathReport:
     """What a guard said last: the ways to other machines' stores on which it gets no answer."""
 
-    at: float
+    received_at: float
     """Own clock."""
-    lost: frozenset[Way] = frozenset()
+    lost: frozenset[NetworkPath] = frozenset()
 
-    def small(self) -> Word:
+    def small_packets_only(self) -> PathReport:
         """Of small packets alone, which leases are made of."""
-        return Word(self.at, frozenset(way for way in self.lost if not way.large))
+        return PathReport(self.received_at, frozenset(path for path in self.lost if not path.large))
 
 
-Words = Mapping[str, Word]
+PathReports = Mapping[str, PathReport]
 """By the guard's node."""
 
 
-def merged(now: float, *told: Words) -> dict[str, Word]:
+def merge_reports(now: float, *sources: PathReports) -> dict[str, PathReport]:
     """The newest word of each guard that is not too old."""
-    found: dict[str, Word] = {}
-    for words in told:
-        for node, word in words.items():
-            if now - word.at < FRESH and (node not in found or word.at > found[node].at):
-                found[node] = word
-    return found
+    newest: dict[str, PathReport] = {}
+    for reports in sources:
+        for node, report in reports.items():
+            if now - report.received_at < REPORT_MAX_AGE_SECONDS and (
+                node not in newest or report.received_at > newest[node].received_at
+            ):
+                newest[node] = report
+    return newest
 
 
-def better_leader(me: str, able: Set[str], words: Words, members: Mapping[str, Member], home: str = "") -> str | None:
+def find_better_leader(
+    leader: str, eligible: Set[str], reports: PathReports, members: Mapping[str, Member], primary_site: str = ""
+) -> str | None:
     """Who of those that are able to lead is reached by more guards than this leader, or by as many and stands at home,
     or is reached by more machines with large packets; None: nobody."""
-    ranks = {name: _rank(name, words, members, home) for name in {me, *able}}
-    best = max(sorted(ranks), key=lambda name: (ranks[name], name == me))
-    return best if ranks[best] > ranks[me] else None
+    ranks = {name: _connectivity_rank(name, reports, members, primary_site) for name in {leader, *eligible}}
+    best = max(sorted(ranks), key=lambda name: (ranks[name], name == leader))
+    return best if ranks[best] > ranks[leader] else None
 
 
-def _rank(store: str, words: Words, members: Mapping[str, Member], home: str) -> tuple[int, bool, int]:
-    def reaches(guard: str, other: str, *, large: bool) -> bool:
+def _connectivity_rank(
+    store: str, reports: PathReports, members: Mapping[str, Member], primary_site: str
+) -> tuple[int, bool, int]:
+    def can_reach(guard: str, other: str, *, large: bool) -> bool:
         """Over one network at least; of who says nothing, nothing is known against it. Where small packets are lost the
         loss of large ones is no news."""
-        if guard == other or guard not in words or not members[other].votes:
+        if guard == other or guard not in reports or not members[other].is_voter:
             return True
-        gone = words[guard].lost
+        lost = reports[guard].lost
         return any(
-            Way(other, network, large) not in gone or (large and Way(other, network) in gone)
+            NetworkPath(other, network, large) not in lost or (large and NetworkPath(other, network) in lost)
             for network in range(min(len(members[guard].addresses), len(members[other].addresses)))
         )
 
-    heard = sum(reaches(guard, store, large=False) for guard in words if guard in members)
-    linked = (reaches(store, other, large=True) and reaches(other, store, large=True) for other in members)
-    return heard, members[store].site == home, sum(linked)
+    guard_count = sum(can_reach(guard, store, large=False) for guard in reports if guard in members)
+    linked = (can_reach(store, other, large=True) and can_reach(other, store, large=True) for other in members)
+    return guard_count, members[store].site == primary_site, sum(linked)
 
 
-def to_mend(words: Words, members: Mapping[str, Member], status: EngineStatus, me: str) -> dict[str, frozenset[str]]:
+def find_path_faults(
+    reports: PathReports, members: Mapping[str, Member], status: EngineStatus, leader: str
+) -> dict[str, frozenset[str]]:
     """Member -> where it is not reached by datagrams, or by large ones, though consensus reaches it there by TCP."""
-    there = {me, *(status.answering or ())}
-    found: dict[str, frozenset[str]] = {}
+    live = {leader, *(status.responsive or ())}
+    faults: dict[str, frozenset[str]] = {}
     for large in (False, True):
-        for name, networks in _blamed(words, members, status, there, large=large).items():
-            lost, usable = sorted(networks), _usable(members[name], status)
+        for name, networks in _attribute_faults(reports, members, status, live, large=large).items():
+            lost, usable = sorted(networks), _usable_networks(members[name], status)
             if large and set(lost) >= usable:
-                places = {ONLY_SMALL}
+                descriptions = {LARGE_PACKETS_LOST}
             else:
-                what = LARGE if large else BY_UDP.format(port=members[name].lease_port)
-                places = {f"{members[name].addresses[network]} {what}" for network in lost}
-            found[name] = found.get(name, frozenset()) | places
-    return found
+                detail = LARGE_PACKETS_SUFFIX if large else UDP_PORT_SUFFIX.format(port=members[name].lease_port)
+                descriptions = {f"{members[name].addresses[network]} {detail}" for network in lost}
+            faults[name] = faults.get(name, frozenset()) | descriptions
+    return faults
 
 
-def joined(cut: Sequence[str], places: Sequence[str]) -> tuple[str, ...]:
+def merge_faults(unreachable: Sequence[str], faults: Sequence[str]) -> tuple[str, ...]:
     """Where consensus does not reach a member, and where only some packets are lost: of an address that is gone as a
     whole nothing else is said."""
-    return (*cut, *(place for place in places if place.partition(" ")[0] not in cut))
+    return (*unreachable, *(fault for fault in faults if fault.partition(" ")[0] not in unreachable))
 
 
-def _usable(member: Member, status: EngineStatus) -> set[int]:
+def _usable_networks(member: Member, status: EngineStatus) -> set[int]:
     """Networks on which consensus reaches the member."""
-    cut = status.cut.get(member.name, ())
-    return {network for network, address in enumerate(member.addresses) if address not in cut}
+    unreachable = status.unreachable.get(member.name, ())
+    return {network for network, address in enumerate(member.addresses) if address not in unreachable}
 
 
-def _blamed(
-    words: Words, members: Mapping[str, Member], status: EngineStatus, there: Set[str], *, large: bool
+def _attribute_faults(
+    reports: PathReports, members: Mapping[str, Member], status: EngineStatus, live: Set[str], *, large: bool
 ) -> dict[str, set[int]]:
     """Member -> networks. A guard that gets no answer at all over a network is to blame itself, else who is silent."""
-    found: dict[str, set[int]] = {}
-    for guard, word in words.items():
-        for network in _usable(members[guard], status) if guard in members else ():
-            stores = [s for s in there if s != guard and s in members and network in _usable(members[s], status)]
-            silent = [
+    faulty: dict[str, set[int]] = {}
+    for guard, report in reports.items():
+        for network in _usable_networks(members[guard], status) if guard in members else ():
+            stores = [
+                s for s in live if s != guard and s in members and network in _usable_networks(members[s], status)
+            ]
+            unreachable = [
                 store
                 for store in stores
-                if Way(store, network, large) in word.lost and not (large and Way(store, network) in word.lost)
+                if NetworkPath(store, network, large) in report.lost
+                and not (large and NetworkPath(store, network) in report.lost)
             ]
-            for name in [guard] if len(silent) == len(stores) > 1 else silent:
-                found.setdefault(name, set()).add(network)
-    return found
+            for name in [guard] if len(unreachable) == len(stores) > 1 else unreachable:
+                faulty.setdefault(name, set()).add(network)
+    return faulty
 
 
-class Hearing:
+class ProbeTracker:
     """What guards said to this store."""
 
     def __init__(self) -> None:
-        self._words: dict[str, Word] = {}
-        self._back: dict[str, float] = {}
+        self._reports: dict[str, PathReport] = {}
+        self._returned_at: dict[str, float] = {}
         """When each guard was heard again after a silence."""
-        self._rounds: dict[str, tuple[Word, Word]] = {}
+        self._rounds: dict[str, tuple[PathReport, PathReport]] = {}
         """What each guard said in its last two rounds, the older first."""
 
-    def said(self, question: Question, now: float) -> None:
+    def on_probe(self, probe: ProbeRequest, now: float) -> None:
         """A probe arrived. Who was cut off has had no answer from anybody, and says so once more when it is back: that
         must not move the leadership. So what is lost counts from the second time on that it is said, and not at all
         for a while after a silence."""
-        node, before = question.node, self._words.get(question.node)
-        if before is not None and now - before.at >= SILENT:
-            self._back[node] = now
-        just_back = now - self._back.get(node, float("-inf")) < FRESH
-        said = Word(now, question.lost)
-        earlier, last = self._rounds.get(node, (said, said))
-        if now - last.at >= ROUND:
+        node, previous = probe.node, self._reports.get(probe.node)
+        if previous is not None and now - previous.received_at >= PROBE_GAP_SECONDS:
+            self._returned_at[node] = now
+        just_returned = now - self._returned_at.get(node, float("-inf")) < REPORT_MAX_AGE_SECONDS
+        report = PathReport(now, probe.lost)
+        earlier, last = self._rounds.get(node, (report, report))
+        if now - last.received_at >= PROBE_ROUND_SECONDS:
             earlier = last
-        self._rounds[node] = earlier, said
-        self._words[node] = Word(now, frozenset() if just_back else said.lost & earlier.lost)
+        self._rounds[node] = earlier, report
+        self._reports[node] = PathReport(now, frozenset() if just_returned else report.lost & earlier.lost)
 
-    def words(self) -> Words:
-        return self._words
+    def reports(self) -> PathReports:
+        return self._reports
 
-    def deaf(self, now: float) -> bool:
+    def is_isolated(self, now: float) -> bool:
         """Guards were heard here, and none is any more."""
-        return bool(self._words) and all(now - word.at >= FRESH for word in self._words.values())
+        return bool(self._reports) and all(
+            now - report.received_at >= REPORT_MAX_AGE_SECONDS for report in self._reports.values()
+        )
 
-    def told(self, now: float) -> bytes:
+    def encode_reports(self, now: float) -> bytes:
         """For the leader."""
-        fresh = merged(now, self._words)
-        return json.dumps([[n, round(now - word.at, 3), sorted(word.lost)] for n, word in fresh.items()]).encode()
+        fresh = merge_reports(now, self._reports)
+        return json.dumps(
+            [[n, round(now - report.received_at, 3), sorted(report.lost)] for n, report in fresh.items()]
+        ).encode()
 
 
-def heard_from(told: bytes, at: float) -> Words:
+def decode_reports(data: bytes, received_at: float) -> PathReports:
     """What another store told at that time; nothing when it cannot be read."""
     try:
-        return {node: Word(at - age, frozenset(Way(*way) for way in lost)) for node, age, lost in json.loads(told)}
+        return {
+            node: PathReport(received_at - age, frozenset(NetworkPath(*path) for path in lost))
+            for node, age, lost in json.loads(data)
+        }
     except (ValueError, TypeError):
         return {}
 
 
-class Leadership:
+class ReachabilityMonitor:
     """Part of the store process: looks at the leader's own ears while this member leads."""
 
     def __init__(
         self,
         name: str,
-        engine: ChangingEngine,
-        hearing: Hearing,
-        members: Callable[[], Iterable[Member]],
+        engine: ReconfigurableEngine,
+        probes: ProbeTracker,
+        get_members: Callable[[], Iterable[Member]],
         *,
-        moves: bool,
-        serving: Callable[[], Set[str]] = frozenset,
-        home: Callable[[], str] = str,
+        may_transfer: bool,
+        get_serving: Callable[[], Set[str]] = frozenset,
+        get_primary_site: Callable[[], str] = str,
     ) -> None:
-        """``moves``: the leadership may be handed over; else it is only told what is to be mended. ``serving``: nodes
-        that have a group, whose leases end soon if this leader does not hear them. ``home``: the site that leads."""
-        self._serving = serving
-        self._home = home
+        """``may_transfer``: the leadership may be handed over; else it is only told what is to be mended. ``get_serving``: nodes
+        that have a group, whose leases end soon if this leader does not hear them. ``get_primary_site``: the site that leads."""
+        self._get_serving = get_serving
+        self._get_primary_site = get_primary_site
         self._name = name
         self._engine = engine
-        self._hearing = hearing
-        self._members = members
-        self._moves = moves
-        self._since: dict[tuple[str, str], float] = {}
-        self._better, self._better_since, self._pause, self._not_before = "", 0.0, FIRST_PAUSE, 0.0
-        self.lost = LostWays()
-        self.broken: Mapping[str, tuple[str, ...]] = {}
-        """Member -> where it is not reached, as :func:`to_mend` says and for long enough."""
+        self._probes = probes
+        self._get_members = get_members
+        self._may_transfer = may_transfer
+        self._fault_since: dict[tuple[str, str], float] = {}
+        self._candidate, self._candidate_since, self._backoff, self._next_transfer_at = (
+            "",
+            0.0,
+            MIN_BACKOFF_SECONDS,
+            0.0,
+        )
+        self.lost_paths = LostPaths()
+        self.faults: Mapping[str, tuple[str, ...]] = {}
+        """Member -> where it is not reached, as :func:`find_path_faults` says and for long enough."""
 
-    async def run(self, period: Callable[[], float], changed: Callable[[], None]) -> None:
-        """Look every so many seconds until cancelled; ``changed`` is called when ``broken`` did."""
+    async def run(self, get_interval: Callable[[], float], on_change: Callable[[], None]) -> None:
+        """Look every so many seconds until cancelled; ``on_change`` is called when ``faults`` did."""
         while True:
-            await asyncio.sleep(period())
-            before, now = (self.broken, self.lost.told), asyncio.get_running_loop().time()
-            if self._engine.authority() is None:
-                self._since, self._better, self.broken = {}, "", {}
-                self.lost.take(merged(now, self._hearing.words()), now)  # it may lead in a moment
+            await asyncio.sleep(get_interval())
+            before, now = (self.faults, self.lost_paths.reported), asyncio.get_running_loop().time()
+            if self._engine.leadership_proof() is None:
+                self._fault_since, self._candidate, self.faults = {}, "", {}
+                self.lost_paths.update(merge_reports(now, self._probes.reports()), now)  # it may lead in a moment
             else:
-                await self._look(now)
-            if (self.broken, self.lost.told) != before:
-                changed()
+                await self._check(now)
+            if (self.faults, self.lost_paths.reported) != before:
+                on_change()
 
-    async def _look(self, now: float) -> None:
+    async def _check(self, now: float) -> None:
         status = self._engine.status()
-        members = {member.name: member for member in self._members()}
-        words = merged(now, self._hearing.words(), *(heard_from(told, at) for at, told in status.told.values()))
-        self.lost.take(words, now)
-        home = self._home()
-        away = any(member.site != home for member in members.values() if member.name == self._name)
-        if not away and not any(word.lost for word in words.values()):  # nearly always: nobody is better off
-            self._since, self._better, self.broken = {}, "", {}
+        members = {member.name: member for member in self._get_members()}
+        reports = merge_reports(
+            now, self._probes.reports(), *(decode_reports(data, at) for at, data in status.peer_reports.values())
+        )
+        self.lost_paths.update(reports, now)
+        primary_site = self._get_primary_site()
+        is_remote = any(member.site != primary_site for member in members.values() if member.name == self._name)
+        if not is_remote and not any(report.lost for report in reports.values()):  # nearly always: nobody is better off
+            self._fault_since, self._candidate, self.faults = {}, "", {}
             return
-        self.broken = dict(self._settled(to_mend(words, members, status, self._name), now))
+        self.faults = dict(self._persistent_faults(find_path_faults(reports, members, status, self._name), now))
         if self._name not in members:
             return
-        able = set(status.answering or ()) & set(status.voters) & members.keys()
-        serving = self._serving()
-        urgent = better_leader(
-            self._name, able, {g: w.small() for g, w in words.items() if g in serving}, members, home
+        eligible = set(status.responsive or ()) & set(status.voters) & members.keys()
+        serving = self._get_serving()
+        urgent = find_better_leader(
+            self._name,
+            eligible,
+            {guard: report.small_packets_only() for guard, report in reports.items() if guard in serving},
+            members,
+            primary_site,
         )
-        better = urgent or better_leader(self._name, able, words, members, home) or ""
-        if better != self._better:
-            self._better, self._better_since = better, now
+        candidate = urgent or find_better_leader(self._name, eligible, reports, members, primary_site) or ""
+        if candidate != self._candidate:
+            self._candidate, self._candidate_since = candidate, now
             return
-        lasted = now - self._better_since >= SETTLED
-        if better and (urgent or lasted) and self._moves and now >= self._not_before:
-            calm = now - self._not_before > LONGEST_PAUSE
-            self._pause = FIRST_PAUSE if calm else min(2 * self._pause, LONGEST_PAUSE)
-            self._not_before = now + self._pause
-            log.warning("guards do not reach this store, or fewer than %s: handing the leadership over", better)
-            await self._engine.hand_over(better)
+        persisted = now - self._candidate_since >= FAULT_DELAY_SECONDS
+        if candidate and (urgent or persisted) and self._may_transfer and now >= self._next_transfer_at:
+            was_stable = now - self._next_transfer_at > MAX_BACKOFF_SECONDS
+            self._backoff = MIN_BACKOFF_SECONDS if was_stable else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
+            self._next_transfer_at = now + self._backoff
+            log.warning("guards do not reach this store, or fewer than %s: handing the leadership over", candidate)
+            await self._engine.transfer_leadership(candidate)
 
-    def _settled(self, found: Mapping[str, Set[str]], now: float) -> Iterator[tuple[str, tuple[str, ...]]]:
-        present = {(name, place) for name, places in found.items() for place in places}
-        self._since = {key: self._since.get(key, now) for key in present}
-        for name, places in found.items():
-            lasted = {place: now - self._since[name, place] for place in places}
-            if told := tuple(sorted(p for p in places if lasted[p] >= (AT_ONCE if p == ONLY_SMALL else SETTLED))):
-                yield name, told
+    def _persistent_faults(self, faults: Mapping[str, Set[str]], now: float) -> Iterator[tuple[str, tuple[str, ...]]]:
+        present = {(name, fault) for name, descriptions in faults.items() for fault in descriptions}
+        self._fault_since = {key: self._fault_since.get(key, now) for key in present}
+        for name, descriptions in faults.items():
+            ages = {fault: now - self._fault_since[name, fault] for fault in descriptions}
+            if reportable := tuple(
+                sorted(
+                    p
+                    for p in descriptions
+                    if ages[p] >= (MTU_FAULT_DELAY_SECONDS if p == LARGE_PACKETS_LOST else FAULT_DELAY_SECONDS)
+                )
+            ):
+                yield name, reportable

@@ -14,62 +14,62 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.convert import now
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
-from hasys.store.histories import replayed
-from hasys.store.raft.disk import Folder
-from hasys.store.restore import Backup, members_of
+from hasys.store.histories import replay_log
+from hasys.store.raft.disk import LogDirectory
+from hasys.store.restore import Backup, store_members
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
 
-ETCD = "etcd:"
+ETCD_PREFIX = "etcd:"
 """Before the name of the member that read it there."""
-FRESH = 3600.0
+MAX_AGE_SECONDS = 3600.0
 """Seconds after which such a state is taken for an old one: its stores may have gone on."""
 
 
-def backup_of(config: NodeConfig, held: str, term: int, number: int, state: store_pb2.Snapshot) -> Backup:
+def build_backup(config: NodeConfig, held_by: str, term: int, generation: int, state: store_pb2.Snapshot) -> Backup:
     """The file that ``hasys restore`` takes."""
     data = state.SerializeToString(deterministic=True)
     header = BackupHeader(
-        cluster=config.cluster, cluster_id=config.cluster_id, time=now(), size=len(data), term=term, number=number,
-        resource_version=state.index, held=held,
+        cluster=config.cluster, cluster_id=config.cluster_id, time=now(), size=len(data), term=term, number=generation,
+        resource_version=state.index, held=held_by,
     )  # fmt: skip
     return Backup(header, data)
 
 
-def of_member(config: NodeConfig) -> Backup:
+def read_local_state(config: NodeConfig) -> Backup:
     """From the log in its data folder. Raises ``Refused``, OSError."""
-    folder = Folder(config.data_dir)
+    directory = LogDirectory(config.data_dir)
     try:
-        if not folder.lock():
+        if not directory.try_lock():
             raise Refused(f"{config.data_dir} is in use: the store of {config.name} runs")
-        machine, journal, members = replayed(folder, config)
+        machine, journal, members = replay_log(directory, config)
     finally:
-        folder.close()
+        directory.close()
     state = store_pb2.Snapshot.FromString(machine.snapshot())
-    state.index = max(state.index, journal.last)
-    return backup_of(config, config.name, journal.term, members.current.number, state)
+    state.index = max(state.index, journal.last_index)
+    return build_backup(config, config.name, journal.term, members.current.generation, state)
 
 
-def newest(backups: Sequence[Backup]) -> Backup:
+def select_newest(backups: Sequence[Backup]) -> Backup:
     """The one that lacks nothing. Raises ``Refused`` when that is not sure."""
     if len(backups) == 1 and not backups[0].header.held:
         return backups[0]
-    held = {backup.header.held for backup in backups}
-    if "" in held or len({backup.header.cluster_id for backup in backups}) > 1:
+    held_by = {backup.header.held for backup in backups}
+    if "" in held_by or len({backup.header.cluster_id for backup in backups}) > 1:
         raise Refused("several files must be those of 'hasys store hold', of one cluster: one of each member")
-    found = max(backups, key=lambda backup: (backup.header.term, backup.header.resource_version))
-    if time.time() - found.header.time.ToSeconds() > FRESH:
+    latest = max(backups, key=lambda backup: (backup.header.term, backup.header.resource_version))
+    if time.time() - latest.header.time.ToSeconds() > MAX_AGE_SECONDS:
         raise Refused("these states are old, and their stores may have gone on since: hold them again")
     try:
-        state = store_pb2.Snapshot.FromString(found.data)
+        state = store_pb2.Snapshot.FromString(latest.data)
     except DecodeError as e:
         raise Refused(f"the backup's state cannot be read: {e}") from None
-    stores = members_of(state)
-    voters = {member.name for member in stores if member.votes}
-    if all(name.startswith(ETCD) for name in held):  # whoever was held last has read all
-        missing = {member.name for member in stores} - {name.removeprefix(ETCD) for name in held}
+    stores = store_members(state)
+    voters = {member.name for member in stores if member.is_voter}
+    if all(name.startswith(ETCD_PREFIX) for name in held_by):  # whoever was held last has read all
+        missing = {member.name for member in stores} - {name.removeprefix(ETCD_PREFIX) for name in held_by}
     else:  # what counts was on most of them
-        missing = voters - held if 2 * len(held & voters) <= len(voters) else set()
+        missing = voters - held_by if 2 * len(held_by & voters) <= len(voters) else set()
     if missing:
         raise Refused(f"the newest changes may be missing: give the files of {', '.join(sorted(missing))} too")
-    return found
+    return latest

@@ -7,10 +7,10 @@ from collections import OrderedDict
 from functools import lru_cache
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.model.level import common
+from hasys.model.level import common_level
 from hasys.v1 import objects_pb2 as pb
 
-_MEMBERS = frozenset(MEMBER_KINDS)
+_MEMBER_KINDS = frozenset(MEMBER_KINDS)
 
 
 @lru_cache(maxsize=4096)
@@ -19,69 +19,69 @@ def bare_address(text: str) -> str:
     return str(ipaddress.ip_interface(text).ip)
 
 
-class Indexes:
+class ObjectIndex:
     """Objects by identity, kind, group and claimed address; insertion order is kept."""
 
     def __init__(self) -> None:
         self.objects: dict[Ref, pb.Object] = {}
-        self.bytes = 0
+        self.total_bytes = 0
         """Size of all objects together, encoded; events and operations included."""
-        self.level = common(())
+        self.level = common_level(())
         """What every member understands: as the cluster's object says, before it is there what this one does."""
-        self._kinds: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
+        self._by_kind: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
         """The oldest event goes with each new one: a dict would walk over all the gaps to find it."""
         self._sizes: dict[Ref, int] = {}
         """Asking an object encodes it."""
-        self._groups: dict[str, dict[Ref, pb.Object]] = {}
-        self._claims: dict[str, dict[Ref, None]] = {}
+        self._by_group: dict[str, dict[Ref, pb.Object]] = {}
+        self._by_address: dict[str, dict[Ref, None]] = {}
 
-    def _read_level(self) -> None:
-        self.level = common(obj.cluster.status.level for obj in self.kind("Cluster").values())
+    def _update_level(self) -> None:
+        self.level = common_level(obj.cluster.status.level for obj in self.by_kind("Cluster").values())
 
-    def kind(self, kind: str) -> dict[Ref, pb.Object]:
-        return self._kinds.get(kind, {})
+    def by_kind(self, kind: str) -> dict[Ref, pb.Object]:
+        return self._by_kind.get(kind, {})
 
-    def group(self, name: str) -> dict[Ref, pb.Object]:
-        return self._groups.get(name, {})
+    def by_group(self, name: str) -> dict[Ref, pb.Object]:
+        return self._by_group.get(name, {})
 
-    def refs(self, kind: str, group: str) -> list[Ref]:
+    def candidate_refs(self, kind: str, group: str) -> list[Ref]:
         """Identities that a list of this kind and group has to look at."""
-        if kind in _MEMBERS and group:
-            return [ref for ref in self.group(group) if ref.kind == kind]
-        return list(self.kind(kind) if kind else self.objects)
+        if kind in _MEMBER_KINDS and group:
+            return [ref for ref in self.by_group(group) if ref.kind == kind]
+        return list(self.by_kind(kind) if kind else self.objects)
 
-    def claims(self, address: str) -> tuple[Ref, ...]:
+    def by_address(self, address: str) -> tuple[Ref, ...]:
         """The virtual IPs that name this address."""
-        return tuple(self._claims.get(bare_address(address), ()))
+        return tuple(self._by_address.get(bare_address(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
         if ref.kind == "VirtualIP" and ref not in self.objects:
-            self._claims.setdefault(bare_address(obj.virtual_ip.spec.address), {})[ref] = None
+            self._by_address.setdefault(bare_address(obj.virtual_ip.spec.address), {})[ref] = None
         size = obj.ByteSize()
-        self.bytes += size - self._sizes.get(ref, 0)
+        self.total_bytes += size - self._sizes.get(ref, 0)
         self.objects[ref], self._sizes[ref] = obj, size
-        self._kinds.setdefault(ref.kind, {})[ref] = obj
-        if ref.kind in _MEMBERS:
-            self._groups.setdefault(ref.group, {})[ref] = obj
+        self._by_kind.setdefault(ref.kind, {})[ref] = obj
+        if ref.kind in _MEMBER_KINDS:
+            self._by_group.setdefault(ref.group, {})[ref] = obj
         elif ref.kind == "Cluster":
-            self._read_level()
+            self._update_level()
 
     def remove(self, ref: Ref) -> pb.Object:
         """Take one object out. KeyError when it is absent."""
         old = self.objects.pop(ref)
-        self.bytes -= self._sizes.pop(ref)
-        del self._kinds[ref.kind][ref]
-        if ref.kind in _MEMBERS:
-            members = self._groups[ref.group]
+        self.total_bytes -= self._sizes.pop(ref)
+        del self._by_kind[ref.kind][ref]
+        if ref.kind in _MEMBER_KINDS:
+            members = self._by_group[ref.group]
             del members[ref]
             if not members:
-                del self._groups[ref.group]
+                del self._by_group[ref.group]
         if ref.kind == "Cluster":
-            self._read_level()
+            self._update_level()
         if ref.kind == "VirtualIP":
             address = bare_address(old.virtual_ip.spec.address)
-            claims = self._claims[address]
+            claims = self._by_address[address]
             del claims[ref]
             if not claims:
-                del self._claims[address]
+                del self._by_address[address]
         return old

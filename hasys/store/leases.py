@@ -1,6 +1,6 @@
 """The lease service of a store: keep-alives in, grants out, by datagrams on every network of this member.
 
-All rules are in :class:`hasys.lease.granting.Granter`; here are sockets, timers and callbacks. Everything runs in the
+All rules are in :class:`hasys.lease.granting.Grantor`; here are sockets, timers and callbacks. Everything runs in the
 event loop that runs the engine, and on its clock (``loop.time()`` is CLOCK_MONOTONIC).
 
 A store that does not lead passes keep-alives on to the leader, and grants back: a guard that is cut from the leader
@@ -20,33 +20,33 @@ from hasys.config import Member, NodeConfig
 from hasys.lease import probing, wire
 from hasys.lease.assignments import Assignments
 from hasys.lease.facts import NodeFacts
-from hasys.lease.granting import Granter
+from hasys.lease.granting import Grantor
 from hasys.model.timing import Timing
-from hasys.store.datagrams import Route, Sockets
-from hasys.store.hearing import Hearing
-from hasys.store.port import Engine
-from hasys.store.twins import Twins
+from hasys.store.datagrams import DatagramSockets, Route
+from hasys.store.hearing import ProbeTracker
+from hasys.store.port import ConsensusEngine
+from hasys.store.twins import DuplicateDetector
 
 log = logging.getLogger(__name__)
 
-_REST = 5
+_IDLE_FACTOR = 5
 """After all guards were judged, so many times as long passes before the next time."""
-_TOGETHER = 0.005
+_BUCKET_PUSH_SECONDS = 0.005
 """Seconds between two pushes of clients that nodes of a farm gave up: what many give up at once goes on together, for
 who gets it changes its kernel's filter each time."""
 
 
 @dataclass(slots=True)
-class _Peer:
+class _GuardPeer:
     """One node's guard, as datagrams know it."""
 
     member: Member
     key: bytes
-    datagram: bytes = b""
+    last_datagram: bytes = b""
     """Last verified keep-alive; the same bytes again are its copy from another network."""
-    before: bytes = b""
+    previous_datagram: bytes = b""
     """The one before: its copy may come late, and needs no answer any more."""
-    answer: bytes = b""
+    last_reply: bytes = b""
     routes: dict[int, Route] = field(default_factory=dict)
     """Own socket's number -> where the last keep-alive came from."""
     relay: Route | None = None
@@ -62,7 +62,7 @@ class LeaseServer:
     def __init__(
         self,
         config: NodeConfig,
-        engine: Engine,
+        engine: ConsensusEngine,
         assignments: Callable[[], Assignments],
         timing: Timing,
         ttl_max: float = 0.0,
@@ -71,100 +71,102 @@ class LeaseServer:
         self.config = config
         self.refused: Counter[str] = Counter()
         """Datagrams that were refused, by reason."""
-        self.granter = Granter(
+        self.grantor = Grantor(
             config.cluster_id,
             config.name,
-            [m.name for m in config.members if m.runs_groups],
+            [member.name for member in config.members if member.runs_groups],
             timing,
             ttl_max,
             policy=config.policy,
             seed_ttl=config.seed_timing().ttl,
         )
-        self.hearing = Hearing()
+        self.probes = ProbeTracker()
         self._engine = engine
         self._assignments = assignments
-        self._seen: Assignments | None = None
+        self._last_assignments: Assignments | None = None
         self._leader = ""
         self._secret = secret
-        self._peers: dict[str, _Peer] = {}
-        self._recent: dict[bytes, _Peer] = {}
+        self._peers: dict[str, _GuardPeer] = {}
+        self._by_datagram: dict[bytes, _GuardPeer] = {}
         """By their last two keep-alives."""
-        self._stores: frozenset[tuple[str, int]] = frozenset()
+        self._store_addresses: frozenset[tuple[str, int]] = frozenset()
         self._members: dict[str, Member] = {}
         self.set_members(config.members)
-        self._sockets = Sockets(config.me.addresses, config.me.lease_port, self._take, self.refused)
-        self._sockets.retime(timing.heartbeat)
+        self._sockets = DatagramSockets(config.me.addresses, config.me.lease_port, self._on_datagram, self.refused)
+        self._sockets.set_heartbeat(timing.heartbeat)
         self._callbacks: list[Callable[[], None]] = []
-        self._silent: frozenset[str] = frozenset()
-        self._twins, self._doubled = Twins(config.name), frozenset[str]()
+        self._suspected: frozenset[str] = frozenset()
+        self._duplicates, self._duplicated = DuplicateDetector(config.name), frozenset[str]()
         self._push_timer: asyncio.TimerHandle | None = None
-        self._spread_timer: asyncio.TimerHandle | None = None
-        self._rested = 0.0
+        self._broadcast_timer: asyncio.TimerHandle | None = None
+        self._next_broadcast_at = 0.0
         """When all guards may be judged again."""
-        self._to_tell = False
-        self._freed = set[str]()
+        self._notify_pending = False
+        self._bucket_receivers = set[str]()
         """Nodes that may get clients which others gave up."""
-        self._share_timer: asyncio.TimerHandle | None = None
-        self._shared = 0.0
+        self._bucket_timer: asyncio.TimerHandle | None = None
+        self._last_bucket_push = 0.0
         """When they were looked at last."""
-        self._silence_timer: asyncio.TimerHandle | None = None
+        self._suspicion_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        engine.on_change(self._authority_changed)
-        engine.on_applied(lambda _: self.look())
+        engine.on_change(self._on_leadership_change)
+        engine.on_applied(lambda _: self.check_assignments())
 
     # ------------------------------------------------------------------ for controllers and status
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
         """What the leader knows of each node's guard; meaningful while this store leads."""
-        return self._twins.mark(self.granter.facts(now), now)
+        return self._duplicates.mark_duplicates(self.grantor.facts(now), now)
 
-    def handed(self) -> list[tuple[str, str, int, float]]:
+    def take_new_grants(self) -> list[tuple[str, str, int, float]]:
         """Group, node, epoch and time of every grant since the last call that named a group for a new holder."""
-        found = list(self.granter.handed)
-        self.granter.handed.clear()
-        return found
+        grants = list(self.grantor.handovers)
+        self.grantor.handovers.clear()
+        return grants
 
-    def retime(self, timing: Timing, ttl_max: float) -> None:
-        self.granter.retime(timing, ttl_max)
-        self._sockets.retime(timing.heartbeat)
+    def set_timing(self, timing: Timing, ttl_max: float) -> None:
+        self.grantor.set_timing(timing, ttl_max)
+        self._sockets.set_heartbeat(timing.heartbeat)
         if self._loop is not None:
-            self._watch_silence()
+            self._check_suspicion()
 
     def set_members(self, members: Iterable[Member]) -> None:
         """Serve the guards of these nodes from now on, and no others; pass on to these stores."""
         self._members = {m.name: m for m in members}
-        self._stores = frozenset((a, m.lease_port) for m in self._members.values() if m.votes for a in m.addresses)
+        self._store_addresses = frozenset(
+            (a, m.lease_port) for m in self._members.values() if m.is_voter for a in m.addresses
+        )
         for name in [n for n, p in self._peers.items() if self._members.get(n) != p.member]:
-            gone = self._peers.pop(name)
-            for datagram in (gone.datagram, gone.before):
-                self._recent.pop(datagram, None)
+            removed = self._peers.pop(name)
+            for datagram in (removed.last_datagram, removed.previous_datagram):
+                self._by_datagram.pop(datagram, None)
         for member in self._members.values():
             if member.runs_groups and member.name not in self._peers:
-                self._peers[member.name] = _Peer(member, wire.derive_key(self._secret, member.name))
-                self.granter.add_member(member.name)
+                self._peers[member.name] = _GuardPeer(member, wire.derive_key(self._secret, member.name))
+                self.grantor.add_member(member.name)
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call back at once when facts change materially: a guard is new, back, or silent beyond suspicion; it
         released or holds other groups; its health changed; this store began or ceased to lead."""
         self._callbacks.append(callback)
 
-    def look(self) -> None:
+    def check_assignments(self) -> None:
         """Push what the assignments now allow or revoke. Cheap when they are the same object as before."""
         assignments = self._assignments()
-        if assignments is not self._seen:
-            self._seen = assignments
-            self._spread()
+        if assignments is not self._last_assignments:
+            self._last_assignments = assignments
+            self._broadcast()
 
     # ------------------------------------------------------------------ life
     async def run(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._authority_changed()
+        self._on_leadership_change()
         try:
             await self._sockets.run()
         finally:
             self._close()
 
     def _close(self) -> None:
-        for timer in (self._push_timer, self._silence_timer, self._spread_timer, self._share_timer):
+        for timer in (self._push_timer, self._suspicion_timer, self._broadcast_timer, self._bucket_timer):
             if timer is not None:
                 timer.cancel()
         for peer in self._peers.values():
@@ -174,161 +176,165 @@ class LeaseServer:
         return self._loop.time() if self._loop is not None else 0.0
 
     # ------------------------------------------------------------------ datagrams
-    def _take(self, datagram: bytes, route: Route) -> None:
+    def _on_datagram(self, datagram: bytes, route: Route) -> None:
         try:
-            self._received(datagram, route, route[1][0])
+            self._dispatch(datagram, route, route[1][0])
         except wire.DatagramRefused as e:
-            self._refuse(e.reason)
+            self._count_refusal(e.reason)
 
-    def _received(self, datagram: bytes, route: Route, address: str) -> None:
-        if (known := self._recent.get(datagram)) is not None:
-            if known.datagram == datagram:
-                self._copy(known, route, address)
+    def _dispatch(self, datagram: bytes, route: Route, address: str) -> None:
+        if (sender := self._by_datagram.get(datagram)) is not None:
+            if sender.last_datagram == datagram:
+                self._on_duplicate(sender, route, address)
             return
         if datagram[:4] == probing.MAGIC:
-            self._asked(datagram, route, address)
+            self._on_probe(datagram, route, address)
             return
-        message = wire.decode(datagram, self.config.cluster_id, self._key)
+        message = wire.decode(datagram, self.config.cluster_id, self._key_of)
         peer = self._peers[message.node]
-        if not isinstance(message, wire.KeepAlive) and route[1][:2] in self._stores:
+        if not isinstance(message, wire.KeepAlive) and route[1][:2] in self._store_addresses:
             if isinstance(message, wire.Grant):
-                for back in peer.routes.values():
-                    self._sockets.send(back, datagram)
+                for guard_route in peer.routes.values():
+                    self._sockets.send(guard_route, datagram)
             return
         if not isinstance(message, wire.KeepAlive):
             raise wire.DatagramRefused("not-a-keepalive")
-        passed_on = route[1][:2] in self._stores
-        if self._engine.authority() is not None and not self._twins.listens(message, self._now(), passed_on=passed_on):
+        relayed = route[1][:2] in self._store_addresses
+        if self._engine.leadership_proof() is not None and not self._duplicates.accept_keepalive(
+            message, self._now(), relayed=relayed
+        ):
             return
         assignments = self._assignments()
-        grant = self.granter.heard(message, self._now(), self._engine.authority(), assignments)
-        self._recent.pop(peer.before, None)
-        peer.before, peer.datagram = peer.datagram, datagram
-        self._recent[datagram] = peer
-        self._silent -= {message.node}
+        grant = self.grantor.on_keepalive(message, self._now(), self._engine.leadership_proof(), assignments)
+        self._by_datagram.pop(peer.previous_datagram, None)
+        peer.previous_datagram, peer.last_datagram = peer.last_datagram, datagram
+        self._by_datagram[datagram] = peer
+        self._suspected -= {message.node}
         if address in peer.member.addresses:
             peer.routes[route[0].fileno()] = route
             peer.relay = None
-        elif route[1][:2] in self._stores:
+        elif route[1][:2] in self._store_addresses:
             peer.relay = route
         if grant is None:
-            hint = self._hint(message)
-            self._answer(peer, route, wire.encode(hint, peer.key))
+            hint = self._leader_hint(message)
+            self._reply(peer, route, wire.encode(hint, peer.key))
             if address in peer.member.addresses:
-                self._pass_on(datagram, message.node, hint.leader)
+                self._relay_to_leader(datagram, message.node, hint.leader)
             return
-        self._answer(peer, route, wire.encode(grant, peer.key))
+        self._reply(peer, route, wire.encode(grant, peer.key))
         if grant.withheld and not grant.probe:
-            self._arm_push(self.granter.next_due(self._now(), assignments, message.node), sooner=True)
-        if self.granter.take_news():
-            self._to_tell = True
-            self._spread()
-        if freed := self.granter.take_freed():
-            self._freed |= freed
-            self._share()
+            self._schedule_push(self.grantor.next_due(self._now(), assignments, message.node), only_if_sooner=True)
+        if self.grantor.take_facts_changed():
+            self._notify_pending = True
+            self._broadcast()
+        if freed := self.grantor.take_freed():
+            self._bucket_receivers |= freed
+            self._push_buckets()
 
-    def _asked(self, datagram: bytes, route: Route, address: str) -> None:
+    def _on_probe(self, datagram: bytes, route: Route, address: str) -> None:
         """Whether it is heard here: the answer is as long as the question."""
-        message = probing.decode(datagram, self.config.cluster_id, self._key)
+        message = probing.decode(datagram, self.config.cluster_id, self._key_of)
         peer = self._peers[message.node]
-        if not isinstance(message, probing.Question) or address not in peer.member.addresses:
+        if not isinstance(message, probing.ProbeRequest) or address not in peer.member.addresses:
             raise wire.DatagramRefused("not-a-probe")
-        self.hearing.said(message, self._now())
-        echo = probing.Echo(message.node, message.number, message.way)
-        self._sockets.send(route, probing.encode(echo, self.config.cluster_id, peer.key, len(datagram)))
+        self.probes.on_probe(message, self._now())
+        reply = probing.ProbeReply(message.node, message.number, message.path)
+        self._sockets.send(route, probing.encode(reply, self.config.cluster_id, peer.key, len(datagram)))
 
-    def _copy(self, peer: _Peer, route: Route, address: str) -> None:
+    def _on_duplicate(self, peer: _GuardPeer, route: Route, address: str) -> None:
         """The same keep-alive from the other network: the same answer goes back that way too."""
         if address in peer.member.addresses and peer.routes.get(route[0].fileno()) != route:
             peer.routes[route[0].fileno()] = route
-        elif address not in peer.member.addresses and route[1][:2] not in self._stores:
+        elif address not in peer.member.addresses and route[1][:2] not in self._store_addresses:
             raise wire.DatagramRefused("replayed")
-        if peer.answer:
-            self._sockets.send(route, peer.answer)
+        if peer.last_reply:
+            self._sockets.send(route, peer.last_reply)
 
-    def _pass_on(self, datagram: bytes, node: str, leader: str) -> None:
+    def _relay_to_leader(self, datagram: bytes, node: str, leader: str) -> None:
         """To the leader, on each network. Not for the own node: its guard reaches what this store reaches; and only
         what came from the guard itself, so that no two stores pass it to and fro. The leader's own guard needs none of
         this, but who copied its folder does not reach the leader, and is known by what is passed on."""
         if leader in ("", self.config.name) or node == self.config.name:
             return
-        to = self._members.get(leader)
-        if to is None:
+        target = self._members.get(leader)
+        if target is None:
             return
-        for own, theirs in zip(self.config.me.addresses, to.addresses, strict=False):
-            if own in self._sockets.bound:
-                self._sockets.send((self._sockets.bound[own], (theirs, to.lease_port)), datagram)
+        for local_address, remote_address in zip(self.config.me.addresses, target.addresses, strict=False):
+            if local_address in self._sockets.bound:
+                self._sockets.send((self._sockets.bound[local_address], (remote_address, target.lease_port)), datagram)
 
-    def _answer(self, peer: _Peer, route: Route, answer: bytes) -> None:
-        peer.answer = answer
-        self._sockets.send(route, answer)
+    def _reply(self, peer: _GuardPeer, route: Route, reply: bytes) -> None:
+        peer.last_reply = reply
+        self._sockets.send(route, reply)
 
-    def _hint(self, message: wire.KeepAlive) -> wire.Hint:
-        return wire.Hint(message.cluster, message.node, message.seq, message.nonce, self._leader)
+    def _leader_hint(self, message: wire.KeepAlive) -> wire.LeaderHint:
+        return wire.LeaderHint(message.cluster, message.node, message.seq, message.nonce, self._leader)
 
-    def _key(self, node: str) -> bytes | None:
+    def _key_of(self, node: str) -> bytes | None:
         peer = self._peers.get(node)
         return None if peer is None else peer.key
 
-    def _refuse(self, reason: str) -> None:
+    def _count_refusal(self, reason: str) -> None:
         self.refused[reason] += 1
         if self.refused[reason] == 1:
             log.warning("leases: refused a datagram: %s (counted, said once)", reason)
 
     # ------------------------------------------------------------------ pushes and callbacks
-    def _spread(self) -> None:
+    def _broadcast(self) -> None:
         """Push what follows from news, and tell of them: at once, but of many guards' news at the same time only as
         often as leaves the leader most of its time. So the work grows with the guards, not with their square."""
-        if self._loop is None or self._spread_timer is not None:
+        if self._loop is None or self._broadcast_timer is not None:
             return
-        begun = self._now()
-        if begun < self._rested:
-            self._spread_timer = self._loop.call_at(self._rested, self._spread_late)
+        started = self._now()
+        if started < self._next_broadcast_at:
+            self._broadcast_timer = self._loop.call_at(self._next_broadcast_at, self._on_broadcast_timer)
             return
-        self._push()
-        if self._to_tell:
-            self._to_tell = False
-            self._tell()
+        self._push_all()
+        if self._notify_pending:
+            self._notify_pending = False
+            self._notify()
         ended = self._now()
-        self._rested = ended + _REST * (ended - begun)
+        self._next_broadcast_at = ended + _IDLE_FACTOR * (ended - started)
 
-    def _spread_late(self) -> None:
-        self._spread_timer = None
-        self._spread()
+    def _on_broadcast_timer(self) -> None:
+        self._broadcast_timer = None
+        self._broadcast()
 
-    def _share(self) -> None:
+    def _push_buckets(self) -> None:
         """Push what nodes of farms gave up to those who should have it, and to nobody else."""
-        if self._loop is None or self._share_timer is not None:
+        if self._loop is None or self._bucket_timer is not None:
             return
-        if self._now() < self._shared + _TOGETHER:
-            self._share_timer = self._loop.call_at(self._shared + _TOGETHER, self._share_late)
+        if self._now() < self._last_bucket_push + _BUCKET_PUSH_SECONDS:
+            self._bucket_timer = self._loop.call_at(
+                self._last_bucket_push + _BUCKET_PUSH_SECONDS, self._on_bucket_timer
+            )
             return
-        freed, self._freed, self._shared = self._freed, set(), self._now()
-        self._push_to(freed)
+        receivers, self._bucket_receivers, self._last_bucket_push = self._bucket_receivers, set(), self._now()
+        self._push_to(receivers)
 
-    def _share_late(self) -> None:
-        self._share_timer = None
-        self._share()
+    def _on_bucket_timer(self) -> None:
+        self._bucket_timer = None
+        self._push_buckets()
 
-    def _push(self) -> None:
+    def _push_all(self) -> None:
         """Send the grants that became possible, or that revoke; arm the timer for the next ones."""
         if self._loop is None:
             return
         self._push_to(None)
-        self._arm_push(self.granter.next_due(self._now(), self._assignments()))
+        self._schedule_push(self.grantor.next_due(self._now(), self._assignments()))
 
     def _push_to(self, nodes: Collection[str] | None) -> None:
-        for grant in self.granter.due(self._now(), self._engine.authority(), self._assignments(), nodes):
+        for grant in self.grantor.due_grants(self._now(), self._engine.leadership_proof(), self._assignments(), nodes):
             if peer := self._peers.get(grant.node):  # else it was removed from the cluster
-                peer.answer = wire.encode(grant, peer.key)
+                peer.last_reply = wire.encode(grant, peer.key)
                 for route in (*peer.routes.values(), *([peer.relay] if peer.relay else [])):
-                    self._sockets.send(route, peer.answer)
+                    self._sockets.send(route, peer.last_reply)
 
-    def _arm_push(self, due: float | None, *, sooner: bool = False) -> None:
-        """Push again at this time; ``sooner``: if that is before the time that is set."""
+    def _schedule_push(self, due: float | None, *, only_if_sooner: bool = False) -> None:
+        """Push again at this time; ``only_if_sooner``: if that is before the time that is set."""
         assert self._loop is not None
         now = self._now()
-        if due is None and sooner:
+        if due is None and only_if_sooner:
             return
         if self._push_timer is not None:
             if due is not None and not self._push_timer.cancelled() and now < self._push_timer.when() <= due:
@@ -336,42 +342,44 @@ class LeaseServer:
             self._push_timer.cancel()
             self._push_timer = None
         if due is not None:
-            self._push_timer = self._loop.call_at(due, self._push)
+            self._push_timer = self._loop.call_at(due, self._push_all)
 
-    def _authority_changed(self) -> None:
+    def _on_leadership_change(self) -> None:
         self._leader = self._engine.status().leader or ""
         if self._loop is None:
             return
         for peer in self._peers.values():
-            peer.answer = b""
-        if self._engine.authority() is None:
-            self.granter.step_down()
-            self._twins = Twins(self.config.name)
+            peer.last_reply = b""
+        if self._engine.leadership_proof() is None:
+            self.grantor.step_down()
+            self._duplicates = DuplicateDetector(self.config.name)
         else:
-            self._push()
-            self._watch_silence()
-        self.granter.take_news()
-        self._tell()
+            self._push_all()
+            self._check_suspicion()
+        self.grantor.take_facts_changed()
+        self._notify()
 
-    def _watch_silence(self) -> None:
+    def _check_suspicion(self) -> None:
         """Notice at once when a guard has been silent beyond suspicion."""
         assert self._loop is not None
-        if self._silence_timer is not None:
-            self._silence_timer.cancel()
-            self._silence_timer = None
-        if self._engine.authority() is None:
+        if self._suspicion_timer is not None:
+            self._suspicion_timer.cancel()
+            self._suspicion_timer = None
+        if self._engine.leadership_proof() is None:
             return
-        suspicion = self.granter.patience.suspicion
-        quiet = {name: f.silent_for for name, f in self.facts(self._now()).items()}
-        silent = frozenset(name for name, s in quiet.items() if s >= suspicion)
-        newly, self._silent = silent - self._silent, silent
-        doubled = self._twins.found(self._now())
-        newly, self._doubled = newly | (doubled ^ self._doubled), doubled
-        wait = min((suspicion - s for name, s in quiet.items() if name not in silent), default=suspicion)
-        self._silence_timer = self._loop.call_later(max(wait, 0.001), self._watch_silence)
-        if newly:
-            self._tell()
+        suspicion = self.grantor.liveness_timing.suspicion_timeout
+        silences = {name: facts.since_contact for name, facts in self.facts(self._now()).items()}
+        suspected = frozenset(name for name, silence in silences.items() if silence >= suspicion)
+        changed, self._suspected = suspected - self._suspected, suspected
+        duplicated = self._duplicates.duplicated_nodes(self._now())
+        changed, self._duplicated = changed | (duplicated ^ self._duplicated), duplicated
+        delay = min(
+            (suspicion - silence for name, silence in silences.items() if name not in suspected), default=suspicion
+        )
+        self._suspicion_timer = self._loop.call_later(max(delay, 0.001), self._check_suspicion)
+        if changed:
+            self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         for callback in self._callbacks:
             callback()

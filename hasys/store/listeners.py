@@ -6,37 +6,37 @@ import asyncio
 from collections.abc import Callable
 from typing import Generic, ParamSpec
 
-_Told = ParamSpec("_Told")
+_Params = ParamSpec("_Params")
 
 
-class Listeners(Generic[_Told]):
+class Listeners(Generic[_Params]):
     """Calling it calls each of them; one may be added or go meanwhile."""
 
     def __init__(self) -> None:
-        self._callbacks: list[Callable[_Told, None]] = []
+        self._callbacks: list[Callable[_Params, None]] = []
 
-    def add(self, callback: Callable[_Told, None]) -> None:
+    def add(self, callback: Callable[_Params, None]) -> None:
         self._callbacks.append(callback)
 
-    def remove(self, callback: Callable[_Told, None]) -> None:
+    def remove(self, callback: Callable[_Params, None]) -> None:
         self._callbacks.remove(callback)
 
-    def __call__(self, *args: _Told.args, **kwargs: _Told.kwargs) -> None:
+    def __call__(self, *args: _Params.args, **kwargs: _Params.kwargs) -> None:
         for callback in tuple(self._callbacks):
             callback(*args, **kwargs)
 
 
-async def next_call(*any_of: Listeners[...]) -> None:
+async def wait_for_call(*sources: Listeners[...]) -> None:
     """Wait until one of these is called."""
     called = asyncio.Event()
 
     def callback(*_: object) -> None:
         called.set()
 
-    for listeners in any_of:
+    for listeners in sources:
         listeners.add(callback)
     try:
         await called.wait()
     finally:
-        for listeners in any_of:
+        for listeners in sources:
             listeners.remove(callback)

@@ -11,15 +11,15 @@ from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequenc
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from hasys.api.schema.kinds import Ref, group_of, metadata, ref_of, runner_of
-from hasys.config import SMALL_CLUSTER
+from hasys.api.schema.kinds import Ref, executor_of, group_of, metadata, ref_of
+from hasys.config import SMALL_CLUSTER_MEMBERS
 from hasys.model.errors import Unavailable
-from hasys.store.machine import Changed, Machine
-from hasys.store.watch import BATCH, BATCH_BYTES
+from hasys.store.machine import ClusterStateMachine, ObjectChange
+from hasys.store.watch import BATCH_BYTES, MAX_BATCH_CHANGES
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 
-EVENTS = 200
+MAX_QUEUED_EVENTS = 200
 """The newest ones wait for a watcher that does not read."""
 _VOTERS, _CLUSTER = Ref("Voters", "", ""), Ref("Cluster", "", "")
 """Topics of everybody. Others: a Node, a Group, a node's ``Groups`` and ``Operations``, a farm's ``Seats``."""
@@ -30,58 +30,58 @@ _Item = TypeVar("_Item")
 class _Watcher:
     node: str
     kinds: frozenset[str]
-    known: Mapping[Ref, pb.Object] = field(default_factory=dict)
+    sent: Mapping[Ref, pb.Object] = field(default_factory=dict)
     """What it was told."""
     topics: set[Ref] = field(default_factory=set)
     """News of these may change that."""
-    events: deque[pb.Object] = field(default_factory=lambda: deque(maxlen=EVENTS))
-    news: asyncio.Event = field(default_factory=asyncio.Event)
-    ended: str = ""
+    events: deque[pb.Object] = field(default_factory=lambda: deque(maxlen=MAX_QUEUED_EVENTS))
+    wakeup: asyncio.Event = field(default_factory=asyncio.Event)
+    end_reason: str = ""
 
-    def wants(self, kind: str) -> bool:
+    def wants_kind(self, kind: str) -> bool:
         return not self.kinds or kind in self.kinds
 
 
-class _Index:
+class _TopicIndex:
     """Which objects have a topic."""
 
     def __init__(self) -> None:
         self._refs: dict[Ref, set[Ref]] = {}
         self._topics: dict[Ref, set[Ref]] = {}
 
-    def of(self, topic: Ref) -> list[Ref]:
+    def lookup(self, topic: Ref) -> list[Ref]:
         return sorted(self._refs.get(topic, ()))
 
     def put(self, ref: Ref, topics: set[Ref]) -> set[Ref]:
         """Returns them, and those that it had before."""
-        before = self._topics.pop(ref, set())
+        previous = self._topics.pop(ref, set())
         if topics:
             self._topics[ref] = topics
-        _move(self._refs, ref, before, topics)
-        return before | topics
+        _reindex(self._refs, ref, previous, topics)
+        return previous | topics
 
 
-class Neighbourhoods:
+class NodeWatches:
     """Of one server; it costs nothing until somebody watches."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: ClusterStateMachine) -> None:
         self._machine = machine
-        self._index: _Index | None = None
+        self._index: _TopicIndex | None = None
         self._watchers: set[_Watcher] = set()
-        self._waiting: dict[Ref, set[_Watcher]] = {}
+        self._subscribers: dict[Ref, set[_Watcher]] = {}
         """By topic."""
-        machine.subscribe(self._changed)
+        machine.subscribe(self._on_change)
 
     @property
-    def needed(self) -> bool:
+    def is_needed(self) -> bool:
         """Is the cluster too large for every node to hear everything?"""
-        return self._machine.count("Node") > SMALL_CLUSTER
+        return self._machine.count("Node") > SMALL_CLUSTER_MEMBERS
 
     def end_all(self, reason: str) -> None:
         """End every present watch; new ones may begin at once."""
         for watcher in self._watchers:
-            watcher.ended = reason
-            watcher.news.set()
+            watcher.end_reason = reason
+            watcher.wakeup.set()
         self._index = None
 
     async def watch(self, node: str, kinds: Sequence[str] = ()) -> AsyncGenerator[WatchResponse, None]:
@@ -91,98 +91,100 @@ class Neighbourhoods:
         self._watchers.add(watcher)
         synced = [Change(type=WatchResponse.SYNCED)]
         try:
-            while not watcher.ended:
-                watcher.news.clear()
-                for answer in _answers([*self._differences(watcher), *synced]):
-                    yield answer
+            while not watcher.end_reason:
+                watcher.wakeup.clear()
+                for response in _batch_responses([*self._take_changes(watcher), *synced]):
+                    yield response
                 synced = []
-                await watcher.news.wait()
-            raise Unavailable(watcher.ended)
+                await watcher.wakeup.wait()
+            raise Unavailable(watcher.end_reason)
         finally:
             self._watchers.remove(watcher)
-            _move(self._waiting, watcher, watcher.topics, set())
+            _reindex(self._subscribers, watcher, watcher.topics, set())
 
-    def _changed(self, index: int, changes: Sequence[Changed]) -> None:
+    def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes:
             self.end_all("the state was replaced by a snapshot")
         if self._index is None:
             return
         for change in changes:
-            ref, event = change.ref, change.ref.kind == "Event"
-            topics = self._index.put(ref, set() if change.type == WatchResponse.DELETED else _topics(change.object))
+            ref, is_event = change.ref, change.ref.kind == "Event"
+            topics = self._index.put(ref, set() if change.type == WatchResponse.DELETED else _topics_of(change.object))
             if ref.kind in ("Node", "Fencing"):
                 topics.add(Ref("Node", "", ref.name))
             elif ref.kind != "Operation":
                 topics.add(Ref("Group", "", group_of(change.object)))
-            for watcher in {watcher for topic in topics for watcher in self._waiting.get(topic, ())}:
-                if event and watcher.wants("Event"):
+            for watcher in {watcher for topic in topics for watcher in self._subscribers.get(topic, ())}:
+                if is_event and watcher.wants_kind("Event"):
                     watcher.events.append(change.object)
-                watcher.news.set()
+                watcher.wakeup.set()
 
-    def _differences(self, watcher: _Watcher) -> list[Change]:
-        known, topics = watcher.known, set[Ref]()
-        found = ((ref, self._machine.get(ref)) for ref in self._concerning(watcher, topics))
-        watcher.known = now = {ref: obj for ref, obj in found if obj is not None and watcher.wants(ref.kind)}
-        _move(self._waiting, watcher, watcher.topics, topics)
+    def _take_changes(self, watcher: _Watcher) -> list[Change]:
+        previous, topics = watcher.sent, set[Ref]()
+        relevant = ((ref, self._machine.get(ref)) for ref in self._relevant_refs(watcher, topics))
+        watcher.sent = current = {ref: obj for ref, obj in relevant if obj is not None and watcher.wants_kind(ref.kind)}
+        _reindex(self._subscribers, watcher, watcher.topics, topics)
         watcher.topics = topics
-        changed = {ref: obj for ref, obj in now.items() if known.get(ref) is not obj}
-        again = {ref for ref, obj in changed.items() if ref in known and metadata(known[ref]).uid == metadata(obj).uid}
-        gone = [obj for ref, obj in known.items() if now.get(ref) is not obj and ref not in again]
-        changes = [Change(type=WatchResponse.DELETED, object=obj) for obj in gone]
+        changed = {ref: obj for ref, obj in current.items() if previous.get(ref) is not obj}
+        modified = {
+            ref for ref, obj in changed.items() if ref in previous and metadata(previous[ref]).uid == metadata(obj).uid
+        }
+        deleted = [obj for ref, obj in previous.items() if current.get(ref) is not obj and ref not in modified]
+        changes = [Change(type=WatchResponse.DELETED, object=obj) for obj in deleted]
         for ref, obj in changed.items():
-            changes.append(Change(type=WatchResponse.MODIFIED if ref in again else WatchResponse.ADDED, object=obj))
+            changes.append(Change(type=WatchResponse.MODIFIED if ref in modified else WatchResponse.ADDED, object=obj))
         while watcher.events:
             changes.append(Change(type=WatchResponse.ADDED, object=watcher.events.popleft()))
         return changes
 
-    def _concerning(self, watcher: _Watcher, topics: set[Ref]) -> Iterator[Ref]:
+    def _relevant_refs(self, watcher: _Watcher, topics: set[Ref]) -> Iterator[Ref]:
         """Fills ``topics``. A group comes after its members: its status names the version of them that counts."""
-        index = self._indexed()
+        index = self._get_index()
 
-        def about(topic: Ref) -> list[Ref]:
+        def lookup(topic: Ref) -> list[Ref]:
             topics.add(topic)
-            return index.of(topic)
+            return index.lookup(topic)
 
-        if watcher.wants("Operation"):
-            yield from about(Ref("Operations", "", watcher.node))
+        if watcher.wants_kind("Operation"):
+            yield from lookup(Ref("Operations", "", watcher.node))
         if watcher.kinds == {"Operation"}:
             return
-        yield from about(_CLUSTER)
-        own = [ref.name for ref in about(Ref("Groups", "", watcher.node))]
-        nodes = {watcher.node, *(ref.name for ref in about(_VOTERS))}
-        nodes.update(node for name in own if (group := self._machine.group(name)) for node in _nodes(group))
+        yield from lookup(_CLUSTER)
+        own_groups = [ref.name for ref in lookup(Ref("Groups", "", watcher.node))]
+        nodes = {watcher.node, *(ref.name for ref in lookup(_VOTERS))}
+        nodes.update(node for name in own_groups if (group := self._machine.group(name)) for node in _nodes_of(group))
         for name in sorted(nodes):
             topics.add(Ref("Node", "", name))
             yield from (Ref("Node", "", name), Ref("Fencing", "", name))
-        seats = [seat.name for name in own for seat in about(Ref("Seats", "", name))]
-        groups = [Ref("Group", "", name) for name in sorted(self._with_needed([*own, *seats]))]
+        instances = [instance.name for name in own_groups for instance in lookup(Ref("Seats", "", name))]
+        groups = [Ref("Group", "", name) for name in sorted(self._with_dependencies([*own_groups, *instances]))]
         topics.update(groups)
         for ref in groups:
             yield from self._machine.members_of(ref.name)
         yield from groups
 
-    def _with_needed(self, groups: Iterable[str]) -> set[str]:
+    def _with_dependencies(self, groups: Iterable[str]) -> set[str]:
         """Also those that they need, which a drill starts, and those that their monitors look at."""
-        found, more = set[str](), list(groups)
-        while more:
-            if (name := more.pop()) not in found:
-                found.add(name)
+        closure, pending = set[str](), list(groups)
+        while pending:
+            if (name := pending.pop()) not in closure:
+                closure.add(name)
                 group = self._machine.group(name)
-                more += group.spec.needs if group is not None else ()
+                pending += group.spec.needs if group is not None else ()
                 specs = [obj.monitor.spec for obj in self._machine.members_of(name).values() if obj.HasField("monitor")]
-                more += (other for spec in specs if (other := spec.group.name or spec.copy.group))
-        return found
+                pending += (other for spec in specs if (other := spec.group.name or spec.copy.group))
+        return closure
 
-    def _indexed(self) -> _Index:
+    def _get_index(self) -> _TopicIndex:
         if self._index is None:
-            self._index = _Index()
+            self._index = _TopicIndex()
             for kind in ("Cluster", "Node", "Group", "Operation"):
                 for obj in self._machine.list(kind):
-                    self._index.put(ref_of(obj), _topics(obj))
+                    self._index.put(ref_of(obj), _topics_of(obj))
         return self._index
 
 
-def _topics(obj: pb.Object) -> set[Ref]:
+def _topics_of(obj: pb.Object) -> set[Ref]:
     """Under which it is found by who does not know its name."""
     match obj.WhichOneof("kind"):
         case "cluster":
@@ -191,19 +193,24 @@ def _topics(obj: pb.Object) -> set[Ref]:
             return {_VOTERS}
         case "group":
             farm = {Ref("Seats", "", obj.group.metadata.owner)} if obj.group.metadata.owner else set()
-            return farm | {Ref("Groups", "", node) for node in _nodes(obj.group)}
-        case "operation" if node := runner_of(obj.operation.spec):
+            return farm | {Ref("Groups", "", node) for node in _nodes_of(obj.group)}
+        case "operation" if node := executor_of(obj.operation.spec):
             return {Ref("Operations", "", node)}
     return set()
 
 
-def _nodes(group: pb.Group) -> set[str]:
+def _nodes_of(group: pb.Group) -> set[str]:
     """Where it may run, and where something of it may still be."""
-    a = group.status.assignment
-    return {a.node, a.previous_node, *(h.node for h in a.earlier), *(node.name for node in group.spec.nodes)} - {""}
+    assignment = group.status.assignment
+    return {
+        assignment.node,
+        assignment.previous_node,
+        *(holder.node for holder in assignment.earlier),
+        *(node.name for node in group.spec.nodes),
+    } - {""}
 
 
-def _move(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
+def _reindex(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
     for topic in before - after:
         table[topic].remove(item)
         if not table[topic]:
@@ -212,14 +219,14 @@ def _move(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: se
         table.setdefault(topic, set()).add(item)
 
 
-def _answers(changes: Iterable[Change]) -> Iterator[WatchResponse]:
+def _batch_responses(changes: Iterable[Change]) -> Iterator[WatchResponse]:
     """Without a version, for nothing can be resumed from them."""
-    answer, size = WatchResponse(), 0
+    response, size = WatchResponse(), 0
     for change in changes:
-        if len(answer.changes) >= BATCH or size > BATCH_BYTES:
-            yield answer
-            answer, size = WatchResponse(), 0
-        answer.changes.append(change)
+        if len(response.changes) >= MAX_BATCH_CHANGES or size > BATCH_BYTES:
+            yield response
+            response, size = WatchResponse(), 0
+        response.changes.append(change)
         size += change.ByteSize()
-    if answer.changes:
-        yield answer
+    if response.changes:
+        yield response

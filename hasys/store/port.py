@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from hasys.config import Member, NodeConfig
-from hasys.lease.facts import Authority as Authority
+from hasys.lease.facts import LeadershipProof as LeadershipProof
 
 
 class StateMachine(Protocol):
@@ -28,11 +28,11 @@ class StateMachine(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class ApplyResult:
     """A proposal that is committed on a durable majority and applied here."""
 
     index: int
-    answer: bytes
+    response: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,82 +42,88 @@ class EngineStatus:
     role: str  # Leader | Follower | Candidate | NonVoting
     leader: str | None
     term: int
-    committed: int
-    applied: int
+    commit_index: int
+    applied_index: int
     voters: tuple[str, ...]
     connected: tuple[str, ...]
     quorum: bool
     message: str = ""
-    cut: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unreachable: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """By member that is reached, and this one: its addresses that are not. Missing: that is not known yet."""
     levels: Mapping[str, int] = field(default_factory=dict)
     """What each member understands (:mod:`hasys.model.level`), this one included. Who is not heard is missing."""
-    member: bool = True
+    is_member: bool = True
     """False: this one was removed, as its own log or another member says while no leader is heard."""
-    answering: frozenset[str] | None = None
+    responsive: frozenset[str] | None = None
     """On a leader: the other members that answered lately, as its authority needs it; None elsewhere."""
-    reached: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    peer_connectivity: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """For each of these whom it reaches, by its own word; who says nothing of it is missing."""
 
-    told: Mapping[str, tuple[float, bytes]] = field(default_factory=dict)
+    peer_reports: Mapping[str, tuple[float, bytes]] = field(default_factory=dict)
     """On a leader: what other parts of each follower's process said last, and when it came (own clock)."""
-    dates: Mapping[str, str] = field(default_factory=dict)
+    certificate_errors: Mapping[str, str] = field(default_factory=dict)
     """Members that are not reached for the date of a certificate, and what to do."""
-    elsewhere: tuple[str, ...] = ()
+    awaited_remote: tuple[str, ...] = ()
     """On a leader: members of other sites that have to answer before groups may run, which could run there too: one of
     them may have taken over while everybody here was off."""
-    number: int = 0
+    generation: int = 0
     """How many restores, and takeovers by another site, led to this log."""
-    rival: str = ""
+    competitor: str = ""
     """A member of another site that has another log, and serves; empty: none was met lately."""
-    behind: int = 0
+    generations_behind: int = 0
     """So many histories later this log would be beyond every one that was met at another site; 0: it is."""
-    silent: float = 0.0
+    leaderless_seconds: float = 0.0
     """Seconds without a leader; 0: there is one."""
-    full: bool = False
+    is_full: bool = False
     """The log takes no entries until an operator makes room."""
-    needed: frozenset[str] | None = None
+    quorum_critical: frozenset[str] | None = None
     """Where others keep the log, as an etcd does: the members whose loss would end their majority. None: the voters
     keep it."""
 
-    def majority_without(self, me: str, node: str) -> bool:
+    def has_quorum_without(self, leader: str, node: str) -> bool:
         """Would the voters that are here now go on without this node? One of them must reach a majority, and be reached
         by it: what the leader hears of each proves nothing about their ways to each other."""
-        if self.needed is not None:
-            return node not in self.needed
-        there = ({me, *(self.connected if self.answering is None else self.answering)} & set(self.voters)) - {node}
+        if self.quorum_critical is not None:
+            return node not in self.quorum_critical
+        remaining = ({leader, *(self.connected if self.responsive is None else self.responsive)} & set(self.voters)) - {
+            node
+        }
 
-        def linked(a: str, b: str) -> bool:
-            return a == b or me in (a, b) or (b in self.reached.get(a, {b}) and a in self.reached.get(b, {a}))
+        def is_linked(a: str, b: str) -> bool:
+            return (
+                a == b
+                or leader in (a, b)
+                or (b in self.peer_connectivity.get(a, {b}) and a in self.peer_connectivity.get(b, {a}))
+            )
 
-        return any(2 * sum(linked(one, other) for other in there) > len(self.voters) for one in there)
+        return any(2 * sum(is_linked(voter, other) for other in remaining) > len(self.voters) for voter in remaining)
 
 
-class Engine(Protocol):
+class ConsensusEngine(Protocol):
     """One member of the replicated log. All calls come from the event loop that runs it; callbacks run there too."""
 
     async def run(self) -> None:
         """Serve until cancelled. Any internal error ends it with an exception (never silently)."""
 
-    async def propose(self, command: bytes, *, timeout: float) -> Applied:
+    async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         """Commit and apply a command; works on any member (forwarded to the leader).
 
         Raises ``hasys.model.errors.Unavailable`` (not accepted, nothing changed), ``Unknown`` (may have happened),
         ``TimedOut``.
         """
 
-    async def confirm(self, *, timeout: float) -> None:
+    async def confirm_leadership(self, *, timeout: float) -> None:
         """Return when it is proven that this member led at some moment after the call: its applied state then has every
         write that was acknowledged before the call. Raises ``Unavailable`` when it does not lead or no majority
         answers in time."""
 
-    def authority(self) -> Authority | None:
+    def leadership_proof(self) -> LeadershipProof | None:
         """Evidence for grants, or None when this member does not lead or has not committed in its term."""
 
     def status(self) -> EngineStatus: ...
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Call back when leader, role, term or ``EngineStatus.cut`` changed, or when authority came or went."""
+        """Call back when leader, role, term or ``EngineStatus.unreachable`` changed, or when authority came or went."""
 
     def on_applied(self, callback: Callable[[int], None]) -> None:
         """Call back after entries were applied, with the last index."""
@@ -125,30 +131,30 @@ class Engine(Protocol):
     def members(self) -> tuple[Member, ...] | None:
         """The members with a store as the log names them; None: node.yaml names them (nothing was changed yet)."""
 
-    def on_members(self, callback: Callable[[], None]) -> None: ...
+    def on_members_change(self, callback: Callable[[], None]) -> None: ...
 
-    async def hand_over(self, to: str = "") -> None:
+    async def transfer_leadership(self, successor: str = "") -> None:
         """Ask a caught-up member, or the one of this name, to lead now: before a planned stop, say. Best effort."""
 
 
-class ChangingEngine(Engine, Protocol):
+class ReconfigurableEngine(ConsensusEngine, Protocol):
     """An engine whose members can be changed while it runs. Members are changed on the leader alone."""
 
     def learners(self) -> frozenset[str]:
         """Members that still copy the log and do not vote yet."""
 
-    def living(self) -> frozenset[str]:
+    def live_voters(self) -> frozenset[str]:
         """Voters that answered lately, as the leader sees it."""
 
-    def vouch(self) -> tuple[str, ...]:
+    def confirm_no_takeover(self) -> tuple[str, ...]:
         """An operator swears that no other site has taken over; who had to answer first. Raises ``Refused`` when one
         has, and serves."""
 
-    def end(self) -> str:
+    def yield_to_site(self) -> str:
         """Make room for the site that has taken over: all members of this one set their logs aside, and copy that one.
         Returns who was met there. Raises ``Refused`` when none was, ``Unavailable`` without authority."""
 
-    def settled(self) -> bool:
+    def is_membership_committed(self) -> bool:
         """No change of the members waits for its commit: what ``members`` names will stay."""
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
@@ -162,9 +168,9 @@ class ChangingEngine(Engine, Protocol):
         """Raises what ``remove_member`` would be refused with now. Of the leader too, which hands over first."""
 
 
-def if_site_is_lost(engine: Engine, config: NodeConfig) -> str:
+def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
     """The end of a line by a member that hears no leader: what to do, if another site has most of the votes."""
     members, voters = engine.members() or config.members, engine.status().voters
-    elsewhere = [member.site for member in members if member.name in voters and member.site != config.me.site]
-    most = max(map(elsewhere.count, elsewhere), default=0)
-    return "; if the other site is lost: hasys site recover" if 2 * most > len(voters) else ""
+    remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
+    largest = max(map(remote_sites.count, remote_sites), default=0)
+    return "; if the other site is lost: hasys site recover" if 2 * largest > len(voters) else ""

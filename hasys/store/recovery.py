@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hasys.model.view import Group
-from hasys.placement.choice import ranked
-from hasys.placement.directories import is_mixed, is_modified
+from hasys.placement.choice import rank_nodes
+from hasys.placement.directories import is_inconsistent, is_modified
 
-_UNUSABLE = ("Broken", "Copying", "Rewinding")
+_UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
 
 def is_in_sync(group: Group, node: str) -> bool:
     """Tell whether the store records every replica of the group on this node as complete."""
     members = group.record.directories.members
-    return not group.outdated(node) and (not group.has_directories or not members or node in members)
+    return not group.outdated_reason(node) and (not group.has_directories or not members or node in members)
 
 
 def has_no_directory_replica(group: Group, node: str) -> bool:
@@ -25,17 +25,17 @@ def has_no_directory_replica(group: Group, node: str) -> bool:
 
 def _is_reported_unusable(group: Group, node: str) -> bool:
     states = (replicas[node].state for replicas in group.replicas.values() if node in replicas)
-    broken_directory = node in group.copied and not group.copied[node].life
+    broken_directory = node in group.copied and not group.copied[node].incarnation
     return (
-        any(state in _UNUSABLE for state in states)
+        any(state in _UNUSABLE_STATES for state in states)
         or broken_directory
-        or is_mixed(node, group)
+        or is_inconsistent(node, group)
         or is_modified(node, group)
         or has_no_directory_replica(group, node)
     )
 
 
-def recovery_node(group: Group, site_nodes: Collection[str], local: str, *, local_is_usable: bool) -> str:
+def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, *, local_is_usable: bool) -> str:
     """Return the node of the site whose replicas become authoritative, or "" if no node has usable ones.
 
     A replica that is recorded as complete comes first. Next comes the one on ``local``, the node where the command
@@ -43,7 +43,7 @@ def recovery_node(group: Group, site_nodes: Collection[str], local: str, *, loca
     """
     usable = [
         node
-        for node in ranked(group)
+        for node in rank_nodes(group)
         if node in site_nodes and (local_is_usable if node == local else not _is_reported_unusable(group, node))
     ]
 

@@ -5,35 +5,35 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import convert
-from hasys.api.schema.kinds import Ref, inner, resource
+from hasys.api.schema.kinds import Ref, resource_in, unwrap
 from hasys.api.schema.rules import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 
-def start_time(members: Mapping[Ref, pb.Object]) -> float:
+def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
     """Seconds that the longest path of a group's flow takes to start by its settings."""
-    own: dict[str, float] = {}
+    durations: dict[str, float] = {}
     after: dict[str, list[str]] = {}
     for ref, obj in members.items():
-        part = resource(obj)
-        if part is not None:
-            own[ref.name] = _own_start_time(obj)
-            after[ref.name] = list(part.spec.after)
-    done: dict[str, float] = {}
+        member = resource_in(obj)
+        if member is not None:
+            durations[ref.name] = _resource_start_duration(obj)
+            after[ref.name] = list(member.spec.after)
+    ready_at: dict[str, float] = {}
 
-    def ready(name: str, seen: frozenset[str]) -> float:
-        if name in seen or name not in own:  # the store refuses cycles; a stale one must not hang the status
+    def ready_time(name: str, seen: frozenset[str]) -> float:
+        if name in seen or name not in durations:  # the store refuses cycles; a stale one must not hang the status
             return 0.0
-        if name not in done:
-            before = max((ready(other, seen | {name}) for other in after[name]), default=0.0)
-            done[name] = before + own[name]
-        return done[name]
+        if name not in ready_at:
+            before = max((ready_time(other, seen | {name}) for other in after[name]), default=0.0)
+            ready_at[name] = before + durations[name]
+        return ready_at[name]
 
-    return max((ready(name, frozenset()) for name in own), default=0.0)
+    return max((ready_time(name, frozenset()) for name in durations), default=0.0)
 
 
-def _own_start_time(obj: pb.Object) -> float:
-    match inner(obj):
+def _resource_start_duration(obj: pb.Object) -> float:
+    match unwrap(obj):
         case pb.Delay(spec=spec):
             return convert.seconds(spec.duration)
         case pb.Application(spec=spec) if spec.HasField("run"):

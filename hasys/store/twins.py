@@ -13,56 +13,62 @@ from dataclasses import dataclass, field, replace
 from hasys.lease.facts import NodeFacts
 from hasys.lease.wire import KeepAlive
 
-RETURNS = 3
+MIN_ALTERNATIONS = 3
 """How often an earlier guard must be heard after another one."""
-MEMORY = 30.0
+EXPIRY_SECONDS = 30.0
 """Seconds since its last return after which there is one again."""
-_MOST_BOOTS = 8
+_MAX_BOOT_IDS = 8
 
 
 @dataclass(slots=True)
-class _Heard:
+class _GuardHistory:
     seqs: dict[str, int] = field(default_factory=dict)
     """Boot -> number of its newest keep-alive, in the order of their first words."""
-    last: str = ""
-    returns: int = 0
-    at: float = 0.0
+    last_boot: str = ""
+    alternations: int = 0
+    alternated_at: float = 0.0
     """Of the last return."""
 
 
-class Twins:
+class DuplicateDetector:
     """Which nodes speak with two voices to a store that leads. Times are the caller's."""
 
-    def __init__(self, me: str = "") -> None:
-        """``me``: the node of the store that asks."""
-        self._me = me
-        self._nodes: dict[str, _Heard] = {}
+    def __init__(self, local: str = "") -> None:
+        """``local``: the node of the store that asks."""
+        self._local = local
+        self._nodes: dict[str, _GuardHistory] = {}
 
-    def listens(self, message: KeepAlive, now: float, *, passed_on: bool) -> bool:
+    def accept_keepalive(self, message: KeepAlive, now: float, *, relayed: bool) -> bool:
         """Take note of a verified keep-alive. False: it comes from a double of this very node, whose own guard needs no
         other store to pass on what it says."""
-        known = self._nodes.setdefault(message.node, _Heard())
-        earlier = known.seqs.get(message.boot)
-        if earlier is None or message.seq > earlier:  # copies of earlier ones say nothing
-            if earlier is not None and message.boot != known.last:
-                known.returns = known.returns + 1 if now < known.at + MEMORY else 1
-                known.at = now
-            known.seqs[message.boot], known.last = message.seq, message.boot
-            if len(known.seqs) > _MOST_BOOTS:
-                del known.seqs[next(iter(known.seqs))]
-        return not (passed_on and message.node == self._me)
+        history = self._nodes.setdefault(message.node, _GuardHistory())
+        last_seq = history.seqs.get(message.boot)
+        if last_seq is None or message.seq > last_seq:  # copies of earlier ones say nothing
+            if last_seq is not None and message.boot != history.last_boot:
+                history.alternations = history.alternations + 1 if now < history.alternated_at + EXPIRY_SECONDS else 1
+                history.alternated_at = now
+            history.seqs[message.boot], history.last_boot = message.seq, message.boot
+            if len(history.seqs) > _MAX_BOOT_IDS:
+                del history.seqs[next(iter(history.seqs))]
+        return not (relayed and message.node == self._local)
 
-    def found(self, now: float) -> frozenset[str]:
+    def duplicated_nodes(self, now: float) -> frozenset[str]:
         """Nodes of which there are two now."""
-        return frozenset(n for n, known in self._nodes.items() if known.returns >= RETURNS and now < known.at + MEMORY)
+        return frozenset(
+            node
+            for node, history in self._nodes.items()
+            if history.alternations >= MIN_ALTERNATIONS and now < history.alternated_at + EXPIRY_SECONDS
+        )
 
-    def mark(self, facts: Mapping[str, NodeFacts], now: float) -> Mapping[str, NodeFacts]:
+    def mark_duplicates(self, facts: Mapping[str, NodeFacts], now: float) -> Mapping[str, NodeFacts]:
         """Such a node keeps what it has, is given nothing more, and says why."""
-        found = self.found(now) & facts.keys()
-        marked = {n: replace(facts[n].health, armed=False, message=trouble(n)) for n in found}
-        return {**facts, **{n: replace(facts[n], health=health) for n, health in marked.items()}} if found else facts
+        duplicated = self.duplicated_nodes(now) & facts.keys()
+        marked = {n: replace(facts[n].health, armed=False, message=duplicate_message(n)) for n in duplicated}
+        return (
+            {**facts, **{n: replace(facts[n], health=health) for n, health in marked.items()}} if duplicated else facts
+        )
 
 
-def trouble(node: str) -> str:
+def duplicate_message(node: str) -> str:
     """Why such a node is not ready."""
     return f"two machines run as {node}: a copy of its folder, or a clone of the machine; stop hasys on the wrong one"

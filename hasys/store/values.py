@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from hasys.api.schema.addresses import interface_on as on
+from hasys.api.schema.addresses import interface_on as interface_on
 from hasys.api.schema.convert import seconds
-from hasys.api.schema.farms import runs_itself
-from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource
+from hasys.api.schema.farms import runs_directly
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in
 from hasys.api.schema.rules import fill_defaults, seconds_of
 from hasys.lease.facts import NodeFacts
 from hasys.model import view as model
@@ -16,38 +16,38 @@ from hasys.model.findings import Finding, MonitorAction
 from hasys.model.lines import one_line
 from hasys.model.networks import LostNetworks
 from hasys.store import gates
-from hasys.store.records import fencing_record, group_record, node_record, notes_of, operation_record
+from hasys.store.records import fencing_record, group_record, node_record, operation_record, replica_metadata_of
 from hasys.v1 import objects_pb2 as pb
 
-RUN_TIMEOUT = 60.0
+RUN_TIMEOUT_SECONDS = 60.0
 """Seconds that ``hasys run`` gives a command when nothing else is said."""
-COMMAND = 200
+MAX_COMMAND_CHARS = 200
 """Most characters of a command in the history."""
-MAX_LAG = 90
+MAX_LAG_SECONDS = 90
 """Seconds that a remote replica of directories may lag for a planned move: one batch interval, plus the minute that an
 orderly stop waits for the last batch."""
 
 
-def node_seen(facts: NodeFacts) -> model.NodeSeen:
+def observation_of(facts: NodeFacts) -> model.NodeObservation:
     """What the leader knows of a member by its guard."""
     health = facts.health
-    return model.NodeSeen(
-        heard=facts.last_heard,
-        confirmed=facts.confirmed,
+    return model.NodeObservation(
+        heard=facts.last_seen,
+        confirmed=facts.confirmed_at,
         armed=health.armed,
-        agent_alive=health.agent,
+        agent_alive=health.agent_connected,
         message=health.message,
         boot_id=facts.boot,
-        last_boot=facts.said_boot,
+        last_boot=facts.last_seen_boot,
         released=facts.released,
-        in_use=facts.still,
+        in_use=facts.lingering,
         serving=facts.serving,
-        connected_to=facts.connected,
-        open=facts.open,
+        connected_to=facts.draining,
+        open=facts.open_buckets,
         networks=health.networks,
-        networks_since=facts.networks_since,
+        networks_since=facts.networks_changed_at,
         watchdog=health.watchdog_timeout,
-        stays_up=facts.stays_up,
+        stays_up=facts.cannot_self_fence,
         disk_failed=health.disk_failed,
     )
 
@@ -56,9 +56,9 @@ def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
     """A member from its object, and from that which says how it is switched off from outside; without what only a
     leader knows."""
     role = model.Role(pb.NodeSpec.Role.Name(node.spec.role))
-    outside = fencing_of(fencing) if fencing is not None else None
+    node_fencing = fencing_of(fencing) if fencing is not None else None
     name, site, copies = node.metadata.name, node.spec.site, node.spec.copies
-    return model.Node(name, role, node_record(node), fencing=outside, site=site, copies=copies)
+    return model.Node(name, role, node_record(node), fencing=node_fencing, site=site, copies=copies)
 
 
 def fencing_of(fencing: pb.Fencing) -> model.Fencing:
@@ -69,7 +69,7 @@ def fencing_of(fencing: pb.Fencing) -> model.Fencing:
 def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
     """A group from its object and its members; without what only a leader knows."""
     spec, failover = group.spec, group.spec.failover
-    members = {ref: obj for ref, obj in members.items() if runs_itself(group, obj)}
+    members = {ref: obj for ref, obj in members.items() if runs_directly(group, obj)}
     return model.Group(
         name=group.metadata.name,
         candidates=tuple(map(_candidate, spec.nodes)),
@@ -79,7 +79,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         drain=seconds_of(spec.farm, "drain"),
         needs=tuple(spec.needs),
         stop_timeout=seconds_of(failover, "stop_timeout"),
-        limit=_limit(failover.limit) if failover.HasField("limit") else None,
+        limit=_failover_limit(failover.limit) if failover.HasField("limit") else None,
         failback=seconds_of(failover.failback, "quiet") if failover.HasField("failback") else None,
         reboots=failover.reboot_failed_node,
         interfaces=interfaces_of(group, members),
@@ -87,17 +87,21 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         needs_gateway=spec.network.gateway == pb.GroupNetwork.Check,
         deleting=group.metadata.HasField("deleting"),
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
-        findings=tuple(finding for _, obj in sorted(members.items()) for finding in findings(obj)),
-        closed=gates.closed(group, members),
+        findings=tuple(finding for _, obj in sorted(members.items()) for finding in findings_of(obj)),
+        closed=gates.unmet_preconditions(group, members),
         record=group_record(group.status),
-        forgotten=frozenset(name for name in group.status.copies if _forgotten(group, name, members)),
-        replicas={ref.name: _replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"},
-        **_directories(members, {node.name for node in spec.nodes}),
+        forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
+        replicas={
+            ref.name: _database_replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"
+        },
+        **_directory_fields(members, {node.name for node in spec.nodes}),
     )
 
 
-def _replicas(database: pb.PostgreSQL) -> dict[str, model.Replica]:
-    return {node: model.Replica(status.state, status.message) for node, status in database.status.copies.items()}
+def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:
+    return {
+        node: model.DatabaseReplica(status.state, status.message) for node, status in database.status.copies.items()
+    }
 
 
 def _candidate(node: pb.GroupNode) -> model.Candidate:
@@ -106,27 +110,38 @@ def _candidate(node: pb.GroupNode) -> model.Candidate:
     return model.Candidate(node.name, node.priority, weight, takeover)
 
 
-def _directories(members: Mapping[Ref, pb.Object], nodes: Collection[str]) -> dict[str, Any]:
+def _directory_fields(members: Mapping[Ref, pb.Object], nodes: Collection[str]) -> dict[str, Any]:
     """What is known of a group's replicated directories on its nodes. All have one set, and each node says the same of
     all; what a node said that has left the group counts no more."""
-    found = [obj.replicated_directory for ref, obj in sorted(members.items()) if ref.kind == "ReplicatedDirectory"]
-    if not (wanted := [one for one in found if not one.metadata.HasField("deleting")]):
+    directories = [
+        obj.replicated_directory for ref, obj in sorted(members.items()) if ref.kind == "ReplicatedDirectory"
+    ]
+    if not (active := [directory for directory in directories if not directory.metadata.HasField("deleting")]):
         return {}
-    copied = {node: _copied(copy) for one in wanted for node, copy in one.status.copies.items() if node in nodes}
-    first = next((one.spec.first_copy for one in wanted if one.spec.first_copy), "")
-    return {"has_directories": True, "copied": copied, "first_copy": first}
+    reports = {
+        node: _directory_report(status)
+        for directory in active
+        for node, status in directory.status.copies.items()
+        if node in nodes
+    }
+    first_copy = next((directory.spec.first_copy for directory in active if directory.spec.first_copy), "")
+    return {"has_directories": True, "copied": reports, "first_copy": first_copy}
 
 
-def _copied(told: pb.CopyStatus) -> model.Copied:
-    notes = notes_of(told.directory.notes) if told.directory.HasField("notes") else None
-    others = told.directory.others.items() if told.state == "Writing" else ()
-    followed = frozenset(node for node, one in others if one.far and one.HasField("until") and not one.why)
-    lag = {node: told.since.seconds - one.until.seconds for node, one in others if not one.current}  # one clock
-    lagging = frozenset(node for node in followed if lag.get(node, 0) > MAX_LAG)
-    return model.Copied(told.directory.life, notes, told.directory.files, told.state == "Writing", followed, lagging)
+def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
+    metadata = replica_metadata_of(status.directory.notes) if status.directory.HasField("notes") else None
+    secondaries = status.directory.others.items() if status.state == "Writing" else ()
+    remote = frozenset(node for node, other in secondaries if other.far and other.HasField("until") and not other.why)
+    lag = {
+        node: status.since.seconds - other.until.seconds for node, other in secondaries if not other.current
+    }  # one clock
+    lagging = frozenset(node for node in remote if lag.get(node, 0) > MAX_LAG_SECONDS)
+    return model.DirectoryReplica(
+        status.directory.life, metadata, status.directory.files, status.state == "Writing", remote, lagging
+    )
 
 
-def _forgotten(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> bool:
+def _is_orphaned_record(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> bool:
     """Is the record that of a resource which is gone? A volume that was made anew has no part in the old one's."""
     group_name, system = group.metadata.name, group.status.copies[name].system
     volume = members.get(Ref("ReplicatedVolume", group_name, name))
@@ -135,23 +150,26 @@ def _forgotten(group: pb.Group, name: str, members: Mapping[Ref, pb.Object]) -> 
     return Ref("PostgreSQL", group_name, name) not in members
 
 
-def _limit(given: pb.FailoverLimit) -> model.Limit:
+def _failover_limit(stored: pb.FailoverLimit) -> model.FailoverLimit:
     limit = pb.FailoverLimit()
-    limit.CopyFrom(given)
+    limit.CopyFrom(stored)
     fill_defaults(limit)  # what an older store or client left out
-    return model.Limit(limit.failovers, seconds(limit.within), seconds(limit.quiet))
+    return model.FailoverLimit(limit.failovers, seconds(limit.within), seconds(limit.quiet))
 
 
 def interfaces_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str, frozenset[str]]:
     """Node -> interfaces that the group's addresses use there."""
-    wanted = [o.virtual_ip.spec for o in members.values() if o.WhichOneof("kind") == "virtual_ip"]
-    return {node.name: frozenset(filter(None, (on(ip, node.name) for ip in wanted))) for node in group.spec.nodes}
+    addresses = [obj.virtual_ip.spec for obj in members.values() if obj.WhichOneof("kind") == "virtual_ip"]
+    return {
+        node.name: frozenset(filter(None, (interface_on(ip, node.name) for ip in addresses)))
+        for node in group.spec.nodes
+    }
 
 
 def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
-    part = resource(obj)
-    assert part is not None, "members of a group are resources"
-    status = part.status
+    stored = resource_in(obj)
+    assert stored is not None, "members of a group are resources"
+    status = stored.status
     return model.Resource(
         kind=ref.kind,
         name=ref.name,
@@ -159,21 +177,21 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         epoch=status.epoch,
         state=model.ResourceState(status.state or "Unknown"),
         message=status.message,
-        vital=part.spec.on_start_failure != pb.Continue,
-        version=part.metadata.resource_version,
-        deleting=part.metadata.HasField("deleting"),
+        essential=stored.spec.on_start_failure != pb.Continue,
+        version=stored.metadata.resource_version,
+        deleting=stored.metadata.HasField("deleting"),
         boot=status.boot,
         degraded=status.degraded,
     )
 
 
-def findings(obj: pb.Object) -> Iterator[Finding]:
+def findings_of(obj: pb.Object) -> Iterator[Finding]:
     """What a monitor has found wrong, node by node; nothing for other objects."""
     for node, result in sorted(obj.monitor.status.nodes.items()):
         if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
             action, spec = MonitorAction(result.action), obj.monitor.spec
-            patience = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)
-            yield Finding(obj.monitor.metadata.name, node, action, result.message, result.epoch, patience=patience)
+            delay = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)
+            yield Finding(obj.monitor.metadata.name, node, action, result.message, result.epoch, grace_period=delay)
 
 
 def operation_of(operation: pb.Operation, since: float) -> model.Operation:
@@ -187,13 +205,13 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         reason=spec.reason,
         role=spec.role,
         accept_loss=spec.accept_loss,
-        accept_mixture=spec.accept_mixture,
+        accept_inconsistent=spec.accept_mixture,
         actor=spec.actor or "admin",
         record=operation_record(status),
         since=since,
-        command=one_line(" ".join(spec.command) or f"restart of the {spec.role}")[:COMMAND],
-        timeout=_timeout(spec),
-        by=spec.by,
+        command=one_line(" ".join(spec.command) or f"restart of the {spec.role}")[:MAX_COMMAND_CHARS],
+        timeout=_operation_timeout(spec),
+        executor=spec.by,
         outcome=status.run.outcome,
         succeeded=status.run.exited and status.run.exit_code == 0,
         at=spec.at.seconds,
@@ -202,8 +220,8 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
     )
 
 
-def _timeout(spec: pb.OperationSpec) -> float:
+def _operation_timeout(spec: pb.OperationSpec) -> float:
     """Seconds that the command, or the fence agent, may take."""
     if spec.type == pb.OperationSpec.Fence:
         return seconds_of(spec.fencing, "timeout")
-    return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT
+    return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT_SECONDS

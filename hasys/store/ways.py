@@ -6,44 +6,44 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Protocol
 
-from hasys.lease.probing import Way
+from hasys.lease.probing import NetworkPath
 from hasys.v1 import api_pb2 as api
 
-SHOWN = 1.0
+REPORT_DELAY_SECONDS = 1.0
 """Seconds for which a way must be lost before it is told: single packets get lost."""
 
 
-class Word(Protocol):
+class HasLostPaths(Protocol):
     """What a guard said last."""
 
     @property
-    def lost(self) -> Set[Way]: ...
+    def lost(self) -> Set[NetworkPath]: ...
 
 
-class LostWays:
+class LostPaths:
     """Each member counts them, so that one that begins to lead knows since when."""
 
-    def __init__(self, wall: Callable[[], float] = time.time) -> None:
-        self._wall = wall
-        self._since: dict[tuple[str, Way], tuple[float, int]] = {}
+    def __init__(self, wall_clock: Callable[[], float] = time.time) -> None:
+        self._wall_clock = wall_clock
+        self._since: dict[tuple[str, NetworkPath], tuple[float, int]] = {}
         """Guard's node and way -> first moment by our own clock, and by the wall."""
-        self.told: frozenset[tuple[str, Way]] = frozenset()
+        self.reported: frozenset[tuple[str, NetworkPath]] = frozenset()
         """Those that have lasted."""
 
-    def take(self, words: Mapping[str, Word], now: float) -> None:
+    def update(self, reports: Mapping[str, HasLostPaths], now: float) -> None:
         """What each guard says now, by its node."""
-        if not self._since and not any(word.lost for word in words.values()):  # nearly always
+        if not self._since and not any(report.lost for report in reports.values()):  # nearly always
             return
-        present = {(node, way) for node, word in words.items() for way in word.lost}
-        wall = int(self._wall())
+        present = {(node, path) for node, report in reports.items() for path in report.lost}
+        wall = int(self._wall_clock())
         self._since = {key: self._since.get(key, (now, wall)) for key in present}
-        self.told = frozenset(key for key, (since, _) in self._since.items() if now - since >= SHOWN)
+        self.reported = frozenset(key for key, (since, _) in self._since.items() if now - since >= REPORT_DELAY_SECONDS)
 
-    def of(self, node: str) -> Iterable[api.WayView]:
+    def from_node(self, node: str) -> Iterable[api.WayView]:
         """From this node. Where small packets are lost the loss of large ones is no news."""
-        lost = sorted(way for name, way in self.told if name == node)
-        for way in lost:
-            if not way.large or way._replace(large=False) not in lost:
-                view = api.WayView(node=way.store, network=way.network, large=way.large)
-                view.since.seconds = self._since[node, way][1]
+        lost = sorted(path for name, path in self.reported if name == node)
+        for path in lost:
+            if not path.large or path._replace(large=False) not in lost:
+                view = api.WayView(node=path.store, network=path.network, large=path.large)
+                view.since.seconds = self._since[node, path][1]
                 yield view

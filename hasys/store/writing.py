@@ -8,61 +8,65 @@ from math import inf
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import duration, stamp
-from hasys.api.schema.kinds import Ref, copy, inner
+from hasys.api.schema.convert import duration, event_time
+from hasys.api.schema.kinds import Ref, copy_object, unwrap
 from hasys.model import events
 from hasys.model.records import FencingRecord, Record
-from hasys.placement.decision import AskFence, Change, Event, Write
-from hasys.store.machine import Machine
-from hasys.store.records import to_object
+from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.records import write_record
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 
-def command_of(change: Change, machine: Machine, clock: str = "", seen: float = inf) -> store_pb2.Command | None:
+def build_command(
+    change: Change, machine: ClusterStateMachine, clock: str = "", revision: float = inf
+) -> store_pb2.Command | None:
     """The transaction, conditional on the present versions; None when a subject has gone meanwhile, or has changed
-    after the version that was ``seen``. ``clock`` is the member whose clock its events go by: this one."""
-    now = stamp()
+    after the version that was ``revision``. ``clock`` is the member whose clock its events go by: this one."""
+    now = event_time()
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now)
     records: dict[Ref, Record | None] = {}
-    asked = []
+    fence_operations = []
     for step in change.steps:
         match step:
-            case Write(kind, name, record):
+            case RecordWrite(kind, name, record):
                 records[Ref(kind, "", name)] = record
-            case AskFence(node):
+            case FenceRequest(node):
                 fencing = machine.get(Ref("Fencing", "", node))
                 if fencing is None:
                     return None
-                operation = _fence(step, fencing.fencing.spec, now)
+                operation = _fence_operation(step, fencing.fencing.spec, now)
                 records[Ref("Fencing", "", node)] = FencingRecord(operation.operation.metadata.name)
-                asked.append(operation)
+                fence_operations.append(operation)
     for ref, record in records.items():
         stored = machine.get(ref)
         if stored is not None:
-            if inner(stored).metadata.resource_version > seen:
+            if unwrap(stored).metadata.resource_version > revision:
                 return None
-            _write(command, ref, stored, record, now)
+            _add_record_mutations(command, ref, stored, record, now)
         elif not isinstance(record, FencingRecord):  # nobody misses the record of a fencing that was deleted meanwhile
             return None
-    for obj in asked:
+    for obj in fence_operations:
         command.mutations.add(put_spec=obj, expect_absent=True)
         command.mutations.add(put_status=obj)
     for step in change.steps:
         if isinstance(step, Event):
-            command.mutations.add(record=event_of(step, now, clock))
+            command.mutations.add(record=build_event(step, now, clock))
     return command
 
 
-def _write(command: store_pb2.Command, ref: Ref, stored: pb.Object, record: Record | None, now: Timestamp) -> None:
-    before = inner(stored)
+def _add_record_mutations(
+    command: store_pb2.Command, ref: Ref, stored: pb.Object, record: Record | None, now: Timestamp
+) -> None:
+    before = unwrap(stored)
     version = before.metadata.resource_version
     if record is None:
         command.mutations.add(delete=ref.key(), purge=True, expect_version=version)
         return
-    obj = copy(stored)
-    to_object(record, obj, now)
-    after = inner(obj)
+    obj = copy_object(stored)
+    write_record(record, obj, now)
+    after = unwrap(obj)
     assert not isinstance(before, pb.Event), "an event has no record"
     assert not isinstance(after, pb.Event), "an event has no record"
     if after.spec != before.spec:
@@ -72,26 +76,26 @@ def _write(command: store_pb2.Command, ref: Ref, stored: pb.Object, record: Reco
         command.mutations.add(put_status=obj, expect_version=version)
 
 
-def _fence(asked: AskFence, how: pb.FencingSpec, now: Timestamp) -> pb.Object:
+def _fence_operation(request: FenceRequest, spec: pb.FencingSpec, now: Timestamp) -> pb.Object:
     """A new operation. The note that it is under way is written with it, so that there is never a second one."""
     obj = pb.Object()
-    obj.operation.metadata.name = f"fence-{asked.node}-{secrets.token_hex(4)}"
+    obj.operation.metadata.name = f"fence-{request.node}-{secrets.token_hex(4)}"
     obj.operation.spec.CopyFrom(
         pb.OperationSpec(
-            type=pb.OperationSpec.Fence, node=asked.node, by=asked.by, reason=asked.cause[:256], actor="controller",
-            fencing=how,
+            type=pb.OperationSpec.Fence, node=request.node, by=request.executor, reason=request.cause[:256], actor="controller",
+            fencing=spec,
         )
     )  # fmt: skip
     obj.operation.status.CopyFrom(pb.OperationStatus(state="Pending", started=now))
     return obj
 
 
-def event_of(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
+def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
     """The event object; the store gives it its name."""
     regarding = pb.Key(kind="Group", name=event.group) if event.group else pb.Key(kind="Node", name=event.node)
-    took = event.duration
+    elapsed = event.duration
     return pb.Event(
-        type=events.reason(event.reason).grade.value,
+        type=events.get_reason(event.reason).severity.value,
         reason=event.reason,
         message=event.message,
         actor=event.actor,
@@ -101,22 +105,22 @@ def event_of(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
         time=time,
         clock=clock,
         cause=event.cause,
-        duration=duration(round(max(0.0, took), 3)) if took is not None else None,
+        duration=duration(round(max(0.0, elapsed), 3)) if elapsed is not None else None,
     )
 
 
-def recording(happened: Sequence[tuple[Event, float]], clock: str) -> store_pb2.Command:
+def build_events_command(timed_events: Sequence[tuple[Event, float]], clock: str) -> store_pb2.Command:
     """Events alone, each with the seconds since it happened."""
-    now = stamp()
+    now = event_time()
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now)
-    for event, ago in happened:
-        then = Timestamp()
-        then.FromNanoseconds(now.ToNanoseconds() - round(ago * 1e9))
-        command.mutations.add(record=event_of(event, then, clock))
+    for event, age in timed_events:
+        occurred = Timestamp()
+        occurred.FromNanoseconds(now.ToNanoseconds() - round(age * 1e9))
+        command.mutations.add(record=build_event(event, occurred, clock))
     return command
 
 
 def cluster_event(reason: str, **parts: str) -> pb.Event:
-    event = event_of(Event(reason, events.text(reason, **parts)), stamp())
+    event = build_event(Event(reason, events.format_message(reason, **parts)), event_time())
     event.regarding.CopyFrom(pb.Key(kind="Cluster", name=parts.get("name", "")))
     return event

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from hasys import plainhttp
-from hasys.plainhttp import Reply
+from hasys.plainhttp import HttpResponse
 
-Page = Callable[[], Awaitable[bytes]]
-CONTENT = "text/plain; version=0.0.4; charset=utf-8"
+PageRenderer = Callable[[], Awaitable[bytes]]
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class Endpoint(plainhttp.Endpoint):
-    """Serves ``page`` on one address."""
+class MetricsEndpoint(plainhttp.HttpServer):
+    """Serves ``render`` on one address."""
 
-    def __init__(self, page: Page, address: str, port: int) -> None:
-        async def pages(path: str) -> Reply:
+    def __init__(self, render: PageRenderer, address: str, port: int) -> None:
+        async def handle(path: str) -> HttpResponse:
             if path != "/metrics":
-                return Reply(404, b"there is /metrics here and nothing else\n")
-            return Reply(200, await page(), CONTENT)
+                return HttpResponse(404, b"there is /metrics here and nothing else\n")
+            return HttpResponse(200, await render(), CONTENT_TYPE)
 
-        super().__init__(pages, address, port, "metrics")
+        super().__init__(handle, address, port, "metrics")

@@ -24,23 +24,23 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from hasys.api.schema.timeline import Timeline
-from hasys.telemetry.metrics import DETECTIONS, EVENTS, FAILOVERS, TABLE, UP, Kind, Metric
-from hasys.telemetry.traces import Span, spans_of, spans_of_reconcile
+from hasys.telemetry.metrics import ALL_METRICS, DETECTIONS, EVENTS, FAILOVERS, UP, Metric, MetricType
+from hasys.telemetry.traces import Span, build_move_spans, build_reconcile_spans
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger("hasys.telemetry")
 
-BUCKETS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0, 60.0, 300.0)
+HISTOGRAM_BUCKETS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Upper bounds in seconds of the histograms."""
-SERIES = 100_000
+MAX_SERIES = 100_000
 """Most series of one metric: 256 groups on 100 nodes fit."""
-LIMITS: dict[type[Any], int] = dict.fromkeys(
-    (sdk.ObservableGauge, sdk.ObservableCounter, sdk.Counter, sdk.Histogram), SERIES
+CARDINALITY_LIMITS: dict[type[Any], int] = dict.fromkeys(
+    (sdk.ObservableGauge, sdk.ObservableCounter, sdk.Counter, sdk.Histogram), MAX_SERIES
 )
 
 
-def otlp_metrics(endpoint: str) -> MetricReader:
+def create_otlp_reader(endpoint: str) -> MetricReader:
     """A reader that sends when it is flushed, never by itself."""
     from opentelemetry.exporter.otlp.proto.grpc.metric_exporter import OTLPMetricExporter
 
@@ -48,20 +48,20 @@ def otlp_metrics(endpoint: str) -> MetricReader:
     return PeriodicExportingMetricReader(exporter, export_interval_millis=math.inf)
 
 
-def otlp_spans(endpoint: str) -> SpanExporter:
+def create_span_exporter(endpoint: str) -> SpanExporter:
     from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
 
     return OTLPSpanExporter(endpoint=endpoint)
 
 
-def prometheus() -> tuple[MetricReader, Callable[[], bytes]]:
+def create_prometheus_reader() -> tuple[MetricReader, Callable[[], bytes]]:
     """A reader, and the page that Prometheus reads."""
     from opentelemetry.exporter.prometheus import PrometheusMetricReader
     from prometheus_client import CollectorRegistry, generate_latest
 
     registry = CollectorRegistry()
     reader = PrometheusMetricReader(
-        disable_target_info=True, scope_info_enabled=False, registry=registry, cardinality_limits=LIMITS
+        disable_target_info=True, scope_info_enabled=False, registry=registry, cardinality_limits=CARDINALITY_LIMITS
     )
     return reader, lambda: generate_latest(registry)
 
@@ -79,30 +79,32 @@ class Exporter:
             "service.version": version,
         })  # fmt: skip
         views = [View(instrument_name="*_seconds", instrument_type=sdk.Histogram,
-                      aggregation=ExplicitBucketHistogramAggregation(BUCKETS))]  # fmt: skip
-        every = list(readers)
-        self._sending = [reader for reader in every if isinstance(reader, PeriodicExportingMetricReader)]
-        self._meters = MeterProvider(every, resource=resource, views=views, shutdown_on_exit=False)
-        meter = self._meters.get_meter("hasys", version)
-        self._fed: dict[str, Any] = {}
-        for metric in TABLE:
-            if metric.kind is Kind.HISTOGRAM:
-                self._fed[metric.name] = meter.create_histogram(metric.name, metric.unit, metric.meaning)
+                      aggregation=ExplicitBucketHistogramAggregation(HISTOGRAM_BUCKETS))]  # fmt: skip
+        all_readers = list(readers)
+        self._push_readers = [reader for reader in all_readers if isinstance(reader, PeriodicExportingMetricReader)]
+        self._meter_provider = MeterProvider(all_readers, resource=resource, views=views, shutdown_on_exit=False)
+        meter = self._meter_provider.get_meter("hasys", version)
+        self._event_instruments: dict[str, Any] = {}
+        for metric in ALL_METRICS:
+            if metric.kind is MetricType.HISTOGRAM:
+                self._event_instruments[metric.name] = meter.create_histogram(
+                    metric.name, metric.unit, metric.description
+                )
             elif metric is EVENTS:
-                self._fed[metric.name] = meter.create_counter(metric.name, "", metric.meaning)
+                self._event_instruments[metric.name] = meter.create_counter(metric.name, "", metric.description)
             else:
-                make = meter.create_observable_gauge
-                if metric.kind is Kind.COUNTER:
-                    make = meter.create_observable_counter  # type: ignore[assignment]  # the same signature
-                make(metric.name, [self._callback(metric)], metric.unit, metric.meaning)
-        self._ids = _Derived()
-        self._traces = TracerProvider(resource=resource, id_generator=self._ids, shutdown_on_exit=False)
-        self._tracer = self._traces.get_tracer("hasys", version)
-        self._sends = spans is not None
+                create = meter.create_observable_gauge
+                if metric.kind is MetricType.COUNTER:
+                    create = meter.create_observable_counter  # type: ignore[assignment]  # the same signature
+                create(metric.name, [self._make_observer(metric)], metric.unit, metric.description)
+        self._ids = _PresetIdGenerator()
+        self._tracer_provider = TracerProvider(resource=resource, id_generator=self._ids, shutdown_on_exit=False)
+        self._tracer = self._tracer_provider.get_tracer("hasys", version)
+        self._exports_spans = spans is not None
         if spans is not None:
-            self._traces.add_span_processor(BatchSpanProcessor(spans))
+            self._tracer_provider.add_span_processor(BatchSpanProcessor(spans))
 
-    def _callback(self, metric: Metric) -> Callable[[CallbackOptions], Iterable[Observation]]:
+    def _make_observer(self, metric: Metric) -> Callable[[CallbackOptions], Iterable[Observation]]:
         def observe(_: CallbackOptions) -> Iterable[Observation]:
             status = self.status
             if metric is UP:
@@ -115,57 +117,59 @@ class Exporter:
         return observe
 
     # ------------------------------------------------------------ what happened
-    def count(self, event: pb.Event) -> None:
+    def count_event(self, event: pb.Event) -> None:
         """An event was recorded."""
-        self._fed[EVENTS.name].add(1, {"type": event.type, "reason": event.reason})
+        self._event_instruments[EVENTS.name].add(1, {"type": event.type, "reason": event.reason})
 
-    def moved(self, line: Timeline) -> None:
+    def record_move(self, timeline: Timeline) -> None:
         """A group's move has ended."""
-        what = {"group": line.group, "what": line.what}
-        if line.ended is not None:
-            self._fed[FAILOVERS.name].record(line.ended, {**what, "served": str(line.well).lower()})
-        self._fed[DETECTIONS.name].record(line.decided, what)
-        for span in spans_of(line, self._cluster) if self._sends else ():
-            self._send(span)
+        attributes = {"group": timeline.group, "what": timeline.kind}
+        if timeline.ended is not None:
+            self._event_instruments[FAILOVERS.name].record(
+                timeline.ended, {**attributes, "served": str(timeline.succeeded).lower()}
+            )
+        self._event_instruments[DETECTIONS.name].record(timeline.decided, attributes)
+        for span in build_move_spans(timeline, self._cluster) if self._exports_spans else ():
+            self._export_span(span)
 
-    def reconciled(self, steps: Sequence[pb.Event]) -> None:
+    def record_reconcile(self, steps: Sequence[pb.Event]) -> None:
         """A node has done this for a group that stays where it is."""
-        for span in spans_of_reconcile(steps, self._cluster) if self._sends else ():
-            self._send(span)
+        for span in build_reconcile_spans(steps, self._cluster) if self._exports_spans else ():
+            self._export_span(span)
 
-    def _send(self, span: Span) -> None:
-        self._ids.next = span.trace, span.id
+    def _export_span(self, span: Span) -> None:
+        self._ids.next_ids = span.trace, span.id
         context = trace.set_span_in_context(trace.INVALID_SPAN)
         if span.parent:
             parent = trace.SpanContext(span.trace, span.parent, False, trace.TraceFlags(trace.TraceFlags.SAMPLED))
             context = trace.set_span_in_context(trace.NonRecordingSpan(parent))
-        made = self._tracer.start_span(span.name, context, attributes=span.attributes, start_time=span.begin)
-        for text, at in span.events:
-            made.add_event(text, timestamp=at)
+        sdk_span = self._tracer.start_span(span.name, context, attributes=span.attributes, start_time=span.begin)
+        for text, timestamp in span.events:
+            sdk_span.add_event(text, timestamp=timestamp)
         if span.failed:
-            made.set_status(trace.StatusCode.ERROR)
-        made.end(span.end)
+            sdk_span.set_status(trace.StatusCode.ERROR)
+        sdk_span.end(span.end)
 
     # ------------------------------------------------------------ life
-    def flush(self, seconds: float) -> None:
+    def flush(self, timeout: float) -> None:
         """Send what is to be sent now. Blocks; an end that does not answer is a line in the log, nothing more.
 
         Only readers that send are flushed: the page would keep each collection until it is read, and show all of them.
         """
-        for reader in self._sending:
-            with _only_logged():
-                reader.force_flush(round(seconds * 1000))
-        self._traces.force_flush(round(seconds * 1000))
+        for reader in self._push_readers:
+            with _log_export_errors():
+                reader.force_flush(round(timeout * 1000))
+        self._tracer_provider.force_flush(round(timeout * 1000))
 
     def close(self) -> None:
         """Send the rest and stop. Blocks; what cannot be sent is a line in the log."""
-        with _only_logged():
-            self._meters.shutdown(2_000)
-        self._traces.shutdown()
+        with _log_export_errors():
+            self._meter_provider.shutdown(2_000)
+        self._tracer_provider.shutdown()
 
 
 @contextmanager
-def _only_logged() -> Iterator[None]:
+def _log_export_errors() -> Iterator[None]:
     """The SDK raises nothing narrower than ``Exception`` when a reader's time is over."""
     try:
         yield
@@ -173,13 +177,13 @@ def _only_logged() -> Iterator[None]:
         log.warning("not everything was sent: %s", " ".join(str(e).split()))
 
 
-class _Derived(IdGenerator):
+class _PresetIdGenerator(IdGenerator):
     """Gives the ids that were derived for the span that is made now."""
 
-    next: tuple[int, int] = (1, 1)
+    next_ids: tuple[int, int] = (1, 1)
 
     def generate_trace_id(self) -> int:
-        return self.next[0]
+        return self.next_ids[0]
 
     def generate_span_id(self) -> int:
-        return self.next[1]
+        return self.next_ids[1]

@@ -17,15 +17,15 @@ from collections.abc import Callable
 
 from hasys import __version__
 from hasys.api.client import Client, from_node_config
-from hasys.api.schema.timeline import BEGINS, ENDS, timelines
-from hasys.cancelled import lasting
+from hasys.api.schema.timeline import END_REASONS, START_REASONS, build_timelines
+from hasys.cancelled import run_until_cancelled
 from hasys.config import NodeConfig
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.lines import log_to_stderr
 from hasys.notify import Notifier
-from hasys.telemetry.endpoint import Endpoint, Page
-from hasys.telemetry.exporter import Exporter, otlp_metrics, otlp_spans, prometheus
-from hasys.telemetry.traces import STEPS
+from hasys.telemetry.endpoint import MetricsEndpoint, PageRenderer
+from hasys.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
+from hasys.telemetry.traces import STEP_NAMES
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -33,162 +33,162 @@ log = logging.getLogger("hasys.telemetry")
 
 NICE = 10
 """Behind all that keeps a service alive."""
-FRESH = 1.0
+STATUS_CACHE_SECONDS = 1.0
 """Seconds for which a status that was read is good enough for the next scrape."""
-ASKING = 3.0
+STATUS_TIMEOUT_SECONDS = 3.0
 """Seconds that the servers get to answer."""
-SETTLE = 10.0
+SETTLE_SECONDS = 10.0
 """Seconds after the end of a move in which reports of it may still come; then it is counted and traced."""
-LEAVE = 1.0
+SHUTDOWN_TIMEOUT_SECONDS = 1.0
 """Seconds that the collector gets for the rest when this process is stopped."""
-_GONE = ("GroupUnassigned", "GroupStopped", "GroupDeleted")
+_MOVE_CANCELLED = ("GroupUnassigned", "GroupStopped", "GroupDeleted")
 """After these no move of the group is under way."""
-KEPT = 10_000
+MAX_EVENTS = 10_000
 """Events of which timelines are made."""
 
 
-class Telemetry:
+class TelemetryCollector:
     """Status on demand, events as they come."""
 
-    def __init__(self, cluster: Client, exporter: Exporter, settle: float = SETTLE) -> None:
-        self._cluster = cluster
+    def __init__(self, client: Client, exporter: Exporter, settle: float = SETTLE_SECONDS) -> None:
+        self._client = client
         self._exporter = exporter
         self._settle = settle
-        self._read_at = -FRESH
-        self._reading = asyncio.Lock()
-        self._events: deque[pb.Event] = deque(maxlen=KEPT)
+        self._read_at = -STATUS_CACHE_SECONDS
+        self._read_lock = asyncio.Lock()
+        self._events: deque[pb.Event] = deque(maxlen=MAX_EVENTS)
         self._ended: set[tuple[str, int]] = set()
         self._moving: dict[str, int] = {}
         """Group -> the epoch whose move is not told yet: what happens meanwhile belongs to that."""
         self._steps: dict[tuple[str, int, str], list[pb.Event]] = {}
         """What a node is doing now for a group that stays where it is, by group, epoch and node."""
 
-    async def read(self) -> None:
+    async def refresh_status(self) -> None:
         """Give the exporter a status that is fresh enough, or none."""
-        async with self._reading:
+        async with self._read_lock:
             loop = asyncio.get_running_loop()
-            if loop.time() - self._read_at < FRESH:
+            if loop.time() - self._read_at < STATUS_CACHE_SECONDS:
                 return
             try:
-                async with asyncio.timeout(ASKING):
-                    self._exporter.status = await self._cluster.status(timeout=ASKING)
+                async with asyncio.timeout(STATUS_TIMEOUT_SECONDS):
+                    self._exporter.status = await self._client.status(timeout=STATUS_TIMEOUT_SECONDS)
             except (HasysError, TimeoutError) as e:
                 log.debug("no status: %s", e)
                 self._exporter.status = None
             self._read_at = loop.time()
 
-    async def follow(self) -> None:
+    async def watch_events(self) -> None:
         """Count events and, once they have ended, moves. What was recorded before this process is counted by none."""
         async with asyncio.TaskGroup() as tasks:
             synced = False
-            async for answer in self._cluster.watch(["Event"]):
-                for change in answer.changes:
+            async for response in self._client.watch(["Event"]):
+                for change in response.changes:
                     if change.type == api.WatchResponse.SYNCED:
                         synced = True
                     elif change.type == api.WatchResponse.ADDED and change.object.HasField("event"):
-                        self._take(change.object.event, tasks if synced else None)
+                        self._on_event(change.object.event, tasks if synced else None)
 
-    def _take(self, event: pb.Event, tasks: asyncio.TaskGroup | None) -> None:
+    def _on_event(self, event: pb.Event, tasks: asyncio.TaskGroup | None) -> None:
         self._events.append(event)
         key = (event.regarding.name, event.epoch)
-        ends = event.regarding.kind == "Group" and event.reason in ENDS and key not in self._ended
-        if ends:
+        ends_move = event.regarding.kind == "Group" and event.reason in END_REASONS and key not in self._ended
+        if ends_move:
             self._ended.add(key)
-        elif event.regarding.kind == "Group" and event.reason in BEGINS:
-            self._ended -= {one for one in self._ended if one[0] == key[0]}
+        elif event.regarding.kind == "Group" and event.reason in START_REASONS:
+            self._ended -= {ended for ended in self._ended if ended[0] == key[0]}
             self._moving[key[0]] = event.epoch
-        elif event.reason in _GONE:
+        elif event.reason in _MOVE_CANCELLED:
             self._moving.pop(key[0], None)
         if tasks is not None:
-            self._exporter.count(event)
-            if ends:
-                tasks.create_task(self._moved(key))
-            self._step(event, tasks)
-        elif ends:
-            self._told(key)
+            self._exporter.count_event(event)
+            if ends_move:
+                tasks.create_task(self._export_move(key))
+            self._collect_step(event, tasks)
+        elif ends_move:
+            self._finish_move(key)
 
-    async def _moved(self, key: tuple[str, int]) -> None:
+    async def _export_move(self, key: tuple[str, int]) -> None:
         await asyncio.sleep(self._settle)
-        for line in timelines(event for event in self._events if _concerns(event, key[0])):
-            if (line.group, line.epoch) == key:
-                self._exporter.moved(line)
-        self._told(key)
+        for timeline in build_timelines(event for event in self._events if _is_about_group(event, key[0])):
+            if (timeline.group, timeline.epoch) == key:
+                self._exporter.record_move(timeline)
+        self._finish_move(key)
 
-    def _told(self, key: tuple[str, int]) -> None:
+    def _finish_move(self, key: tuple[str, int]) -> None:
         if self._moving.get(key[0]) == key[1]:
             del self._moving[key[0]]
 
-    def _step(self, event: pb.Event, tasks: asyncio.TaskGroup) -> None:
+    def _collect_step(self, event: pb.Event, tasks: asyncio.TaskGroup) -> None:
         """Gather what a node does for a group that stays where it is; the first step begins a trace."""
         group = event.regarding.group or event.regarding.name
-        if event.reason not in STEPS or not event.node or group in self._moving:
+        if event.reason not in STEP_NAMES or not event.node or group in self._moving:
             return
         key = (group, event.epoch, event.node)
         if key not in self._steps:
             self._steps[key] = []
-            tasks.create_task(self._reconciled(key))
+            tasks.create_task(self._export_reconcile(key))
         self._steps[key].append(event)
 
-    async def _reconciled(self, key: tuple[str, int, str]) -> None:
+    async def _export_reconcile(self, key: tuple[str, int, str]) -> None:
         await asyncio.sleep(self._settle)
-        self._exporter.reconciled(self._steps.pop(key))
+        self._exporter.record_reconcile(self._steps.pop(key))
 
 
-def _concerns(event: pb.Event, group: str) -> bool:
+def _is_about_group(event: pb.Event, group: str) -> bool:
     return event.regarding.group == group or (event.regarding.kind == "Group" and event.regarding.name == group)
 
 
-async def _push(telemetry: Telemetry, exporter: Exporter, interval: float) -> None:
+async def _push_loop(collector: TelemetryCollector, exporter: Exporter, interval: float) -> None:
     """Send by OTLP once per interval."""
     while True:
-        await telemetry.read()
+        await collector.refresh_status()
         await asyncio.to_thread(exporter.flush, interval)
         await asyncio.sleep(interval)
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
     """Export until ``stop``."""
-    wanted = config.telemetry
-    assert wanted is not None, "checked by run"
+    settings = config.telemetry
+    assert settings is not None, "checked by run"
     readers = []
-    page: Callable[[], bytes] | None = None
-    if wanted.port:
-        reader, page = prometheus()
+    render: Callable[[], bytes] | None = None
+    if settings.port:
+        reader, render = create_prometheus_reader()
         readers.append(reader)
-    if wanted.endpoint and wanted.metrics:
-        readers.append(otlp_metrics(wanted.endpoint))
-    spans = otlp_spans(wanted.endpoint) if wanted.endpoint and wanted.traces else None
+    if settings.endpoint and settings.metrics:
+        readers.append(create_otlp_reader(settings.endpoint))
+    spans = create_span_exporter(settings.endpoint) if settings.endpoint and settings.traces else None
     exporter = Exporter(config.cluster, config.name, __version__, readers, spans)
     async with Client(from_node_config(config), lasting=True) as client, asyncio.TaskGroup() as tasks:
-        telemetry = Telemetry(client, exporter)
-        running: list[asyncio.Task[None]] = [tasks.create_task(lasting("watch", telemetry.follow))]
-        if page is not None:
-            endpoint = Endpoint(_page(telemetry, page), wanted.address, wanted.port)
-            running.append(tasks.create_task(lasting("endpoint", endpoint.run)))
-        if wanted.endpoint:
-            push = functools.partial(_push, telemetry, exporter, wanted.interval)
-            running.append(tasks.create_task(lasting("push", push)))
-        running.append(tasks.create_task(Notifier.from_environment().show_life(asyncio.sleep)))
+        collector = TelemetryCollector(client, exporter)
+        running: list[asyncio.Task[None]] = [tasks.create_task(run_until_cancelled("watch", collector.watch_events))]
+        if render is not None:
+            endpoint = MetricsEndpoint(_with_fresh_status(collector, render), settings.address, settings.port)
+            running.append(tasks.create_task(run_until_cancelled("endpoint", endpoint.run)))
+        if settings.endpoint:
+            push = functools.partial(_push_loop, collector, exporter, settings.interval)
+            running.append(tasks.create_task(run_until_cancelled("push", push)))
+        running.append(tasks.create_task(Notifier.from_environment().run_pings(asyncio.sleep)))
         await stop.wait()
         for task in running:
             task.cancel()
     closing = threading.Thread(target=exporter.close, daemon=True)
     closing.start()
-    await asyncio.to_thread(closing.join, LEAVE)
+    await asyncio.to_thread(closing.join, SHUTDOWN_TIMEOUT_SECONDS)
 
 
-def _page(telemetry: Telemetry, page: Callable[[], bytes]) -> Page:
-    async def made() -> bytes:
-        await telemetry.read()
-        return page()
+def _with_fresh_status(collector: TelemetryCollector, render: Callable[[], bytes]) -> PageRenderer:
+    async def render_fresh() -> bytes:
+        await collector.refresh_status()
+        return render()
 
-    return made
+    return render_fresh
 
 
-async def _until_signal(config: NodeConfig) -> None:
+async def _serve_until_signal(config: NodeConfig) -> None:
     stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signum, stop.set)
     await serve(config, stop)
     logging.shutdown()
     os._exit(0)  # a collector that does not answer keeps threads waiting: the node's stop does not wait for them
@@ -196,9 +196,9 @@ async def _until_signal(config: NodeConfig) -> None:
 
 def run(config: NodeConfig) -> None:
     """The process. Raises ``ConfigRefused`` when node.yaml asks for nothing of it."""
-    log_to_stderr(config.log.form, "telemetry", config.name)
+    log_to_stderr(config.log.format, "telemetry", config.name)
     if config.telemetry is None:
         raise ConfigRefused(f"{config.path}: telemetry: not set: 'hasys docs telemetry' says how")
     with contextlib.suppress(OSError):
         os.nice(NICE)
-    asyncio.run(_until_signal(config))
+    asyncio.run(_serve_until_signal(config))

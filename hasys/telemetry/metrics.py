@@ -18,10 +18,10 @@ from hasys.v1 import monitors_pb2 as mpb
 
 Sample = tuple[tuple[str, ...], float]
 """Values of the labels, and the value."""
-Read = Callable[[api.StatusResponse], Iterator[Sample]]
+SampleReader = Callable[[api.StatusResponse], Iterator[Sample]]
 
 
-class Kind(StrEnum):
+class MetricType(StrEnum):
     """Of a metric, as Prometheus names them."""
 
     GAUGE = "gauge"
@@ -34,10 +34,10 @@ class Metric:
     """One row of the table."""
 
     name: str
-    kind: Kind
+    kind: MetricType
     labels: tuple[str, ...]
-    meaning: str
-    read: Read | None = None
+    description: str
+    read: SampleReader | None = None
     """From a status; None: fed by events."""
 
     @property
@@ -46,26 +46,26 @@ class Metric:
         return "s" if self.name.endswith("_seconds") else ""
 
 
-def _cluster(value: Callable[[api.ClusterView], float]) -> Read:
+def _per_cluster(value: Callable[[api.ClusterView], float]) -> SampleReader:
     """One figure of the whole cluster."""
     return lambda status: iter([((), float(value(status.cluster)))])
 
 
-def _nodes(value: Callable[[api.NodeView], float], part: str = "") -> Read:
-    """One figure of each node; ``part``: a field without which the node tells nothing of it."""
-    return lambda status: (((n.name,), float(value(n))) for n in status.nodes if _has(n, part))
+def _per_node(value: Callable[[api.NodeView], float], required_field: str = "") -> SampleReader:
+    """One figure of each node; ``required_field``: a field without which the node tells nothing of it."""
+    return lambda status: (((n.name,), float(value(n))) for n in status.nodes if _has_field(n, required_field))
 
 
-def _groups(value: Callable[[api.GroupView], float], part: str = "") -> Read:
+def _per_group(value: Callable[[api.GroupView], float], required_field: str = "") -> SampleReader:
     """The same of each group."""
-    return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has(g, part))
+    return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has_field(g, required_field))
 
 
-def _has(view: Message, part: str) -> bool:
-    return not part or view.HasField(part)
+def _has_field(view: Message, required_field: str) -> bool:
+    return not required_field or view.HasField(required_field)
 
 
-def _traffic(value: Callable[[mpb.TrafficFigures], float]) -> Read:
+def _per_interface(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader:
     return lambda status: (
         ((node.name, interface), value(traffic))
         for node in status.nodes
@@ -73,25 +73,30 @@ def _traffic(value: Callable[[mpb.TrafficFigures], float]) -> Read:
     )
 
 
-def _copies(value: Callable[[api.CopyView], float], *, far: bool = False) -> Read:
+def _per_replica(value: Callable[[api.CopyView], float], *, remote: bool = False) -> SampleReader:
     """One figure of each copy of a replicated directory, or of those that follow at another site."""
     return lambda status: (
-        ((group.name, one.name, copy.node), float(value(copy)))
+        ((group.name, resource.name, replica.node), float(value(replica)))
         for group in status.groups
-        for one in group.resources
-        for copy in one.copies
-        if not far or copy.HasField("age")
+        for resource in group.resources
+        for replica in resource.copies
+        if not remote or replica.HasField("age")
     )
 
 
 def _commit_latency(status: api.StatusResponse) -> Iterator[Sample]:
-    told = status.cluster.commits
-    if told.count:
-        for quantile, value in (("0.5", told.median), ("0.9", told.p90), ("0.99", told.p99), ("1", told.longest)):
+    commits = status.cluster.commits
+    if commits.count:
+        for quantile, value in (
+            ("0.5", commits.median),
+            ("0.9", commits.p90),
+            ("0.99", commits.p99),
+            ("1", commits.longest),
+        ):
             yield (status.cluster.leader, quantile), seconds(value)
 
 
-G, K, H = Kind.GAUGE, Kind.COUNTER, Kind.HISTOGRAM
+G, K, H = MetricType.GAUGE, MetricType.COUNTER, MetricType.HISTOGRAM
 
 UP = Metric("hasys_up", G, (), "1: a server of the cluster answered just now. Without it there are no other figures.")
 FAILOVERS = Metric(
@@ -110,13 +115,13 @@ EVENTS = Metric(
     "Events of 'hasys docs reference/events', counted since this process began.",
 )
 
-TABLE = (
+ALL_METRICS = (
     UP,
-    Metric("hasys_cluster_quorum", G, (), "1: a majority answers the leader.", _cluster(lambda c: c.quorum)),
+    Metric("hasys_cluster_quorum", G, (), "1: a majority answers the leader.", _per_cluster(lambda c: c.quorum)),
     Metric("hasys_cluster_leader", G, ("node",), "1 for the Raft leader, 0 for the others.",
            lambda s: (((n.name,), float(n.name == s.cluster.leader)) for n in s.nodes)),
-    Metric("hasys_cluster_term", G, (), "Raft term: it grows with each election.", _cluster(lambda c: c.term)),
-    Metric("hasys_cluster_voters", G, (), "Members that vote.", _cluster(lambda c: c.voters)),
+    Metric("hasys_cluster_term", G, (), "Raft term: it grows with each election.", _per_cluster(lambda c: c.term)),
+    Metric("hasys_cluster_voters", G, (), "Members that vote.", _per_cluster(lambda c: c.voters)),
     Metric("hasys_raft_commits_total", K, ("node",), "Writes since this leader's process began.",
            lambda s: (((c.leader,), float(c.commits.count)) for c in (s.cluster,) if c.HasField("commits"))),
     Metric("hasys_raft_commit_latency_seconds", G, ("node", "quantile"),
@@ -124,62 +129,62 @@ TABLE = (
            _commit_latency),
     Metric("hasys_node_state", G, ("node", "role", "state"), "1 for the state that the node is in.",
            lambda s: (((n.name, n.role, n.state), 1.0) for n in s.nodes)),
-    Metric("hasys_node_ready", G, ("node",), "1: the node is Ready.", _nodes(lambda n: n.state == "Ready")),
+    Metric("hasys_node_ready", G, ("node",), "1: the node is Ready.", _per_node(lambda n: n.state == "Ready")),
     Metric("hasys_node_lease_valid", G, ("node",), "1: the node's lease runs.",
-           _nodes(lambda n: n.lease.valid, "lease")),
+           _per_node(lambda n: n.lease.valid, "lease")),
     Metric("hasys_node_lease_remaining_seconds", G, ("node",), "How long it runs if nothing renews it.",
-           _nodes(lambda n: seconds(n.lease.remaining), "lease")),
+           _per_node(lambda n: seconds(n.lease.remaining), "lease")),
     Metric("hasys_node_networks_lost", G, ("node",), "Networks of the node that are not well.",
-           _nodes(lambda n: len(n.networks) + len(n.cut))),
-    Metric("hasys_guard_armed", G, ("node",), "1: the guard can fence.", _nodes(lambda n: n.guard.armed, "guard")),
+           _per_node(lambda n: len(n.networks) + len(n.cut))),
+    Metric("hasys_guard_armed", G, ("node",), "1: the guard can fence.", _per_node(lambda n: n.guard.armed, "guard")),
     Metric("hasys_guard_lag_seconds", G, ("node",), "How late the guard's loop ran at worst, lately.",
-           _nodes(lambda n: seconds(n.guard.lag), "guard")),
+           _per_node(lambda n: seconds(n.guard.lag), "guard")),
     Metric("hasys_node_cpu_ratio", G, ("node",), "Of all processors, 0 to 1.",
-           _nodes(lambda n: n.figures.cpu / 100, "figures")),
+           _per_node(lambda n: n.figures.cpu / 100, "figures")),
     Metric("hasys_node_memory_ratio", G, ("node",), "Of the memory, 0 to 1.",
-           _nodes(lambda n: n.figures.memory / 100, "figures")),
+           _per_node(lambda n: n.figures.memory / 100, "figures")),
     Metric("hasys_node_processes", G, ("node",), "Processes on the node.",
-           _nodes(lambda n: n.figures.processes, "figures")),
+           _per_node(lambda n: n.figures.processes, "figures")),
     Metric("hasys_network_received_bytes_per_second", G, ("node", "interface"), "Traffic in.",
-           _traffic(lambda t: t.received)),
-    Metric("hasys_network_sent_bytes_per_second", G, ("node", "interface"), "Traffic out.", _traffic(lambda t: t.sent)),
+           _per_interface(lambda t: t.received)),
+    Metric("hasys_network_sent_bytes_per_second", G, ("node", "interface"), "Traffic out.", _per_interface(lambda t: t.sent)),
     Metric("hasys_group_active", G, ("group", "node"), "1 on the node that is Active for the group.",
            lambda s: (((g.name, n), float(role == "Active")) for g in s.groups for n, role in sorted(g.nodes.items()))),
     Metric("hasys_group_phase", G, ("group", "phase"), "1 for the phase that the group is in.",
            lambda s: (((g.name, g.phase), 1.0) for g in s.groups)),
-    Metric("hasys_group_epoch", G, ("group",), "It grows with each assignment.", _groups(lambda g: g.epoch)),
+    Metric("hasys_group_epoch", G, ("group",), "It grows with each assignment.", _per_group(lambda g: g.epoch)),
     Metric("hasys_group_redundant", G, ("group",), "1: the loss of its node would be survived.",
-           _groups(lambda g: g.redundant)),
-    Metric("hasys_group_paused", G, ("group",), "1: automatic failover is off.", _groups(lambda g: g.paused)),
+           _per_group(lambda g: g.redundant)),
+    Metric("hasys_group_paused", G, ("group",), "1: automatic failover is off.", _per_group(lambda g: g.paused)),
     Metric("hasys_group_failover_bound_seconds", G, ("group",), "A failover takes no longer.",
-           _groups(lambda g: seconds(g.failover_bound), "failover_bound")),
+           _per_group(lambda g: seconds(g.failover_bound), "failover_bound")),
     Metric("hasys_drill_proven", G, ("group",), "1: the last drill brought the group up on another node.",
-           _groups(lambda g: not g.drill.trouble, "drill")),
+           _per_group(lambda g: not g.drill.trouble, "drill")),
     Metric("hasys_drill_overdue", G, ("group",), "1: two drills of its schedule were missed.",
-           _groups(lambda g: g.drill_overdue)),
+           _per_group(lambda g: g.drill_overdue)),
     Metric("hasys_drill_time_seconds", G, ("group",), "When the last drill began, in seconds since 1970.",
-           _groups(lambda g: g.drill.began.seconds, "drill")),
+           _per_group(lambda g: g.drill.began.seconds, "drill")),
     Metric("hasys_drill_duration_seconds", G, ("group",), "How long the last drill took to bring the group up.",
-           _groups(lambda g: seconds(g.drill.took), "drill")),
+           _per_group(lambda g: seconds(g.drill.took), "drill")),
     Metric("hasys_resource_state", G, ("group", "kind", "resource", "node", "state"),
            "1 for the state that the resource is in.",
            lambda s: (((g.name, r.kind, r.name, r.node, r.state), 1.0) for g in s.groups for r in g.resources)),
     Metric("hasys_copy_in_step", G, ("group", "directory", "node"),
            "1: the node's copy of a replicated directory has every confirmed change.",
-           _copies(lambda c: c.state in ("Writing", "InStep"))),
+           _per_replica(lambda c: c.state in ("Writing", "InStep"))),
     Metric("hasys_copy_left_bytes", G, ("group", "directory", "node"), "What is still to be sent to it.",
-           _copies(lambda c: c.bytes_left)),
+           _per_replica(lambda c: c.bytes_left)),
     Metric("hasys_copy_age_seconds", G, ("group", "directory", "node"),
            "How old the last whole state is of a copy at another site; 0: nothing has changed since.",
-           _copies(lambda c: c.age.seconds, far=True)),
+           _per_replica(lambda c: c.age.seconds, remote=True)),
     Metric("hasys_copy_listed_places", G, ("group", "directory", "node"),
            "Directories and pieces of files that may differ in it, and are compared when it is back.",
-           _copies(lambda c: c.listed)),
+           _per_replica(lambda c: c.listed)),
     Metric("hasys_copy_sent_bytes_per_second", G, ("group", "directory", "node"), "How fast it catches up.",
-           _copies(lambda c: c.rate)),
+           _per_replica(lambda c: c.rate)),
     Metric("hasys_server_ok", G, ("group", "balancer", "server"), "1: the server gets clients of the load balancer.",
-           lambda s: (((g.name, r.name, server), float(not why))
-                      for g in s.groups for r in g.resources for server, why in sorted(r.servers.items()))),
+           lambda s: (((g.name, r.name, server), float(not reason))
+                      for g in s.groups for r in g.resources for server, reason in sorted(r.servers.items()))),
     Metric("hasys_monitor_ok", G, ("group", "monitor", "node", "watches"), "1: the monitor is content.",
            lambda s: (((g.name, m.name, m.node, m.watches), float(m.state == "Ok"))
                       for g in s.groups for m in g.monitors if m.node)),

@@ -12,12 +12,12 @@ from dataclasses import dataclass, field
 from itertools import groupby
 
 from hasys.api.schema.convert import nanoseconds
-from hasys.api.schema.timeline import Mark, Timeline
+from hasys.api.schema.timeline import Timeline, TimelineMark
 from hasys.v1 import objects_pb2 as pb
 
 Attributes = dict[str, str | int | float | bool]
 
-STEPS = {
+STEP_NAMES = {
     "Retrying": "{name} is tried again",
     "ResourceStarted": "{name} starts",
     "ResourceStopped": "{name} stops",
@@ -28,7 +28,7 @@ STEPS = {
     "ForeignAddressRemoved": "{name} is removed",
 }
 """Reasons of what is done for a group on a node, also while it stays where it is."""
-_TROUBLE = ("ResourceFailed", "StopFailed")
+_FAILURE_REASONS = ("ResourceFailed", "StopFailed")
 
 
 def trace_id(cluster: str, group: str, epoch: int) -> int:
@@ -61,40 +61,56 @@ class Span:
     events: tuple[tuple[str, int], ...] = ()
 
 
-def spans_of(line: Timeline, cluster: str) -> list[Span]:
+def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
     """Root, detection, wait for the lease, and per node its reconcile with a span for each step."""
-    trace = trace_id(cluster, line.group, line.epoch)
-    common: Attributes = {"hasys.cluster": cluster, "hasys.group": line.group, "hasys.epoch": line.epoch}
+    trace = trace_id(cluster, timeline.group, timeline.epoch)
+    common: Attributes = {"hasys.cluster": cluster, "hasys.group": timeline.group, "hasys.epoch": timeline.epoch}
     root = span_id(trace, "")
-    end = max(mark.end for mark in line.marks)
-    about: Attributes = {
-        **common, "hasys.from": line.previous, "hasys.to": line.node, "hasys.cause": line.cause,
-        "hasys.actor": line.actor, "hasys.clocks": ",".join(line.clocks),
+    end = max(mark.end for mark in timeline.marks)
+    details: Attributes = {
+        **common, "hasys.from": timeline.previous, "hasys.to": timeline.node, "hasys.cause": timeline.cause,
+        "hasys.actor": timeline.actor, "hasys.clocks": ",".join(timeline.clocks),
     }  # fmt: skip
-    failed = line.ended is not None and not line.well
-    instants = tuple((m.what, _time(line, m.end)) for m in line.marks if not m.lasted)
-    found = [Span(trace, root, 0, f"{line.what} {line.group}", line.begun, _time(line, end), failed, about, instants)]
+    failed = timeline.ended is not None and not timeline.succeeded
+    instants = tuple((m.label, _timestamp(timeline, m.end)) for m in timeline.marks if not m.duration)
+    spans = [
+        Span(
+            trace,
+            root,
+            0,
+            f"{timeline.kind} {timeline.group}",
+            timeline.start_ns,
+            _timestamp(timeline, end),
+            failed,
+            details,
+            instants,
+        )
+    ]
 
-    def add(name: str, begin: float, end: float, parent: int = root, **more: str) -> int:
+    def add(name: str, begin: float, end: float, parent: int = root, **extra: str) -> int:
         span = span_id(trace, f"{parent:x}/{name}/{begin:.6f}")
-        attributes = {**common, **{f"hasys.{key}": value for key, value in more.items()}}
-        found.append(Span(trace, span, parent, name, _time(line, begin), _time(line, end), attributes=attributes))
+        attributes = {**common, **{f"hasys.{key}": value for key, value in extra.items()}}
+        spans.append(
+            Span(
+                trace, span, parent, name, _timestamp(timeline, begin), _timestamp(timeline, end), attributes=attributes
+            )
+        )
         return span
 
-    if line.decided > 0:
-        add("detect", 0.0, line.decided, cause=line.cause)
-    granted = line.first("GroupGranted")
-    if granted is not None and granted > line.decided:
-        add("wait for the lease", line.decided, granted)
-    for node, marks in _work(line):
-        inner = add(f"reconcile on {node}", min(m.begin for m in marks), max(m.end for m in marks), node=node)
+    if timeline.decided > 0:
+        add("detect", 0.0, timeline.decided, cause=timeline.cause)
+    granted = timeline.first_end("GroupGranted")
+    if granted is not None and granted > timeline.decided:
+        add("wait for the lease", timeline.decided, granted)
+    for node, marks in _steps_by_node(timeline):
+        node_span = add(f"reconcile on {node}", min(m.begin for m in marks), max(m.end for m in marks), node=node)
         for mark in marks:
-            if mark.lasted:
-                add(mark.what, mark.begin, mark.end, inner, node=node)
-    return found
+            if mark.duration:
+                add(mark.label, mark.begin, mark.end, node_span, node=node)
+    return spans
 
 
-def spans_of_reconcile(steps: Sequence[pb.Event], cluster: str) -> list[Span]:
+def build_reconcile_spans(steps: Sequence[pb.Event], cluster: str) -> list[Span]:
     """What one node did for a group that stayed where it was: a root, and a span for each step that took time."""
     first = steps[0]
     group = first.regarding.group or first.regarding.name
@@ -103,29 +119,29 @@ def spans_of_reconcile(steps: Sequence[pb.Event], cluster: str) -> list[Span]:
     common: Attributes = {
         "hasys.cluster": cluster, "hasys.group": group, "hasys.epoch": first.epoch, "hasys.node": first.node,
     }  # fmt: skip
-    found, instants = [], []
+    spans, instants = [], []
     for number, step in enumerate(steps):
-        name, end = STEPS[step.reason].format(name=step.regarding.name), step.time.ToNanoseconds()
-        took = nanoseconds(step.duration) if step.reason in ("ResourceStarted", "ResourceStopped") else 0
-        if took:
+        name, end = STEP_NAMES[step.reason].format(name=step.regarding.name), step.time.ToNanoseconds()
+        elapsed = nanoseconds(step.duration) if step.reason in ("ResourceStarted", "ResourceStopped") else 0
+        if elapsed:
             span = span_id(trace, f"{number}/{name}")
-            found.append(Span(trace, span, root, name, end - took, end, attributes=common))
+            spans.append(Span(trace, span, root, name, end - elapsed, end, attributes=common))
         else:
             instants.append((f"{name}: {step.cause}" if step.cause else name, end))
-    begin = min([span.begin for span in found] + [at for _, at in instants])
-    end = max([span.end for span in found] + [at for _, at in instants])
-    failed = any(step.reason in _TROUBLE for step in steps)
-    about: Attributes = {**common, "hasys.cause": "; ".join(dict.fromkeys(s.cause for s in steps if s.cause))}
+    begin = min([span.begin for span in spans] + [at for _, at in instants])
+    end = max([span.end for span in spans] + [at for _, at in instants])
+    failed = any(step.reason in _FAILURE_REASONS for step in steps)
+    details: Attributes = {**common, "hasys.cause": "; ".join(dict.fromkeys(s.cause for s in steps if s.cause))}
     name = f"reconcile {group} on {first.node}"
-    return [Span(trace, root, 0, name, begin, end, failed, about, tuple(instants)), *found]
+    return [Span(trace, root, 0, name, begin, end, failed, details, tuple(instants)), *spans]
 
 
-def _work(line: Timeline) -> list[tuple[str, list[Mark]]]:
+def _steps_by_node(timeline: Timeline) -> list[tuple[str, list[TimelineMark]]]:
     """What each node's agent did, by node."""
-    steps = [m for m in line.marks if m.reason in ("GroupPermitted", "ResourceStarted", "ResourceStopped")]
+    steps = [m for m in timeline.marks if m.reason in ("GroupPermitted", "ResourceStarted", "ResourceStopped")]
     steps.sort(key=lambda mark: (mark.node, mark.begin))
     return [(node, list(marks)) for node, marks in groupby(steps, key=lambda mark: mark.node)]
 
 
-def _time(line: Timeline, offset: float) -> int:
-    return line.begun + round(offset * 1e9)
+def _timestamp(timeline: Timeline, offset: float) -> int:
+    return timeline.start_ns + round(offset * 1e9)

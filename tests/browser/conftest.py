@@ -18,16 +18,16 @@ from hasys.lab.playground import Playground
 from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Cluster
 
-PAGE = Path(__file__).parents[2] / "hasys/manager/page/index.html"
+INDEX_HTML = Path(__file__).parents[2] / "hasys/manager/page/index.html"
 VIP, PORT = "10.77.0.100", 8080
-SHOWN = 20_000
+UI_TIMEOUT_MS = 20_000
 """Milliseconds in which something must be seen, on a busy machine too."""
 
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
     program = shutil.which("chromium-headless-shell")  # the same engine, without a window to draw around each page
-    if program is None or not PAGE.exists():
+    if program is None or not INDEX_HTML.exists():
         pytest.skip("needs Debian's chromium-headless-shell, and the page: make web")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program)
@@ -39,19 +39,19 @@ def browser() -> Iterator[Browser]:
 def cluster() -> Iterator[Cluster]:
     """Two groups: ``web`` on two nodes, ``report`` on one."""
     with lab_or_skip() as lab:
-        made = Cluster(lab)
-        made.start()
-        made.wait_ready()
+        demo = Cluster(lab)
+        demo.start()
+        demo.wait_ready()
         serve = ["python3", "-m", "http.server", str(PORT), "--directory", "/srv"]
-        made.apply(group_manifest("web") + address_manifest(f"{VIP}/24") + application_manifest(serve))
-        made.apply(
+        demo.apply(group_manifest("web") + address_manifest(f"{VIP}/24") + application_manifest(serve))
+        demo.apply(
             group_manifest("report", nodes={"n2": 0})
             + address_manifest("10.77.0.101/24", "report-ip", "report")
             + application_manifest(["sleep", "infinity"], "report-app", "report")
         )
-        made.wait_redundant("web")
-        made.wait_running("report")
-        yield made
+        demo.wait_redundant("web")
+        demo.wait_running("report")
+        yield demo
 
 
 @pytest.fixture(scope="session")
@@ -60,40 +60,43 @@ def url(cluster: Cluster) -> Iterator[str]:
     service = cluster.lab.http_probe(VIP, PORT)
     service.wait_answer(10)
     playground = Playground(cluster.lab, cluster, service, f"http://{VIP}:{PORT}")
-    over = threading.Event()
-    thread = threading.Thread(target=playground.play, args=(over.is_set,))
+    stop = threading.Event()
+    thread = threading.Thread(target=playground.play, args=(stop.is_set,))
     thread.start()
     link = re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url)
     urlopen(link.partition("/enter")[0], timeout=120, context=_create_unverified_context()).close()  # it has started
     yield link
-    over.set()
+    stop.set()
     thread.join()
     playground.close()
 
 
 @pytest.fixture
-def strangers() -> list[str]:
+def external_requests() -> list[str]:
     """Addresses of other hosts that a page asked for."""
     return []
 
 
 @pytest.fixture
 def context(
-    browser: Browser, url: str, strangers: list[str], request: pytest.FixtureRequest
+    browser: Browser, url: str, external_requests: list[str], request: pytest.FixtureRequest
 ) -> Iterator[BrowserContext]:
     """A browser of somebody who has the link, in the ``language`` of the test. What it asks of other hosts is noted."""
     case = getattr(request.node, "callspec", None)
     korean = case is not None and case.params.get("language") == "ko"
-    own = url.partition("/enter")[0]
+    origin = url.partition("/enter")[0]
     context = browser.new_context(
         ignore_https_errors=True,
         locale="ko-KR" if korean else "en-US",
         viewport={"width": 1440, "height": 900},
         reduced_motion="reduce",  # without a graphics card, every frame costs the processor
     )
-    context.set_default_timeout(SHOWN)
+    context.set_default_timeout(UI_TIMEOUT_MS)
     context.on(
-        "request", lambda one: None if one.url.startswith((own, "data:", "blob:")) else strangers.append(one.url)
+        "request",
+        lambda outgoing: (
+            None if outgoing.url.startswith((origin, "data:", "blob:")) else external_requests.append(outgoing.url)
+        ),
     )
     yield context
     context.close()
@@ -102,7 +105,7 @@ def context(
 @pytest.fixture
 def page(context: BrowserContext, url: str) -> Page:
     """The overview, live."""
-    expect.set_options(timeout=SHOWN)
+    expect.set_options(timeout=UI_TIMEOUT_MS)
     page = context.new_page()
     page.goto(url)
     expect(page.get_by_role("table").get_by_text("web", exact=True)).to_be_visible()

@@ -15,9 +15,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @proves("F8")
-def test_chosen_groups_stand_side_by_side_also_for_a_colleague_with_the_link(
-    page: Page, context: BrowserContext
-) -> None:
+def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page: Page, context: BrowserContext) -> None:
     visit(page, "/side")
     tiles = page.get_by_role("main").get_by_role("listitem").filter(has=page.get_by_role("link"))
     choice = page.get_by_role("combobox", name="Choose groups")
@@ -35,7 +33,7 @@ def test_chosen_groups_stand_side_by_side_also_for_a_colleague_with_the_link(
 
 
 @proves("F3", "F13")
-def test_a_click_on_a_move_above_the_charts_leads_to_its_events(page: Page, cluster: Cluster) -> None:
+def test_click_on_a_move_above_the_charts_opens_its_events(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     cluster.hasys("switchover", "web")
     visit(page, "/clusters/demo/groups/web")

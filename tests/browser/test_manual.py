@@ -9,16 +9,16 @@ import pytest
 from playwright.sync_api import Page, expect
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-FOLDER = Path(__file__).parents[2] / "docs/manager"
+SCREENSHOT_DIR = Path(__file__).parents[2] / "docs/manager"
 
 
 @pytest.mark.skipif("HASYS_PICTURES" not in os.environ, reason="make pictures")
 @pytest.mark.parametrize("language", ["en", "ko"])
-def test_the_manual_shows_the_page(page: Page, language: str) -> None:
+def test_capture_screenshots_for_the_manual(page: Page, language: str) -> None:
     page.set_viewport_size({"width": 1280, "height": 680})
     page.add_style_tag(content="section[aria-label='Demo'], section[aria-label='데모'] { display: none }")
     expect(page.get_by_text("10.77.0.101")).to_be_visible()
-    page.screenshot(path=FOLDER / f"overview-{language}.png")
+    page.screenshot(path=SCREENSHOT_DIR / f"overview-{language}.png")
     page.get_by_role("table").get_by_text("report", exact=True).click()
     expect(page.get_by_role("heading", name="report")).to_be_visible()
-    page.screenshot(path=FOLDER / f"group-{language}.png")
+    page.screenshot(path=SCREENSHOT_DIR / f"group-{language}.png")

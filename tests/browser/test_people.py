@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.browser.test_page import AXE
+from tests.browser.test_page import AXE_SCRIPT
 from tests.oidc import provider
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.filterwarnings("ignore:.*deprecated")]
-WORDS = "horse battery"
+PASSWORD = "horse battery"
 
 
 @pytest.fixture
@@ -27,16 +27,16 @@ def issuer() -> Iterator[str]:
 
 
 @pytest.fixture
-def link(tmp_path: Path, issuer: str) -> Iterator[str]:
+def admin_link(tmp_path: Path, issuer: str) -> Iterator[str]:
     """Of the first administrator of a new manager."""
     (tmp_path / "sign-on.yaml").write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s, title: Plant}}")
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        address = f"127.0.0.1:{taken.getsockname()[1]}"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
     command = [Path(sys.executable).with_name("hasys"), "manager", "run", "--data", tmp_path, "--listen", address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as manager:
         assert manager.stdout is not None
         try:
-            yield next(found[0] for line in manager.stdout if (found := re.search(r"https://\S+/enter#\S+", line)))
+            yield next(match[0] for line in manager.stdout if (match := re.search(r"https://\S+/enter#\S+", line)))
         finally:
             manager.terminate()
 
@@ -48,53 +48,53 @@ def new_page(browser: Browser, url: str) -> Page:
 
 
 def choose_password(page: Page) -> None:
-    page.get_by_label("Password again").fill(WORDS)
-    page.get_by_label("Password", exact=True).fill(WORDS)
+    page.get_by_label("Password again").fill(PASSWORD)
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
     page.get_by_role("button", name="Enter").click()
 
 
 @proves("F1")
-def test_people_get_in_by_a_link_or_by_the_login_of_their_company(browser: Browser, link: str) -> None:
+def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
-    first = new_page(browser, link)
-    first.get_by_label("Name").fill("kim")
-    choose_password(first)
-    first.get_by_role("link", name="People").click()
-    first.get_by_role("button", name="Add somebody").click()
-    dialog = first.get_by_role("dialog")
+    admin = new_page(browser, admin_link)
+    admin.get_by_label("Name").fill("kim")
+    choose_password(admin)
+    admin.get_by_role("link", name="People").click()
+    admin.get_by_role("button", name="Add somebody").click()
+    dialog = admin.get_by_role("dialog")
     dialog.get_by_label("Name").fill("lee")
     dialog.get_by_role("button", name="Add somebody").click()
     invited = new_page(browser, dialog.get_by_text("/enter#").inner_text())
     choose_password(invited)
     expect(invited.get_by_role("heading", name="Overview")).to_be_visible()
 
-    other = new_page(browser, link.partition("/enter")[0])
-    other.get_by_role("button", name="Log in with Plant").click()
-    other.get_by_role("button", name="1", exact=True).click()  # at the provider
-    expect(other.get_by_role("heading", name="Overview")).to_be_visible()
+    sso_user = new_page(browser, admin_link.partition("/enter")[0])
+    sso_user.get_by_role("button", name="Log in with Plant").click()
+    sso_user.get_by_role("button", name="1", exact=True).click()  # at the provider
+    expect(sso_user.get_by_role("heading", name="Overview")).to_be_visible()
 
-    first.reload()
-    expect(first.get_by_text("Groups of the directory: operators")).to_be_visible()
-    expect(first.get_by_text("lee set a password by a link")).to_be_visible()
-    first.evaluate(AXE.read_text())
-    found = first.evaluate("axe.run()")["violations"]
-    assert [(one["id"], [node["html"] for node in one["nodes"]]) for one in found] == []
+    admin.reload()
+    expect(admin.get_by_text("Groups of the directory: operators")).to_be_visible()
+    expect(admin.get_by_text("lee set a password by a link")).to_be_visible()
+    admin.evaluate(AXE_SCRIPT.read_text())
+    violations = admin.evaluate("axe.run()")["violations"]
+    assert [(violation["id"], [node["html"] for node in violation["nodes"]]) for violation in violations] == []
 
 
 def log_in(page: Page) -> None:
     page.get_by_label("Name").fill("kim")
-    page.get_by_label("Password", exact=True).fill(WORDS)
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
     page.get_by_role("button", name="Log in", exact=True).click()
 
 
 @proves("F1")
-def test_who_logs_in_or_out_in_one_tab_does_so_in_all_and_goes_on_with_what_he_did(browser: Browser, link: str) -> None:
+def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
-    tabs = [new_page(browser, link)]
+    tabs = [new_page(browser, admin_link)]
     tabs.append(tabs[0].context.new_page())
     held: list[Route] = []  # the second tab has asked who looks, and hears of nothing yet
     tabs[1].route(re.compile("/assets/index-.*js"), lambda route: held.append(route), times=1)
-    tabs[1].goto(link.partition("/enter")[0] + "/account", wait_until="commit")
+    tabs[1].goto(admin_link.partition("/enter")[0] + "/account", wait_until="commit")
     tabs[0].get_by_label("Name").fill("kim")
     choose_password(tabs[0])
     expect(tabs[0].get_by_role("heading", name="Overview")).to_be_visible()
@@ -112,9 +112,9 @@ def test_who_logs_in_or_out_in_one_tab_does_so_in_all_and_goes_on_with_what_he_d
 
 
 @pytest.mark.deep
-def test_a_part_of_the_page_that_an_upgrade_took_away_comes_with_the_new_page(browser: Browser, link: str) -> None:
+def test_page_reloads_when_an_upgrade_removed_a_script_chunk(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
-    page = new_page(browser, link)
+    page = new_page(browser, admin_link)
     page.get_by_label("Name").fill("kim")
     choose_password(page)
     page.route(re.compile("/assets/Events-.*js"), lambda route: route.fulfill(status=404), times=1)

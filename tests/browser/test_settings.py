@@ -19,7 +19,7 @@ def visit(page: Page, path: str) -> None:
 
 
 @proves("F12")
-def test_a_few_answers_make_a_service_that_runs_and_can_be_moved(page: Page, cluster: Cluster) -> None:
+def test_wizard_creates_a_service_that_runs_and_can_be_moved(page: Page, cluster: Cluster) -> None:
     visit(page, "/new")
     page.get_by_label("Name").fill("notes")
     page.get_by_text("A program", exact=True).click()
@@ -36,9 +36,7 @@ def test_a_few_answers_make_a_service_that_runs_and_can_be_moved(page: Page, clu
 
 
 @proves("F11")
-def test_an_arrow_goes_without_a_restart_and_one_that_closes_a_circle_cannot_be_drawn(
-    page: Page, cluster: Cluster
-) -> None:
+def test_dependency_editor_rejects_a_cycle_and_removes_an_edge_without_restart(page: Page, cluster: Cluster) -> None:
     visit(page, "/clusters/demo/groups/report/flow")
     arrows = page.locator(".react-flow__edge")
     expect(arrows).to_have_count(1)
@@ -56,9 +54,7 @@ def test_an_arrow_goes_without_a_restart_and_one_that_closes_a_circle_cannot_be_
 
 
 @proves("F12")
-def test_who_may_not_store_settings_of_the_cluster_gets_the_command_and_sees_when_it_was_typed(
-    page: Page, cluster: Cluster
-) -> None:
+def test_editor_role_gets_a_command_for_cluster_settings_and_sees_it_applied(page: Page, cluster: Cluster) -> None:
     role = "apiVersion: hasys/v1\nkind: Access\nmetadata: {{name: demo}}\nspec: {{person: demo, role: {}}}\n"
     cluster.apply(role.format("Editor"))
     try:
@@ -67,9 +63,9 @@ def test_who_may_not_store_settings_of_the_cluster_gets_the_command_and_sees_whe
         before = field.input_value()
         field.fill("425ms")
         page.get_by_role("button", name="Review and save").click()
-        shown = page.get_by_role("dialog").locator("pre")
-        expect(shown).to_contain_text("leaderFallback: 425ms")
-        cluster.apply(shown.inner_text().partition("'END'\n")[2].removesuffix("END"))
+        command = page.get_by_role("dialog").locator("pre")
+        expect(command).to_contain_text("leaderFallback: 425ms")
+        cluster.apply(command.inner_text().partition("'END'\n")[2].removesuffix("END"))
         expect(page.get_by_text("0 changes")).to_be_visible()
         page.get_by_role("button", name="Undo in the form").first.click()
         expect(field).to_have_value(before)
@@ -78,36 +74,36 @@ def test_who_may_not_store_settings_of_the_cluster_gets_the_command_and_sees_whe
 
 
 @proves("F5")
-def test_what_somebody_takes_care_of_calls_for_nobody_else(page: Page, cluster: Cluster) -> None:
+def test_acknowledged_problem_needs_no_attention_until_it_is_withdrawn(page: Page, cluster: Cluster) -> None:
     """Group ``report`` has no second node."""
     visit(page, "/clusters/demo/groups/report")
     page.get_by_role("button", name="Acknowledge").click()
     page.get_by_label("What is being done").fill("a server comes on Monday")
     page.keyboard.press("Enter")
-    care = page.get_by_role("button", name="demo: a server comes on Monday")
-    expect(care).to_be_visible()
+    acknowledgment = page.get_by_role("button", name="demo: a server comes on Monday")
+    expect(acknowledgment).to_be_visible()
     visit(page, "/")
     expect(page.get_by_role("button", name="1 Taken care of")).to_be_visible()
     visit(page, "/clusters/demo/groups/report")
-    care.click()
+    acknowledgment.click()
     page.get_by_role("button", name="Take back").click()
     expect(page.get_by_role("main").get_by_role("button", name="Acknowledge")).to_be_visible()
 
 
-def test_a_module_gives_one_command_to_type_and_the_page_shows_what_came_of_it(page: Page, cluster: Cluster) -> None:
+def test_module_form_prints_an_install_command_and_shows_the_resulting_group(page: Page, cluster: Cluster) -> None:
     visit(page, "/new?way=module")
     page.get_by_placeholder("Choose one").click()
     page.get_by_role("option", name="MariaDB or MySQL").click()
-    show = page.get_by_role("button", name="Show what it becomes")
-    show.click()
+    preview = page.get_by_role("button", name="Show what it becomes")
+    preview.click()
     expect(page.get_by_text("an answer is needed")).to_be_visible()
     page.get_by_label("A free address").fill("10.77.0.120/24")
-    show.click()
+    preview.click()
     expect(page.get_by_text("hasys module install mariadb --group mariadb --node n1 --node n2")).to_be_visible()
     page.get_by_label("Its service").fill("mariadb.service")
     page.get_by_label("The folder with its data").fill("/var/lib/mysql")
     page.get_by_label("Its socket").fill("/run/mysqld/mysqld.sock")
-    show.click()
+    preview.click()
     expect(page.get_by_text("systemctl disable --now mariadb.service")).to_be_visible()
     page.get_by_role("button", name="Review and save").click()
     expect(page.get_by_text("mariadb-data Replicated directory")).to_be_visible()

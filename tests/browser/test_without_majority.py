@@ -12,7 +12,7 @@ from tests.lab.watched import Cluster
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def test_a_forced_failover_is_shown_as_serving(page: Page, cluster: Cluster) -> None:
+def test_group_is_shown_as_serving_after_a_forced_failover(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     survivor = {"n1": "n2", "n2": "n1"}[active]
     page.get_by_role("table").get_by_text("web", exact=True).click()

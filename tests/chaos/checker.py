@@ -32,9 +32,9 @@ class Operation:
     """change: the value that it replaces."""
 
     def __str__(self) -> str:
-        what = f"read {self.value!r}" if self.kind == "read" else f"change {self.expected!r} to {self.value!r}"
+        action = f"read {self.value!r}" if self.kind == "read" else f"change {self.expected!r} to {self.value!r}"
         end = "unknown" if self.returned == NEVER else f"{self.returned:.4f}"
-        return f"{self.called:.4f}..{end} {self.client}: {what}"
+        return f"{self.called:.4f}..{end} {self.client}: {action}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,15 +58,17 @@ def check(history: Iterable[Operation], initial: str) -> list[Verdict]:
     return [_Search(name, operations, initial).run() for name, operations in sorted(by_register.items())]
 
 
-def _relevant(operations: Sequence[Operation]) -> list[Operation]:
+def _relevant_operations(operations: Sequence[Operation]) -> list[Operation]:
     """Without changes of unknown outcome whose value nobody saw: they may just as well not have happened."""
-    kept = list(operations)
+    relevant = list(operations)
     while True:
-        seen = {o.value for o in kept if o.kind == "read"} | {o.expected for o in kept if o.kind == "change"}
-        fewer = [o for o in kept if o.returned != NEVER or (o.kind == "change" and o.value in seen)]
-        if len(fewer) == len(kept):
-            return kept
-        kept = fewer
+        observed = {o.value for o in relevant if o.kind == "read"} | {
+            o.expected for o in relevant if o.kind == "change"
+        }
+        filtered = [o for o in relevant if o.returned != NEVER or (o.kind == "change" and o.value in observed)]
+        if len(filtered) == len(relevant):
+            return relevant
+        relevant = filtered
 
 
 class _Search:
@@ -74,48 +76,48 @@ class _Search:
 
     def __init__(self, register: str, operations: Sequence[Operation], initial: str) -> None:
         self._register = register
-        self._ops = sorted(_relevant(operations), key=lambda o: o.called)
+        self._ops = sorted(_relevant_operations(operations), key=lambda o: o.called)
         self._initial = initial
         self._required = sum(1 << i for i, o in enumerate(self._ops) if o.returned != NEVER)
-        self._seen: set[tuple[int, str]] = set()
+        self._visited: set[tuple[int, str]] = set()
         self._deepest = (-1, 0, initial)
 
     def run(self) -> Verdict:
         stack = [(0, 0, self._initial)]
         while stack:
-            taken, first, state = stack.pop()
-            if taken & self._required == self._required:
+            linearized, first, state = stack.pop()
+            if linearized & self._required == self._required:
                 return Verdict(self._register, len(self._ops))
-            if (taken, state) in self._seen:
+            if (linearized, state) in self._visited:
                 continue
-            self._seen.add((taken, state))
-            self._deepest = max(self._deepest, (taken.bit_count(), taken, state))
-            stack += self._steps(taken, first, state)
-        _, taken, state = self._deepest
-        stuck = tuple(self._ops[i] for i in self._candidates(taken, 0))
+            self._visited.add((linearized, state))
+            self._deepest = max(self._deepest, (linearized.bit_count(), linearized, state))
+            stack += self._successors(linearized, first, state)
+        _, linearized, state = self._deepest
+        stuck = tuple(self._ops[i] for i in self._candidates(linearized, 0))
         return Verdict(self._register, len(self._ops), stuck, state)
 
-    def _candidates(self, taken: int, first: int) -> list[int]:
+    def _candidates(self, linearized: int, first: int) -> list[int]:
         """Operations not taken that were called before any other one not taken had returned."""
-        found: list[int] = []
-        earliest = NEVER
+        pending: list[int] = []
+        earliest_return = NEVER
         for i in range(first, len(self._ops)):
             operation = self._ops[i]
-            if operation.called > earliest:
+            if operation.called > earliest_return:
                 break
-            if not taken >> i & 1:
-                found.append(i)
-                earliest = min(earliest, operation.returned)
-        return [i for i in found if self._ops[i].called <= earliest]
+            if not linearized >> i & 1:
+                pending.append(i)
+                earliest_return = min(earliest_return, operation.returned)
+        return [i for i in pending if self._ops[i].called <= earliest_return]
 
-    def _steps(self, taken: int, first: int, state: str) -> list[tuple[int, int, str]]:
-        while taken >> first & 1:
+    def _successors(self, linearized: int, first: int, state: str) -> list[tuple[int, int, str]]:
+        while linearized >> first & 1:
             first += 1
-        steps = []
-        for i in reversed(self._candidates(taken, first)):
+        successors = []
+        for i in reversed(self._candidates(linearized, first)):
             operation = self._ops[i]
             if operation.kind == "read" and operation.value == state:
-                steps.append((taken | 1 << i, first, state))
+                successors.append((linearized | 1 << i, first, state))
             elif operation.kind == "change" and operation.expected == state:
-                steps.append((taken | 1 << i, first, operation.value))
-        return steps
+                successors.append((linearized | 1 << i, first, operation.value))
+        return successors

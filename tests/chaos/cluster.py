@@ -18,32 +18,32 @@ from hasys.api.client import Client, Context
 from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lease.wire import derive_key
 from hasys.model.errors import TimedOut, Unavailable
-from tests.certs import Authority, Files, issue, make_ca
-from tests.warm import Process, warm
+from tests.certs import CertificateFiles, ClusterCa, issue, make_ca
+from tests.warm import Process, shared_fork_server
 
 NAMES = ("n1", "n2", "n3")
 CLIENT = "client"
 CLUSTER = "chaos"
 
 
-def subnet() -> str:
+def random_subnet() -> str:
     """Three bytes of 127/8 that no other run uses at the same time."""
     return f"127.{secrets.choice(range(96, 120))}.{secrets.randbelow(250) + 1}"
 
 
-class Cluster:
+class StoreCluster:
     """Writes what the nodes need; starts, stops and kills them. No root needed."""
 
-    def __init__(self, folder: Path, *, network: str = "") -> None:
-        self.folder = folder
-        self.network = network or subnet()
+    def __init__(self, directory: Path, *, network: str = "") -> None:
+        self.directory = directory
+        self.network = network or random_subnet()
         self.views: dict[str, dict[str, str]] = {}
         """By viewer (a node, or the client): at which address it finds each node, where that is not the node's own."""
         self._processes: dict[str, Process] = {}
         self._cluster_id = secrets.token_hex(8)
-        self._authority: Authority = make_ca(self._cluster_id)
+        self._cluster_ca: ClusterCa = make_ca(self._cluster_id)
         self._lease_secret = secrets.token_bytes(32)
-        self._admin: Files | None = None
+        self._admin: CertificateFiles | None = None
         self.data_dirs: Mapping[str, Path] = {}
         """Where a node's data lives, when not in its folder."""
 
@@ -51,21 +51,21 @@ class Cluster:
         """Where the node really listens."""
         return f"{self.network}.{NAMES.index(name) + 1}"
 
-    def write(self) -> None:
+    def write_configs(self) -> None:
         """Certificates, secrets and node.yaml of every node."""
-        self._admin = issue(self._authority, self.folder / CLIENT, "admin", ou="admin")
+        self._admin = issue(self._cluster_ca, self.directory / CLIENT, "admin", ou="admin")
         for name in NAMES:
             self._write_node(name)
 
     def _write_node(self, name: str) -> None:
-        folder = self.folder / name
-        seen_at = {self.address(name), *(view[name] for view in self.views.values() if name in view)}
-        issue(self._authority, folder, name, ips=tuple(sorted(seen_at)))
+        directory = self.directory / name
+        addresses = {self.address(name), *(view[name] for view in self.views.values() if name in view)}
+        issue(self._cluster_ca, directory, name, ips=tuple(sorted(addresses)))
         for file, secret in (
             ("lease.secret", self._lease_secret), ("node.secret", derive_key(self._lease_secret, name)),
         ):  # fmt: skip
-            (folder / file).touch(mode=0o600)
-            (folder / file).write_text(secret.hex())
+            (directory / file).touch(mode=0o600)
+            (directory / file).write_text(secret.hex())
         view = self.views.get(name, {})
         members = [
             {"name": n, "role": "Voter", "addresses": [view.get(n, self.address(n))],
@@ -74,9 +74,9 @@ class Cluster:
         ]  # fmt: skip
         config = {
             "cluster": CLUSTER, "clusterId": self._cluster_id, "node": name, "members": members,
-            "dataDir": str(self.data_dirs.get(name, folder / "data")), "runDir": str(folder / "run"),
+            "dataDir": str(self.data_dirs.get(name, directory / "data")), "runDir": str(directory / "run"),
         }  # fmt: skip
-        (folder / "node.yaml").write_text(yaml.safe_dump(config))
+        (directory / "node.yaml").write_text(yaml.safe_dump(config))
 
     def context(self, names: Iterable[str] = NAMES) -> Context:
         """How an administrator reaches these nodes."""
@@ -94,8 +94,8 @@ class Cluster:
     def start(self, names: Iterable[str] = NAMES) -> None:
         """Start the stores that do not run."""
         for name in sorted(set(names) - set(self.running)):
-            config, log = self.folder / name / "node.yaml", self.folder / f"{name}.log"
-            self._processes[name] = warm().store(config, log)
+            config, log = self.directory / name / "node.yaml", self.directory / f"{name}.log"
+            self._processes[name] = shared_fork_server().start_store(config, log)
 
     def signal(self, name: str, number: signal.Signals) -> None:
         """Send a signal to a node's store."""
@@ -113,9 +113,9 @@ class Cluster:
         """Nothing is left running."""
         self.kill(tuple(self._processes))
 
-    async def ready(self, timeout: float) -> None:
+    async def wait_ready(self, timeout: float) -> None:
         """Wait until it serves and knows its nodes. Raises ``hasys.model.errors`` when it does not."""
-        until = time.monotonic() + timeout
+        deadline = time.monotonic() + timeout
         async with Client(self.context()) as client:
             while True:
                 try:
@@ -123,10 +123,10 @@ class Cluster:
                     if len(nodes.objects) == len(NAMES):
                         return
                 except (Unavailable, TimedOut):
-                    if time.monotonic() > until:
+                    if time.monotonic() > deadline:
                         raise
                 await asyncio.sleep(0.05)
 
     def log(self, name: str) -> str:
         """What the node's store wrote so far."""
-        return (self.folder / f"{name}.log").read_text(errors="replace")
+        return (self.directory / f"{name}.log").read_text(errors="replace")

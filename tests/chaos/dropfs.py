@@ -20,36 +20,36 @@ import struct
 import sys
 from collections.abc import Callable
 
-from tests.chaos.dropdisk import ROOT, Disk, File
+from tests.chaos.dropdisk import ROOT_INODE, LossyDisk, LossyFile
 
-_IN = struct.Struct("<IIQQIIII")  # length, opcode, unique, node, uid, gid, pid, padding
-_OUT = struct.Struct("<IiQ")  # length, error, unique
+_IN_HEADER = struct.Struct("<IIQQIIII")  # length, opcode, unique, node, uid, gid, pid, padding
+_OUT_HEADER = struct.Struct("<IiQ")  # length, error, unique
 _ATTR = struct.Struct("<QQQQQQIIIIIIIIII")
 _ENTRY = struct.Struct("<QQQQII")  # node, generation, two validities, their nanoseconds
 _INIT = struct.Struct("<IIIIHHIIHHI28x")
-_OPENED = struct.Struct("<QII")
-_IO = struct.Struct("<QQIIQII")  # of read and write: handle, offset, size ...
-DIRECT = 1
+_OPEN_OUT = struct.Struct("<QII")
+_IO_IN = struct.Struct("<QQIIQII")  # of read and write: handle, offset, size ...
+FOPEN_DIRECT_IO = 1
 """The kernel keeps no pages of such a file."""
-MAX_WRITE = 1024 * 1024
+MAX_WRITE_BYTES = 1024 * 1024
 MNT_DETACH = 2
 (
     LOOKUP, FORGET, GETATTR, SETATTR, UNLINK, RENAME, OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, FLUSH, INIT, OPENDIR,
     READDIR, RELEASEDIR, FSYNCDIR, ACCESS, CREATE, INTERRUPT, DESTROY, BATCH_FORGET, RENAME2,
 ) = (1, 2, 3, 4, 10, 12, 14, 15, 16, 17, 18, 20, 25, 26, 27, 28, 29, 30, 34, 35, 36, 38, 42, 45)  # fmt: skip
-_SILENT = (FORGET, INTERRUPT, BATCH_FORGET, DESTROY)
+_NO_REPLY_OPCODES = (FORGET, INTERRUPT, BATCH_FORGET, DESTROY)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Mount:
     """One disk at one mount point."""
 
-    def __init__(self, folder: str) -> None:
-        self.disk = Disk()
+    def __init__(self, mountpoint: str) -> None:
+        self.disk = LossyDisk()
         self.fd = -1
-        self._folder = folder
-        self._files: dict[int, File] = {}
-        self._answers: dict[int, Callable[[int, bytes], bytes]] = {
+        self._mountpoint = mountpoint
+        self._files: dict[int, LossyFile] = {}
+        self._handlers: dict[int, Callable[[int, bytes], bytes]] = {
             INIT: self._init, LOOKUP: self._lookup, GETATTR: self._getattr, SETATTR: self._setattr,
             CREATE: self._create, OPEN: self._open, READ: self._read, WRITE: self._write,
             FSYNC: self._fsync, FSYNCDIR: self._fsyncdir,
@@ -58,52 +58,52 @@ class Mount:
             **dict.fromkeys((FLUSH, RELEASE, RELEASEDIR, ACCESS), lambda node, body: b""),
         }  # fmt: skip
 
-    def on(self) -> None:
+    def mount(self) -> None:
         """Mount."""
         self.fd = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={self.fd},rootmode=40700,user_id=0,group_id=0,default_permissions"
-        if _libc.mount(b"dropfs", self._folder.encode(), b"fuse", 0, options.encode()):
-            raise OSError(ctypes.get_errno(), f"mount {self._folder}")
+        if _libc.mount(b"dropfs", self._mountpoint.encode(), b"fuse", 0, options.encode()):
+            raise OSError(ctypes.get_errno(), f"mount {self._mountpoint}")
 
-    def off(self) -> None:
+    def unmount(self) -> None:
         """Nothing is answered any more."""
         if self.fd >= 0:
             os.close(self.fd)
             self.fd = -1
-            _libc.umount2(self._folder.encode(), MNT_DETACH)
+            _libc.umount2(self._mountpoint.encode(), MNT_DETACH)
 
-    def serve(self) -> None:
+    def handle_request(self) -> None:
         """Answer one request."""
         try:
-            data = os.read(self.fd, MAX_WRITE + 4096)
+            data = os.read(self.fd, MAX_WRITE_BYTES + 4096)
         except OSError:  # taken back by who asked
             return
-        _, opcode, unique, node, *_ = _IN.unpack_from(data)
-        if opcode in _SILENT:
+        _, opcode, unique, node, *_ = _IN_HEADER.unpack_from(data)
+        if opcode in _NO_REPLY_OPCODES:
             return
-        error, answer = 0, b""
+        error, reply = 0, b""
         try:
-            answer = self._answers[opcode](node, data[_IN.size :])
+            reply = self._handlers[opcode](node, data[_IN_HEADER.size :])
         except KeyError:
-            error = -(errno.ENOENT if opcode in self._answers else errno.ENOSYS)
-        os.write(self.fd, _OUT.pack(_OUT.size + len(answer), error, unique) + answer)
+            error = -(errno.ENOENT if opcode in self._handlers else errno.ENOSYS)
+        os.write(self.fd, _OUT_HEADER.pack(_OUT_HEADER.size + len(reply), error, unique) + reply)
 
     # ------------------------------------------------------------ helpers
     def _attr(self, node: int) -> bytes:
-        if node == ROOT:
+        if node == ROOT_INODE:
             mode, size = stat.S_IFDIR | 0o700, 0
         else:
             mode, size = stat.S_IFREG | self._files[node].mode, len(self._files[node].content)
         return _ATTR.pack(node, size, (size + 511) // 512, 0, 0, 0, 0, 0, 0, mode, 1, 0, 0, 0, 4096, 0)
 
-    def _entry(self, file: File) -> bytes:
-        self._files[file.number] = file
-        return _ENTRY.pack(file.number, 0, 0, 0, 0, 0) + self._attr(file.number)
+    def _entry(self, file: LossyFile) -> bytes:
+        self._files[file.inode] = file
+        return _ENTRY.pack(file.inode, 0, 0, 0, 0, 0) + self._attr(file.inode)
 
     # ------------------------------------------------------------ requests
     def _init(self, node: int, body: bytes) -> bytes:
         _, minor, readahead, _ = struct.unpack_from("<IIII", body)
-        return _INIT.pack(7, min(minor, 31), readahead, 0, 16, 12, MAX_WRITE, 1, 0, 0, 0)
+        return _INIT.pack(7, min(minor, 31), readahead, 0, 16, 12, MAX_WRITE_BYTES, 1, 0, 0, 0)
 
     def _lookup(self, node: int, body: bytes) -> bytes:
         return self._entry(self.disk.names[_name(body)])
@@ -112,28 +112,30 @@ class Mount:
         return struct.pack("<QII", 0, 0, 0) + self._attr(node)
 
     def _setattr(self, node: int, body: bytes) -> bytes:
-        (valid,), (size,), (mode,) = (struct.unpack_from(f, body, at) for f, at in (("<I", 0), ("<Q", 16), ("<I", 68)))
+        (valid,), (size,), (mode,) = (
+            struct.unpack_from(f, body, offset) for f, offset in (("<I", 0), ("<Q", 16), ("<I", 68))
+        )
         if valid & 8:
             self._files[node].truncate(size)
-        if valid & 1 and node != ROOT:
+        if valid & 1 and node != ROOT_INODE:
             self._files[node].mode = stat.S_IMODE(mode)
         return self._getattr(node, body)
 
     def _create(self, node: int, body: bytes) -> bytes:
         (_, mode, umask, _) = struct.unpack_from("<IIII", body)
-        made = self.disk.create(_name(body[16:]), stat.S_IMODE(mode) & ~umask)
-        return self._entry(made) + _OPENED.pack(0, DIRECT, 0)
+        file = self.disk.create(_name(body[16:]), stat.S_IMODE(mode) & ~umask)
+        return self._entry(file) + _OPEN_OUT.pack(0, FOPEN_DIRECT_IO, 0)
 
     def _open(self, node: int, body: bytes) -> bytes:
-        return _OPENED.pack(0, DIRECT, 0)
+        return _OPEN_OUT.pack(0, FOPEN_DIRECT_IO, 0)
 
     def _read(self, node: int, body: bytes) -> bytes:
-        _, at, size, *_ = _IO.unpack_from(body)
-        return bytes(self._files[node].content[at : at + size])
+        _, offset, size, *_ = _IO_IN.unpack_from(body)
+        return bytes(self._files[node].content[offset : offset + size])
 
     def _write(self, node: int, body: bytes) -> bytes:
-        _, at, size, *_ = _IO.unpack_from(body)
-        self._files[node].write(at, body[_IO.size : _IO.size + size])
+        _, offset, size, *_ = _IO_IN.unpack_from(body)
+        self._files[node].write(offset, body[_IO_IN.size : _IO_IN.size + size])
         return struct.pack("<II", size, 0)
 
     def _fsync(self, node: int, body: bytes) -> bytes:
@@ -160,14 +162,14 @@ class Mount:
         return b""
 
     def _readdir(self, node: int, body: bytes) -> bytes:
-        _, at, *_ = _IO.unpack_from(body)
-        found = b""
+        _, offset, *_ = _IO_IN.unpack_from(body)
+        entries = b""
         for serial, (name, file) in enumerate(sorted(self.disk.names.items()), 1):
-            if serial > at:
+            if serial > offset:
                 raw = name.encode()
-                found += struct.pack("<QQII", file.number, serial, len(raw), stat.S_IFREG >> 12) + raw
-                found += bytes(-len(found) % 8)
-        return found
+                entries += struct.pack("<QQII", file.inode, serial, len(raw), stat.S_IFREG >> 12) + raw
+                entries += bytes(-len(entries) % 8)
+        return entries
 
     def _statfs(self, node: int, body: bytes) -> bytes:
         return struct.pack("<QQQQQIIII24x", 1 << 20, 1 << 19, 1 << 19, 1 << 20, 1 << 19, 4096, 255, 4096, 0)
@@ -177,11 +179,11 @@ def _name(body: bytes) -> str:
     return body.split(b"\0", 1)[0].decode()
 
 
-def serve(folders: list[str]) -> None:
+def serve(mountpoints: list[str]) -> None:
     """Until standard input ends."""
-    mounts = [Mount(folder) for folder in folders]
+    mounts = [Mount(mountpoint) for mountpoint in mountpoints]
     for mount in mounts:
-        mount.on()
+        mount.mount()
     print("mounted", flush=True)
     try:
         while True:
@@ -189,32 +191,32 @@ def serve(folders: list[str]) -> None:
             ready, _, _ = select.select([0, *by_fd], [], [])
             for fd in ready:
                 if fd:
-                    by_fd[fd].serve()
-            if 0 in ready and not _command(mounts, os.read(0, 100).decode().split()):
+                    by_fd[fd].handle_request()
+            if 0 in ready and not _run_command(mounts, os.read(0, 100).decode().split()):
                 return
     finally:
         for mount in mounts:
-            mount.off()
+            mount.unmount()
 
 
-def _command(mounts: list[Mount], words: list[str]) -> bool:
+def _run_command(mounts: list[Mount], args: list[str]) -> bool:
     """False: the end."""
-    match words:
+    match args:
         case []:
             return False
         case ["off"]:
             for mount in mounts:
-                mount.off()
+                mount.unmount()
             print("off", flush=True)
         case ["on", seed]:
             rng = random.Random(int(seed))
             changed = sum(mount.disk.lose_power(rng) for mount in mounts)
             for mount in mounts:
-                mount.on()
+                mount.mount()
             print(changed, flush=True)
         case ["lie"]:
             for mount in mounts:
-                mount.disk.lies = True
+                mount.disk.ignore_sync = True
             print("lying", flush=True)
     return True
 

@@ -21,24 +21,24 @@ from pathlib import Path
 
 from hasys.api.client import Client
 from hasys.model.errors import HasysError
-from tests.chaos.cluster import NAMES, Cluster
-from tests.chaos.writers import Ledger, group, read_all, write_for_ever
+from tests.chaos.cluster import NAMES, StoreCluster
+from tests.chaos.writers import WriteTracker, make_group, read_all, write_forever
 
-WRITERS = 6
-OBJECTS = 8
+WRITER_COUNT = 6
+OBJECTS_PER_WRITER = 8
 """Per writer."""
-READY = 60.0
+READY_SECONDS = 60.0
 """Seconds within which a cluster must serve again; far more than it needs, for busy machines."""
-AT_ONCE = 0.5
+KILL_ALL_PROBABILITY = 0.5
 """Share of rounds in which every store dies at the same moment."""
-EARLY = 0.25
+EARLY_KILL_PROBABILITY = 0.25
 """Share of rounds that do not wait until the cluster serves again: stores die while they start and elect."""
-LONGEST = 0.6
+MAX_WORK_SECONDS = 0.6
 """Seconds of work before a kill, at most."""
 
 
 @dataclass
-class Result:
+class CrashResult:
     """What happened."""
 
     kills: int = 0
@@ -49,49 +49,49 @@ class Result:
     faults: list[str] = field(default_factory=list)
 
 
-class Round:
+class KillRunner:
     """One kill after the other on one cluster."""
 
-    def __init__(self, cluster: Cluster, ledger: Ledger, rng: random.Random) -> None:
-        self._cluster, self._ledger, self._rng = cluster, ledger, rng
-        self.result = Result()
+    def __init__(self, cluster: StoreCluster, tracker: WriteTracker, rng: random.Random) -> None:
+        self._cluster, self._tracker, self._rng = cluster, tracker, rng
+        self.result = CrashResult()
 
-    async def run(self) -> None:
+    async def run_round(self) -> None:
         """Work, kill, start again, check. Ends the run by a fault in ``result``."""
         rng, result = self._rng, self.result
-        if rng.random() >= EARLY and not await self._progress():
+        if rng.random() >= EARLY_KILL_PROBABILITY and not await self._wait_for_write():
             return
-        await asyncio.sleep(rng.uniform(0, LONGEST))
+        await asyncio.sleep(rng.uniform(0, MAX_WORK_SECONDS))
         self._expect_all_running()
-        victims: Sequence[str] = NAMES if rng.random() < AT_ONCE else [rng.choice(NAMES)]
+        victims: Sequence[str] = NAMES if rng.random() < KILL_ALL_PROBABILITY else [rng.choice(NAMES)]
         self._cluster.kill(victims)
         result.kills += len(victims)
         result.rounds += 1
         result.all_at_once += len(victims) == len(NAMES)
-        before = dict(self._ledger.acknowledged)
+        before = dict(self._tracker.acknowledged)
         self._cluster.start()
-        await self._check(before)
+        await self._verify(before)
 
-    async def _progress(self) -> bool:
-        self._ledger.news.clear()
+    async def _wait_for_write(self) -> bool:
+        self._tracker.write_acknowledged.clear()
         with suppress(TimeoutError):
-            async with asyncio.timeout(READY):
-                await self._ledger.news.wait()
+            async with asyncio.timeout(READY_SECONDS):
+                await self._tracker.write_acknowledged.wait()
                 return True
-        self.result.faults.append(f"no write succeeded within {READY:g} s")
+        self.result.faults.append(f"no write succeeded within {READY_SECONDS:g} s")
         return False
 
-    async def _check(self, before: dict[str, int]) -> None:
-        if self._rng.random() < EARLY:
+    async def _verify(self, before: dict[str, int]) -> None:
+        if self._rng.random() < EARLY_KILL_PROBABILITY:
             return  # the next kill comes while they start
         try:
-            await self._cluster.ready(READY)
-            found = await read_all(self._cluster.context(), READY)
+            await self._cluster.wait_ready(READY_SECONDS)
+            stored = await read_all(self._cluster.context(), READY_SECONDS)
         except HasysError as e:
-            self.result.faults.append(f"no read within {READY:g} s: {e}")
+            self.result.faults.append(f"no read within {READY_SECONDS:g} s: {e}")
             return
         self.result.checked += len(before)
-        self.result.faults += self._ledger.lost(before, found)
+        self.result.faults += self._tracker.find_violations(before, stored)
 
     def _expect_all_running(self) -> None:
         for name in set(NAMES) - set(self._cluster.running):
@@ -101,39 +101,39 @@ class Round:
                 self.result.faults.append(f"{name} took its journal for damaged")
 
 
-async def run(cluster: Cluster, times: int, rng: random.Random, seconds: float) -> Result:
+async def run(cluster: StoreCluster, times: int, rng: random.Random, seconds: float) -> CrashResult:
     """Kill until ``times`` processes are dead, ``seconds`` have passed, or something is wrong."""
-    until = time.monotonic() + seconds
-    ledger = Ledger()
+    deadline = time.monotonic() + seconds
+    tracker = WriteTracker()
     cluster.start()
-    await cluster.ready(READY)
-    clients = [Client(cluster.context()) for _ in range(WRITERS)]
-    await clients[0].apply([group()], timeout=READY)
+    await cluster.wait_ready(READY_SECONDS)
+    clients = [Client(cluster.context()) for _ in range(WRITER_COUNT)]
+    await clients[0].apply([make_group()], timeout=READY_SECONDS)
     tasks = [
-        asyncio.create_task(write_for_ever(client, ledger, [f"w{i}-{j}" for j in range(OBJECTS)]))
+        asyncio.create_task(write_forever(client, tracker, [f"w{i}-{j}" for j in range(OBJECTS_PER_WRITER)]))
         for i, client in enumerate(clients)
     ]
-    rounds = Round(cluster, ledger, rng)
-    result = rounds.result
-    said = 0
-    while result.kills < times and not result.faults and time.monotonic() < until:
-        await rounds.run()
-        if result.kills - said >= 100:
-            said = result.kills
-            print(f"{result.kills} kills, {ledger.writes} writes acknowledged", flush=True)
+    runner = KillRunner(cluster, tracker, rng)
+    result = runner.result
+    reported_kills = 0
+    while result.kills < times and not result.faults and time.monotonic() < deadline:
+        await runner.run_round()
+        if result.kills - reported_kills >= 100:
+            reported_kills = result.kills
+            print(f"{result.kills} kills, {tracker.writes} writes acknowledged", flush=True)
     for task in tasks:
         if task.done():
             result.faults.append(f"a writer ended: {task.exception()!r}")
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
     if not result.faults:
-        await cluster.ready(READY)
-        result.checked += len(ledger.acknowledged)
-        result.faults += ledger.lost(ledger.acknowledged, await read_all(cluster.context(), READY))
+        await cluster.wait_ready(READY_SECONDS)
+        result.checked += len(tracker.acknowledged)
+        result.faults += tracker.find_violations(tracker.acknowledged, await read_all(cluster.context(), READY_SECONDS))
     for client in clients:
         await client.close()
     print(
-        f"{result.kills} kills in {result.rounds} rounds ({result.all_at_once} times all at once): {ledger.writes}"
+        f"{result.kills} kills in {result.rounds} rounds ({result.all_at_once} times all at once): {tracker.writes}"
         f" writes acknowledged, {result.checked} values checked, {len(result.faults)} faults"
     )
     return result
@@ -148,10 +148,10 @@ def main() -> None:
     parser.add_argument("--folder", type=Path, default=None)
     options = parser.parse_args()
     seed = random.randrange(2**32) if options.seed is None else options.seed
-    folder = Path(tempfile.mkdtemp(prefix="hasys-kills.", dir=options.folder))
-    cluster = Cluster(folder)
-    cluster.write()
-    print(f"seed {seed}, data in {folder}", flush=True)
+    directory = Path(tempfile.mkdtemp(prefix="hasys-kills.", dir=options.folder))
+    cluster = StoreCluster(directory)
+    cluster.write_configs()
+    print(f"seed {seed}, data in {directory}", flush=True)
     try:
         result = asyncio.run(run(cluster, options.times, random.Random(seed), options.minutes * 60))
     finally:
@@ -160,7 +160,7 @@ def main() -> None:
         print(fault)
     if result.faults:
         sys.exit(1)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
 
 
 if __name__ == "__main__":

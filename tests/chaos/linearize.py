@@ -18,110 +18,110 @@ from pathlib import Path
 
 from hasys.api.client import Client
 from tests.chaos.checker import Operation, Verdict, check
-from tests.chaos.cluster import NAMES, Cluster
+from tests.chaos.cluster import NAMES, StoreCluster
 from tests.chaos.etcds import EtcdCluster
 from tests.chaos.nemesis import Nemesis, Proxies
-from tests.chaos.registers import INITIAL, LABEL, REST, Library, Recorder, Register
+from tests.chaos.registers import INITIAL, LABEL, MAX_THINK_SECONDS, DirectClient, HistoryRecorder, RetryingClient
 from tests.chaos.server import toxiproxy_server
-from tests.chaos.writers import group
+from tests.chaos.writers import make_group
 
-CLIENTS = 5
-REGISTERS = 3
-ANY = "any"
+CLIENT_COUNT = 5
+REGISTER_COUNT = 3
+ANY_SERVER = "any"
 """In place of a server: the client library chooses."""
-READY = 30.0
+READY_SECONDS = 30.0
 """Seconds within which a healed cluster must answer."""
 
 
 @dataclass(frozen=True)
-class Round:
+class RoundResult:
     """What one round has shown."""
 
     faults: tuple[str, ...]
     outcomes: dict[str, int]
     history: tuple[Operation, ...]
     verdicts: tuple[Verdict, ...]
-    declined: tuple[Operation, ...] = ()
+    rejected_changes: tuple[Operation, ...] = ()
     """Changes that must not have happened."""
 
     @property
-    def refused(self) -> list[Verdict]:
+    def violations(self) -> list[Verdict]:
         """Registers whose history no order of operations explains."""
         return [verdict for verdict in self.verdicts if not verdict]
 
 
-async def one_round(
-    cluster: Cluster, nemesis: Nemesis, rng: random.Random, seconds: float, serial: int, rest: float
-) -> Round:
+async def run_round(
+    cluster: StoreCluster, nemesis: Nemesis, rng: random.Random, seconds: float, serial: int, think_time: float
+) -> RoundResult:
     """Clients work, faults come and go for ``seconds``; then everything heals and every register is read once more."""
     loop = asyncio.get_running_loop()
-    names = [f"r{serial}-{i}" for i in range(REGISTERS)]
-    await cluster.ready(READY)
+    names = [f"r{serial}-{i}" for i in range(REGISTER_COUNT)]
+    await cluster.wait_ready(READY_SECONDS)
     async with Client(cluster.context()) as client:
-        await client.apply([group(name, **{LABEL: INITIAL}) for name in names], timeout=READY)
-    servers: dict[str, Register | Library] = {name: Register(cluster.context([name])) for name in NAMES}
-    servers[ANY] = Library(cluster.context())
-    recorder = Recorder(servers, names, rng, rest)
-    tasks = [asyncio.create_task(recorder.work(f"c{i}")) for i in range(CLIENTS)]
+        await client.apply([make_group(name, **{LABEL: INITIAL}) for name in names], timeout=READY_SECONDS)
+    servers: dict[str, DirectClient | RetryingClient] = {name: DirectClient(cluster.context([name])) for name in NAMES}
+    servers[ANY_SERVER] = RetryingClient(cluster.context())
+    recorder = HistoryRecorder(servers, names, rng, think_time)
+    tasks = [asyncio.create_task(recorder.run_client(f"c{i}")) for i in range(CLIENT_COUNT)]
     nemesis.history.clear()
     try:
-        until = loop.time() + seconds
-        await nemesis.run(lambda: loop.time() >= until)
-        await recorder.read_everything(READY)
+        deadline = loop.time() + seconds
+        await nemesis.run(lambda: loop.time() >= deadline)
+        await recorder.read_all_registers(READY_SECONDS)
     finally:
         for task in tasks:
             task.cancel()
-        ended = await asyncio.gather(*tasks, return_exceptions=True)
+        errors = await asyncio.gather(*tasks, return_exceptions=True)
         for server in servers.values():
             await server.close()
-    for error in ended:
+    for error in errors:
         if not isinstance(error, asyncio.CancelledError):
             raise AssertionError(f"a client ended: {error!r}")
     history = tuple(recorder.history)
-    verdicts, declined = tuple(check(history, INITIAL)), tuple(recorder.refused)
-    return Round(tuple(nemesis.history), recorder.outcomes, history, verdicts, declined)
+    verdicts, rejected_changes = tuple(check(history, INITIAL)), tuple(recorder.rejected)
+    return RoundResult(tuple(nemesis.history), recorder.outcomes, history, verdicts, rejected_changes)
 
 
 async def run(
-    folder: Path,
+    directory: Path,
     server: str,
     rng: random.Random,
     rounds: Sequence[float],
-    rest: float = REST,
-    kind: type[Cluster] = Cluster,
-) -> list[Round]:
-    """Rounds of so many seconds on one cluster, whose clients ``rest`` at most so long between two requests; ends after
+    think_time: float = MAX_THINK_SECONDS,
+    cluster_class: type[StoreCluster] = StoreCluster,
+) -> list[RoundResult]:
+    """Rounds of so many seconds on one cluster, whose clients ``think_time`` at most so long between two requests; ends after
     the first that is refused."""
-    cluster = kind(folder)
+    cluster = cluster_class(directory)
     proxies = Proxies(server, cluster)
-    found: list[Round] = []
+    results: list[RoundResult] = []
     try:
         proxies.create()
-        cluster.write()
+        cluster.write_configs()
         cluster.start()
         nemesis = Nemesis(cluster, proxies, rng)
         for serial, seconds in enumerate(rounds):
-            found.append(await one_round(cluster, nemesis, rng, seconds, serial, rest))
-            print(f"round {serial}: {found[-1].outcomes}; {', '.join(found[-1].faults)}", flush=True)
-            if found[-1].refused:
+            results.append(await run_round(cluster, nemesis, rng, seconds, serial, think_time))
+            print(f"round {serial}: {results[-1].outcomes}; {', '.join(results[-1].faults)}", flush=True)
+            if results[-1].violations:
                 break
     finally:
         cluster.close()
         proxies.remove()
-    return found
+    return results
 
 
-def explain(result: Round) -> str:
+def explain(result: RoundResult) -> str:
     """Where the checker could not go on, with what happened around it."""
     lines = [f"faults: {', '.join(result.faults)}"]
-    for verdict in result.refused:
+    for verdict in result.violations:
         lines.append(f"{verdict.register}: the value is {verdict.state!r}, and none of these can be next:")
         lines += [f"    {operation}" for operation in verdict.stuck]
-        at = min(operation.called for operation in verdict.stuck)
-        near = [o for o in result.history if o.register == verdict.register and abs(o.called - at) < 2]
-        lines += ["  around it:", *(f"    {operation}" for operation in sorted(near, key=lambda o: o.called))]
+        stuck_at = min(operation.called for operation in verdict.stuck)
+        nearby = [o for o in result.history if o.register == verdict.register and abs(o.called - stuck_at) < 2]
+        lines += ["  around it:", *(f"    {operation}" for operation in sorted(nearby, key=lambda o: o.called))]
         values = {operation.value for operation in verdict.stuck}
-        lines += [f"  refused, and yet seen: {o}" for o in result.declined if o.value in values]
+        lines += [f"  refused, and yet seen: {o}" for o in result.rejected_changes if o.value in values]
     return "\n".join(lines)
 
 
@@ -134,20 +134,20 @@ def main() -> None:
     options = parser.parse_args()
     seed = random.randrange(2**32) if options.seed is None else options.seed
     print(f"seed {seed}", flush=True)
-    began = time.monotonic()
+    started = time.monotonic()
     rounds = [30.0] * max(1, round(options.minutes * 2))
-    kind = EtcdCluster if options.etcd else Cluster
-    with tempfile.TemporaryDirectory(prefix="hasys-linearize.") as folder, toxiproxy_server() as server:
-        found = asyncio.run(run(Path(folder), server, random.Random(seed), rounds, kind=kind))
-    operations = sum(verdict.operations for result in found for verdict in result.verdicts)
-    refused = [result for result in found if result.refused]
+    cluster_class = EtcdCluster if options.etcd else StoreCluster
+    with tempfile.TemporaryDirectory(prefix="hasys-linearize.") as directory, toxiproxy_server() as server:
+        results = asyncio.run(run(Path(directory), server, random.Random(seed), rounds, cluster_class=cluster_class))
+    operations = sum(verdict.operations for result in results for verdict in result.verdicts)
+    failed = [result for result in results if result.violations]
     print(
-        f"{len(found)} rounds, {operations} operations, {sum(len(r.faults) for r in found)} faults in"
-        f" {time.monotonic() - began:.0f} s: {len(refused)} refused"
+        f"{len(results)} rounds, {operations} operations, {sum(len(r.faults) for r in results)} faults in"
+        f" {time.monotonic() - started:.0f} s: {len(failed)} refused"
     )
-    for result in refused:
+    for result in failed:
         print(explain(result))
-    sys.exit(1 if refused else 0)
+    sys.exit(1 if failed else 0)
 
 
 if __name__ == "__main__":

@@ -10,14 +10,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-CHUNK = 32 * 1024
+CHUNK_BYTES = 32 * 1024
 """Most bytes read at once."""
-QUEUED = 64
+MAX_QUEUED_CHUNKS = 64
 """Chunks under way in one direction before the sender has to wait."""
-PIECE = 0.05
+BANDWIDTH_SLICE_SECONDS = 0.05
 """Seconds of transmission that the bandwidth toxic lets through in one go."""
 
-ATTRIBUTES: dict[str, dict[str, int]] = {
+TOXIC_ATTRIBUTES: dict[str, dict[str, int]] = {
     "latency": {"latency": 0, "jitter": 0},
     "bandwidth": {"rate": 0},
     "slow_close": {"delay": 0},
@@ -42,7 +42,7 @@ class Toxic:
         """An attribute in milliseconds."""
         return self.attributes[attribute] / 1000
 
-    def shown(self) -> dict[str, object]:
+    def to_json(self) -> dict[str, object]:
         """As the HTTP API shows it."""
         return {
             "attributes": self.attributes, "name": self.name, "type": self.type, "stream": self.stream,
@@ -60,47 +60,47 @@ class Link:
     """Those of this direction, as they are now."""
     drop: Callable[[bool], None]
     """End the whole connection; True: with a reset."""
-    _chosen: dict[Toxic, bool] = field(default_factory=dict)
+    _applies: dict[Toxic, bool] = field(default_factory=dict)
     _sent: dict[Toxic, int] = field(default_factory=dict)
     _timers: dict[Toxic, asyncio.TimerHandle] = field(default_factory=dict)
-    _queue: asyncio.Queue[tuple[float, bytes]] = field(default_factory=lambda: asyncio.Queue(QUEUED))
+    _queue: asyncio.Queue[tuple[float, bytes]] = field(default_factory=lambda: asyncio.Queue(MAX_QUEUED_CHUNKS))
 
     async def run(self) -> None:
         """Until either end closes."""
-        self.toxics_changed()
-        reading = asyncio.create_task(self._read())
+        self.on_toxics_changed()
+        reader_task = asyncio.create_task(self._read())
         try:
             await self._write()
         finally:
-            reading.cancel()
+            reader_task.cancel()
             for timer in self._timers.values():
                 timer.cancel()
             self.writer.close()
 
-    def toxics_changed(self) -> None:
+    def on_toxics_changed(self) -> None:
         """A timeout acts on an idle connection too; when it is taken away, the connection ends (what was dropped
         cannot be brought back)."""
-        now = {toxic for toxic in self._active() if toxic.type == "timeout"}
-        for toxic in [t for t in self._timers if t not in now]:
+        timeouts = {toxic for toxic in self._active_toxics() if toxic.type == "timeout"}
+        for toxic in [t for t in self._timers if t not in timeouts]:
             self._timers.pop(toxic).cancel()
             self.drop(False)
         loop = asyncio.get_running_loop()
-        for toxic in now - set(self._timers):
-            after = toxic.seconds("timeout") or 1e9
-            self._timers[toxic] = loop.call_later(after, self.drop, False)
+        for toxic in timeouts - set(self._timers):
+            delay = toxic.seconds("timeout") or 1e9
+            self._timers[toxic] = loop.call_later(delay, self.drop, False)
 
-    def _active(self) -> list[Toxic]:
+    def _active_toxics(self) -> list[Toxic]:
         """Toxicity is the chance that a toxic is applied to a connection at all."""
         for toxic in self.toxics():
-            if toxic not in self._chosen:
-                self._chosen[toxic] = random.random() < toxic.toxicity
-        return [toxic for toxic in self.toxics() if self._chosen[toxic]]
+            if toxic not in self._applies:
+                self._applies[toxic] = random.random() < toxic.toxicity
+        return [toxic for toxic in self.toxics() if self._applies[toxic]]
 
     async def _read(self) -> None:
         loop, data = asyncio.get_running_loop(), b"-"
         while data:
             try:
-                data = await self.reader.read(CHUNK)
+                data = await self.reader.read(CHUNK_BYTES)
             except OSError:
                 data = b""
             await self._queue.put((loop.time(), data))
@@ -110,12 +110,12 @@ class Link:
         with suppress(OSError):
             while data:
                 read_at, data = await self._queue.get()
-                if not await self._suffer(read_at, data):
+                if not await self._forward(read_at, data):
                     return
 
-    async def _suffer(self, read_at: float, data: bytes) -> bool:
+    async def _forward(self, read_at: float, data: bytes) -> bool:
         """Pass one chunk on (an empty one is the end), through every toxic. False: the connection is over."""
-        for toxic in self._active():
+        for toxic in self._active_toxics():
             if toxic.type == "timeout":
                 return bool(data)  # dropped
             if toxic.type == "reset_peer":
@@ -127,46 +127,46 @@ class Link:
             elif toxic.type == "slow_close" and not data:
                 await asyncio.sleep(toxic.seconds("delay"))
             elif toxic.type == "limit_data" and data:
-                data = data[: self._left(toxic, len(data))]
+                data = data[: self._take_quota(toxic, len(data))]
                 if not data:
                     self.drop(False)
                     return False
         await self._send(data)
-        return self._within_limits(data)
+        return self._enforce_limits(data)
 
     async def _delay(self, toxic: Toxic, read_at: float) -> None:
         jitter = toxic.seconds("jitter")
-        until = read_at + toxic.seconds("latency") + random.uniform(-jitter, jitter)
-        await asyncio.sleep(max(0.0, until - asyncio.get_running_loop().time()))
+        due = read_at + toxic.seconds("latency") + random.uniform(-jitter, jitter)
+        await asyncio.sleep(max(0.0, due - asyncio.get_running_loop().time()))
 
-    def _left(self, toxic: Toxic, wanted: int) -> int:
+    def _take_quota(self, toxic: Toxic, requested: int) -> int:
         sent = self._sent.get(toxic, 0)
-        allowed = max(0, min(wanted, toxic.attributes["bytes"] - sent))
+        allowed = max(0, min(requested, toxic.attributes["bytes"] - sent))
         self._sent[toxic] = sent + allowed
         return allowed
 
-    def _within_limits(self, data: bytes) -> bool:
-        if any(t.type == "limit_data" and self._sent.get(t, 0) >= t.attributes["bytes"] for t in self._active()):
+    def _enforce_limits(self, data: bytes) -> bool:
+        if any(t.type == "limit_data" and self._sent.get(t, 0) >= t.attributes["bytes"] for t in self._active_toxics()):
             self.drop(False)
             return False
         return bool(data)
 
     async def _send(self, data: bytes) -> None:
-        rates = [t.attributes["rate"] for t in self._active() if t.type == "bandwidth"]
+        rates = [t.attributes["rate"] for t in self._active_toxics() if t.type == "bandwidth"]
         if not rates:
             self.writer.write(data)
             await self.writer.drain()
             return
         rate = max(1, min(rates)) * 1000
-        piece = max(1, int(rate * PIECE))
-        for at in range(0, len(data), piece):
-            part = data[at : at + piece]
+        slice_bytes = max(1, int(rate * BANDWIDTH_SLICE_SECONDS))
+        for offset in range(0, len(data), slice_bytes):
+            part = data[offset : offset + slice_bytes]
             await asyncio.sleep(len(part) / rate)
             self.writer.write(part)
             await self.writer.drain()
 
 
-class Connection:
+class ProxiedConnection:
     """Both directions."""
 
     def __init__(
@@ -183,10 +183,10 @@ class Connection:
         """Until both directions have ended."""
         await asyncio.gather(*(link.run() for link in self.links))
 
-    def toxics_changed(self) -> None:
+    def on_toxics_changed(self) -> None:
         """Let timers begin and end."""
         for link in self.links:
-            link.toxics_changed()
+            link.on_toxics_changed()
 
     def drop(self, reset: bool) -> None:
         """Close both ends at once; with ``reset`` by RST instead of FIN."""

@@ -13,32 +13,32 @@ from collections.abc import Mapping, Sequence
 import grpc
 
 from hasys.api.client import Client, Context
-from hasys.api.client.tls import CHANNEL_OPTIONS, Identity
+from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import from_status
 from hasys.model.errors import HasysError, NotFound, TimedOut, Unknown
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.chaos.checker import NEVER, Operation
-from tests.chaos.writers import group
+from tests.chaos.writers import make_group
 
 LABEL = "value"
 INITIAL = "none"
-PAUSE = 0.05
+MAX_BACKOFF_SECONDS = 0.05
 """Seconds, at most, after a read without an answer: connections and elections take their time."""
-REST = 0.01
+MAX_THINK_SECONDS = 0.01
 """Seconds, at most, after one with an answer."""
-RPC = 1.5
+RPC_TIMEOUT_SECONDS = 1.5
 """Seconds that one attempt may take."""
-AGAIN = 4.0
+RETRY_TIMEOUT_SECONDS = 4.0
 """Seconds that the client library may send it again and again."""
 
 
-class Register:
+class DirectClient:
     """One server's view of the registers."""
 
     def __init__(self, context: Context) -> None:
         (target,) = context.servers
-        credentials = Identity(context.ca, context.certificate, context.key).client()
+        credentials = TlsIdentity(context.ca, context.certificate, context.key).client_credentials()
         self._channel = grpc.aio.secure_channel(target, credentials, options=list(CHANNEL_OPTIONS))
         self._get = self._channel.unary_unary(
             "/hasys.v1.Resources/Get", api_pb2.GetRequest.SerializeToString, pb.Object.FromString
@@ -52,18 +52,18 @@ class Register:
         consistency = api_pb2.Stale if stale else api_pb2.Linearizable
         request = api_pb2.GetRequest(key=pb.Key(kind="Group", name=name), consistency=consistency)
         try:
-            found = await self._get(request, timeout=RPC)
+            obj = await self._get(request, timeout=RPC_TIMEOUT_SECONDS)
         except grpc.aio.AioRpcError as e:
             raise from_status(e) from None
-        meta = found.group.metadata
+        meta = obj.group.metadata
         return meta.labels[LABEL], meta.resource_version
 
     async def change(self, name: str, version: int, value: str) -> bool | None:
         """Set the value if the version is still that one. None: it may have happened, or may still happen."""
-        wanted = group(name, **{LABEL: value})
-        wanted.group.metadata.resource_version = version
+        desired = make_group(name, **{LABEL: value})
+        desired.group.metadata.resource_version = version
         try:
-            await self._apply(api_pb2.ApplyRequest(objects=[wanted]), timeout=RPC)
+            await self._apply(api_pb2.ApplyRequest(objects=[desired]), timeout=RPC_TIMEOUT_SECONDS)
         except grpc.aio.AioRpcError as e:
             return None if isinstance(from_status(e), Unknown | TimedOut) else False
         return True
@@ -73,7 +73,7 @@ class Register:
         await self._channel.close(None)
 
 
-class Library:
+class RetryingClient:
     """The registers through hasys's own client, which sends again what got no answer, to whichever server it finds."""
 
     def __init__(self, context: Context) -> None:
@@ -81,15 +81,15 @@ class Library:
 
     async def read(self, name: str) -> tuple[str, int]:
         """Value and resource version. Raises ``hasys.model.errors``."""
-        meta = (await self._client.get("Group", name, timeout=AGAIN)).group.metadata
+        meta = (await self._client.get("Group", name, timeout=RETRY_TIMEOUT_SECONDS)).group.metadata
         return meta.labels[LABEL], meta.resource_version
 
     async def change(self, name: str, version: int, value: str) -> bool | None:
-        """As :meth:`Register.change`."""
-        wanted = group(name, **{LABEL: value})
-        wanted.group.metadata.resource_version = version
+        """As :meth:`DirectClient.change`."""
+        desired = make_group(name, **{LABEL: value})
+        desired.group.metadata.resource_version = version
         try:
-            await self._client.apply([wanted], timeout=AGAIN)
+            await self._client.apply([desired], timeout=RETRY_TIMEOUT_SECONDS)
         except HasysError as e:
             return None if isinstance(e, Unknown) else False
         return True
@@ -99,26 +99,30 @@ class Library:
         await self._client.close()
 
 
-class Recorder:
+class HistoryRecorder:
     """Clients at work; ``history`` has what they saw. All times are of the one event loop's clock."""
 
     def __init__(
-        self, servers: Mapping[str, Register | Library], names: Sequence[str], rng: random.Random, rest: float = REST
+        self,
+        servers: Mapping[str, DirectClient | RetryingClient],
+        names: Sequence[str],
+        rng: random.Random,
+        think_time: float = MAX_THINK_SECONDS,
     ) -> None:
         self.history: list[Operation] = []
-        self.refused: list[Operation] = []
+        self.rejected: list[Operation] = []
         """Changes that the store answered with an error which promises that they have no effect."""
         self.outcomes: dict[str, int] = {"read": 0, "done": 0, "not done": 0, "unknown": 0, "no answer": 0}
-        self._servers, self._names, self._rng, self._rest = servers, names, rng, rest
-        self._values = 0
+        self._servers, self._names, self._rng, self._think_time = servers, names, rng, think_time
+        self._value_count = 0
 
-    async def work(self, client: str) -> None:
+    async def run_client(self, client: str) -> None:
         """Read and change registers for ever, now through this server, now through that one."""
         while True:
-            answered = await self._one(client, self._rng.choice(self._names))
-            await asyncio.sleep(self._rng.uniform(0, self._rest if answered else PAUSE))
+            answered = await self._read_and_maybe_change(client, self._rng.choice(self._names))
+            await asyncio.sleep(self._rng.uniform(0, self._think_time if answered else MAX_BACKOFF_SECONDS))
 
-    async def _one(self, client: str, name: str) -> bool:
+    async def _read_and_maybe_change(self, client: str, name: str) -> bool:
         read = await self._read(client, name, self._rng.choice(sorted(self._servers)))
         if read is not None and self._rng.random() < 0.5:
             await self._change(client, name, *read)
@@ -140,8 +144,8 @@ class Recorder:
 
     async def _change(self, client: str, name: str, expected: str, version: int) -> None:
         loop = asyncio.get_running_loop()
-        self._values += 1
-        value, server = f"v{self._values}", self._rng.choice(sorted(self._servers))
+        self._value_count += 1
+        value, server = f"v{self._value_count}", self._rng.choice(sorted(self._servers))
         called = loop.time()
         done: bool | None = None
         try:
@@ -150,14 +154,14 @@ class Recorder:
             self.outcomes[{True: "done", False: "not done", None: "unknown"}[done]] += 1
             returned = loop.time() if done else NEVER
             change = Operation(f"{client} at {server}", name, "change", called, returned, value, expected)
-            (self.refused if done is False else self.history).append(change)
+            (self.rejected if done is False else self.history).append(change)
 
-    async def read_everything(self, timeout: float) -> None:
+    async def read_all_registers(self, timeout: float) -> None:
         """Every register through every server, when all faults are over. Raises when one does not answer."""
-        until = asyncio.get_running_loop().time() + timeout
+        deadline = asyncio.get_running_loop().time() + timeout
         for server in sorted(self._servers):
             for name in self._names:
                 while await self._read("last", name, server) is None:
-                    if asyncio.get_running_loop().time() > until:
+                    if asyncio.get_running_loop().time() > deadline:
                         raise TimedOut(f"{server} gives no answer though nothing is wrong any more")
-                    await asyncio.sleep(PAUSE)
+                    await asyncio.sleep(MAX_BACKOFF_SECONDS)

@@ -8,14 +8,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-ADDRESS = "TOXIPROXY_ADDRESS"
+ADDRESS_VARIABLE = "TOXIPROXY_ADDRESS"
 
 
 @contextmanager
 def toxiproxy_server() -> Iterator[str]:
     """Its address. A stand-in is a process of its own, which ends with the context."""
-    if given := os.environ.get(ADDRESS):
-        yield given
+    if address := os.environ.get(ADDRESS_VARIABLE):
+        yield address
         return
     argv = [sys.executable, "-m", "tests.chaos.standin", "127.0.0.1:0"]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:

@@ -14,10 +14,10 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from tests.chaos.links import ATTRIBUTES, Connection, Toxic
+from tests.chaos.links import TOXIC_ATTRIBUTES, ProxiedConnection, Toxic
 
 VERSION = "2.0.0-standin"
-LONGEST_BODY = 1024 * 1024
+MAX_BODY_BYTES = 1024 * 1024
 
 Json = dict[str, Any]
 
@@ -36,7 +36,7 @@ class Proxy:
     def __init__(self, name: str, listen: str, upstream: str) -> None:
         self.name, self.listen, self.upstream = name, listen, upstream
         self.toxics: dict[str, Toxic] = {}
-        self._connections: set[Connection] = set()
+        self._connections: set[ProxiedConnection] = set()
         self._server: asyncio.Server | None = None
 
     @property
@@ -66,7 +66,7 @@ class Proxy:
         except OSError:
             writer.close()
             return
-        connection = Connection((reader, writer), server, self._of)
+        connection = ProxiedConnection((reader, writer), server, self._toxics_for)
         self._connections.add(connection)
         try:
             if self.enabled:
@@ -75,23 +75,23 @@ class Proxy:
             connection.drop(False)
             self._connections.discard(connection)
 
-    def _of(self, stream: str) -> list[Toxic]:
+    def _toxics_for(self, stream: str) -> list[Toxic]:
         return [toxic for toxic in self.toxics.values() if toxic.stream == stream]
 
-    def toxics_changed(self) -> None:
+    def on_toxics_changed(self) -> None:
         """Tell every connection."""
         for connection in tuple(self._connections):
-            connection.toxics_changed()
+            connection.on_toxics_changed()
 
-    def shown(self) -> Json:
+    def to_json(self) -> Json:
         """As the HTTP API shows it."""
         return {
             "name": self.name, "listen": self.listen, "upstream": self.upstream, "enabled": self.enabled,
-            "toxics": [toxic.shown() for toxic in self.toxics.values()],
+            "toxics": [toxic.to_json() for toxic in self.toxics.values()],
         }  # fmt: skip
 
 
-class Api:
+class ToxiproxyApi:
     """The HTTP API without HTTP: method, path and body in; status and answer out."""
 
     def __init__(self) -> None:
@@ -105,20 +105,20 @@ class Api:
             case "POST", ["reset"]:
                 return await self._reset()
             case "GET", ["proxies"]:
-                return 200, {name: proxy.shown() for name, proxy in self._proxies.items()}
+                return 200, {name: proxy.to_json() for name, proxy in self._proxies.items()}
             case "POST", ["proxies"]:
-                return 201, (await self._create(_mapping(body))).shown()
+                return 201, (await self._create(_require_mapping(body))).to_json()
             case "POST", ["populate"]:
-                return 201, {"proxies": [(await self._put(_mapping(one))).shown() for one in body]}
+                return 201, {"proxies": [(await self._ensure_proxy(_require_mapping(spec))).to_json() for spec in body]}
             case _, ["proxies", name]:
-                return await self._proxy(method, self._known(name), body)
+                return await self._handle_proxy(method, self._get_proxy(name), body)
             case _, ["proxies", name, "toxics"]:
-                return self._toxics(method, self._known(name), body)
+                return self._handle_toxics(method, self._get_proxy(name), body)
             case _, ["proxies", name, "toxics", toxic]:
-                return self._toxic(method, self._known(name), toxic, body)
+                return self._handle_toxic(method, self._get_proxy(name), toxic, body)
         raise ApiError("no such page", 404)
 
-    def _known(self, name: str) -> Proxy:
+    def _get_proxy(self, name: str) -> Proxy:
         if name not in self._proxies:
             raise ApiError("proxy not found", 404)
         return self._proxies[name]
@@ -126,14 +126,14 @@ class Api:
     async def _reset(self) -> tuple[int, object]:
         for proxy in self._proxies.values():
             proxy.toxics.clear()
-            proxy.toxics_changed()
+            proxy.on_toxics_changed()
             await self._enable(proxy)
         return 204, None
 
     async def _create(self, body: Json) -> Proxy:
-        for needed in ("name", "upstream"):
-            if not isinstance(body.get(needed), str) or not body[needed]:
-                raise ApiError(f"missing required field: {needed}", 400)
+        for key in ("name", "upstream"):
+            if not isinstance(body.get(key), str) or not body[key]:
+                raise ApiError(f"missing required field: {key}", 400)
         if body["name"] in self._proxies:
             raise ApiError("proxy already exists", 409)
         proxy = Proxy(body["name"], body.get("listen") or "127.0.0.1:0", body["upstream"])
@@ -142,7 +142,7 @@ class Api:
         self._proxies[proxy.name] = proxy
         return proxy
 
-    async def _put(self, body: Json) -> Proxy:
+    async def _ensure_proxy(self, body: Json) -> Proxy:
         old = self._proxies.get(body.get("name", ""))
         if old is not None:
             if (old.listen, old.upstream) == (body.get("listen"), body.get("upstream")):
@@ -157,15 +157,15 @@ class Api:
         except OSError as e:
             raise ApiError(str(e), 500) from None
 
-    async def _proxy(self, method: str, proxy: Proxy, body: Json | list[Json]) -> tuple[int, object]:
+    async def _handle_proxy(self, method: str, proxy: Proxy, body: Json | list[Json]) -> tuple[int, object]:
         if method == "DELETE":
             proxy.disable()
             del self._proxies[proxy.name]
             return 204, None
         if method in ("POST", "PATCH"):
-            change = _mapping(body)
-            moved = [change.get(key) not in (None, getattr(proxy, key)) for key in ("listen", "upstream")]
-            if any(moved):
+            change = _require_mapping(body)
+            address_changed = [change.get(key) not in (None, getattr(proxy, key)) for key in ("listen", "upstream")]
+            if any(address_changed):
                 proxy.disable()
                 proxy.listen, proxy.upstream = (
                     change.get("listen", proxy.listen),
@@ -175,64 +175,64 @@ class Api:
                 await self._enable(proxy)
             else:
                 proxy.disable()
-        return 200, proxy.shown()
+        return 200, proxy.to_json()
 
-    def _toxics(self, method: str, proxy: Proxy, body: Json | list[Json]) -> tuple[int, object]:
+    def _handle_toxics(self, method: str, proxy: Proxy, body: Json | list[Json]) -> tuple[int, object]:
         if method == "POST":
-            toxic = _toxic(_mapping(body))
+            toxic = _parse_toxic(_require_mapping(body))
             if toxic.name in proxy.toxics:
                 raise ApiError("toxic already exists", 409)
             proxy.toxics[toxic.name] = toxic
-            proxy.toxics_changed()
-            return 200, toxic.shown()
-        return 200, [toxic.shown() for toxic in proxy.toxics.values()]
+            proxy.on_toxics_changed()
+            return 200, toxic.to_json()
+        return 200, [toxic.to_json() for toxic in proxy.toxics.values()]
 
-    def _toxic(self, method: str, proxy: Proxy, name: str, body: Json | list[Json]) -> tuple[int, object]:
+    def _handle_toxic(self, method: str, proxy: Proxy, name: str, body: Json | list[Json]) -> tuple[int, object]:
         if name not in proxy.toxics:
             raise ApiError("toxic not found", 404)
         toxic = proxy.toxics[name]
         if method == "DELETE":
             del proxy.toxics[name]
-            proxy.toxics_changed()
+            proxy.on_toxics_changed()
             return 204, None
         if method in ("POST", "PATCH"):
-            change = _mapping(body)
-            toxic.attributes = {**toxic.attributes, **_attributes(toxic.type, change.get("attributes", {}))}
+            change = _require_mapping(body)
+            toxic.attributes = {**toxic.attributes, **_parse_attributes(toxic.type, change.get("attributes", {}))}
             toxic.toxicity = float(change.get("toxicity", toxic.toxicity))
-        return 200, toxic.shown()
+        return 200, toxic.to_json()
 
 
-def _mapping(body: object) -> Json:
+def _require_mapping(body: object) -> Json:
     if not isinstance(body, dict):
         raise ApiError("bad request body: expected a mapping", 400)
     return body
 
 
-def _toxic(body: Json) -> Toxic:
+def _parse_toxic(body: Json) -> Toxic:
     kind, stream = body.get("type", ""), body.get("stream", "downstream") or "downstream"
     if stream not in ("upstream", "downstream"):
         raise ApiError("stream was invalid, can be either upstream or downstream", 400)
-    if kind not in ATTRIBUTES:
+    if kind not in TOXIC_ATTRIBUTES:
         raise ApiError("invalid toxic type", 400)
-    attributes = {**ATTRIBUTES[kind], **_attributes(kind, body.get("attributes", {}))}
+    attributes = {**TOXIC_ATTRIBUTES[kind], **_parse_attributes(kind, body.get("attributes", {}))}
     return Toxic(body.get("name") or f"{kind}_{stream}", kind, stream, float(body.get("toxicity", 1.0)), attributes)
 
 
-def _attributes(kind: str, given: object) -> dict[str, int]:
-    if not isinstance(given, dict) or not all(isinstance(v, int) for v in given.values()):
+def _parse_attributes(kind: str, attributes: object) -> dict[str, int]:
+    if not isinstance(attributes, dict) or not all(isinstance(v, int) for v in attributes.values()):
         raise ApiError("bad request body: attributes are whole numbers", 400)
-    return {key: value for key, value in given.items() if key in ATTRIBUTES[kind]}
+    return {key: value for key, value in attributes.items() if key in TOXIC_ATTRIBUTES[kind]}
 
 
-async def _http(api: Api, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _serve_connection(api: ToxiproxyApi, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """One request per connection."""
     try:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
         method, path, _ = head[0].split(" ", 2)
         headers = {k.strip().lower(): v.strip() for k, _, v in (line.partition(":") for line in head[1:])}
-        raw = await reader.readexactly(min(int(headers.get("content-length", "0")), LONGEST_BODY))
-        status, answer = await _answer(api, method, path, raw)
-        data = b"" if answer is None else json.dumps(answer).encode()
+        raw = await reader.readexactly(min(int(headers.get("content-length", "0")), MAX_BODY_BYTES))
+        status, response = await _dispatch(api, method, path, raw)
+        data = b"" if response is None else json.dumps(response).encode()
         writer.write(
             f"HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nContent-Length: {len(data)}\r\n"
             "Connection: close\r\n\r\n".encode()
@@ -245,7 +245,7 @@ async def _http(api: Api, reader: asyncio.StreamReader, writer: asyncio.StreamWr
         writer.close()
 
 
-async def _answer(api: Api, method: str, path: str, raw: bytes) -> tuple[int, object]:
+async def _dispatch(api: ToxiproxyApi, method: str, path: str, raw: bytes) -> tuple[int, object]:
     try:
         return await api.handle(method, path, json.loads(raw) if raw else {})
     except ApiError as e:
@@ -254,13 +254,13 @@ async def _answer(api: Api, method: str, path: str, raw: bytes) -> tuple[int, ob
         return 400, {"error": f"bad request body: {e}", "status": 400}
 
 
-async def serve(address: str, ready: Callable[[str], None]) -> None:
-    """Serve the API until cancelled. ``ready`` is told where."""
+async def serve(address: str, on_ready: Callable[[str], None]) -> None:
+    """Serve the API until cancelled. ``on_ready`` is told where."""
     host, _, port = address.rpartition(":")
-    api = Api()
-    server = await asyncio.start_server(lambda r, w: _http(api, r, w), host, int(port))
+    api = ToxiproxyApi()
+    server = await asyncio.start_server(lambda r, w: _serve_connection(api, r, w), host, int(port))
     bound = server.sockets[0].getsockname()
-    ready(f"{bound[0]}:{bound[1]}")
+    on_ready(f"{bound[0]}:{bound[1]}")
     async with server:
         await server.serve_forever()
 
@@ -268,7 +268,7 @@ async def serve(address: str, ready: Callable[[str], None]) -> None:
 def main() -> None:
     """Serve until killed."""
     address = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:8474"
-    asyncio.run(serve(address, lambda where: print(where, flush=True)))
+    asyncio.run(serve(address, lambda bound: print(bound, flush=True)))
 
 
 if __name__ == "__main__":

@@ -15,12 +15,12 @@ from hasys.model.errors import TimedOut, Unavailable, Unknown
 from tests import waiting
 from tests.chaos import linearize
 from tests.chaos.checker import check
-from tests.chaos.cluster import NAMES, Cluster
-from tests.chaos.linearize import READY
+from tests.chaos.cluster import NAMES, StoreCluster
+from tests.chaos.linearize import READY_SECONDS
 from tests.chaos.nemesis import Nemesis, Proxies
-from tests.chaos.registers import INITIAL, LABEL, REST, Recorder, Register
+from tests.chaos.registers import INITIAL, LABEL, MAX_THINK_SECONDS, DirectClient, HistoryRecorder
 from tests.chaos.server import toxiproxy_server
-from tests.chaos.writers import group
+from tests.chaos.writers import make_group
 
 
 @pytest.fixture
@@ -30,68 +30,66 @@ def server() -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_a_history_under_faults_is_linearizable(tmp_path: Path, server: str) -> None:
-    (result,) = asyncio.run(linearize.run(tmp_path, server, random.Random(1), [20.0], 5 * REST))
-    assert not result.refused, linearize.explain(result)
+def test_history_under_faults_is_linearizable(tmp_path: Path, server: str) -> None:
+    (result,) = asyncio.run(linearize.run(tmp_path, server, random.Random(1), [20.0], 5 * MAX_THINK_SECONDS))
+    assert not result.violations, linearize.explain(result)
     assert len(set(result.faults)) >= 5
     assert result.outcomes["done"] >= 50
     assert result.outcomes["read"] >= 100
 
 
-async def cut_off_and_read(cluster: Cluster, nemesis: Nemesis, node: str) -> tuple[str, str, str]:
+async def read_from_partitioned_node(cluster: StoreCluster, nemesis: Nemesis, node: str) -> tuple[str, str, str]:
     """A value is changed while ``node`` is cut off; answers what it then says: by default, and when any value will do,
     and what is there."""
-    await cluster.ready(READY)
+    await cluster.wait_ready(READY_SECONDS)
     async with Client(cluster.context()) as client:
-        await client.apply([group("r", **{LABEL: "old"})], timeout=READY)
-    rest = [name for name in NAMES if name != node]
-    register = Register(cluster.context([node]))
+        await client.apply([make_group("r", **{LABEL: "old"})], timeout=READY_SECONDS)
+    others = [name for name in NAMES if name != node]
+    register = DirectClient(cluster.context([node]))
     try:
         await register.read("r")
-        await nemesis.cut_off(node)
-        async with Client(cluster.context(rest)) as client:
-            await client.apply([group("r", **{LABEL: "new"})], timeout=READY)
-            now = (await client.get("Group", "r", timeout=READY)).group.metadata.labels[LABEL]
+        await nemesis.partition(node)
+        async with Client(cluster.context(others)) as client:
+            await client.apply([make_group("r", **{LABEL: "new"})], timeout=READY_SECONDS)
+            current = (await client.get("Group", "r", timeout=READY_SECONDS)).group.metadata.labels[LABEL]
         try:
-            answer, _ = await register.read("r")
+            default_read, _ = await register.read("r")
         except (Unavailable, Unknown, TimedOut):
-            answer = "refused"
-        whatever, _ = await register.read("r", stale=True)
+            default_read = "refused"
+        stale_read, _ = await register.read("r", stale=True)
     finally:
         await register.close()
-    return answer, whatever, now
+    return default_read, stale_read, current
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n3"])
-def test_a_member_that_is_cut_off_gives_an_old_value_only_to_who_asks_for_any(
-    tmp_path: Path, server: str, node: str
-) -> None:
-    cluster = Cluster(tmp_path)
+def test_partitioned_member_returns_old_value_only_for_stale_read(tmp_path: Path, server: str, node: str) -> None:
+    cluster = StoreCluster(tmp_path)
     proxies = Proxies(server, cluster)
     try:
         proxies.create()
-        cluster.write()
+        cluster.write_configs()
         cluster.start()
         nemesis = Nemesis(cluster, proxies, random.Random(1))
-        assert asyncio.run(cut_off_and_read(cluster, nemesis, node)) == ("refused", "old", "new")
+        assert asyncio.run(read_from_partitioned_node(cluster, nemesis, node)) == ("refused", "old", "new")
     finally:
         cluster.close()
         proxies.remove()
 
 
-class Replica:
+class FakeServer:
     """A register of one process, with a second copy that follows late."""
 
-    def __init__(self, state: dict[str, tuple[str, int]], *, late: bool) -> None:
-        self._state, self._late = state, late
-        self._copy = dict(state)
+    def __init__(self, state: dict[str, tuple[str, int]], *, lagging: bool) -> None:
+        self._state, self._lagging = state, lagging
+        self._cache = dict(state)
 
     async def read(self, name: str) -> tuple[str, int]:
-        answer = (self._copy if self._late else self._state)[name]
+        result = (self._cache if self._lagging else self._state)[name]
         await asyncio.sleep(0)
-        self._copy = dict(self._state)
-        return answer
+        self._cache = dict(self._state)
+        return result
 
     async def change(self, name: str, version: int, value: str) -> bool:
         if self._state[name][1] != version:
@@ -100,11 +98,11 @@ class Replica:
         return True
 
 
-class Deaf(Replica):
+class UnresponsiveServer(FakeServer):
     """Makes every change and never says so."""
 
     def __init__(self, state: dict[str, tuple[str, int]], changed: asyncio.Event) -> None:
-        super().__init__(state, late=False)
+        super().__init__(state, lagging=False)
         self._changed = changed
 
     async def change(self, name: str, version: int, value: str) -> bool:
@@ -114,45 +112,45 @@ class Deaf(Replica):
         return True
 
 
-def test_a_change_that_its_client_gave_up_waiting_for_may_have_happened() -> None:
+def test_cancelled_change_is_recorded_with_unknown_outcome() -> None:
     """The end of a round cancels its clients: what one of them was just changing belongs to the history."""
 
-    async def work() -> Recorder:
+    async def scenario() -> HistoryRecorder:
         state = {"r": (INITIAL, 1)}
         changed = asyncio.Event()
-        servers = {"n1": Deaf(state, changed)}
-        recorder = Recorder(cast(dict[str, Register], servers), ["r"], random.Random(3))
-        client = asyncio.create_task(recorder.work("c1"))
+        servers = {"n1": UnresponsiveServer(state, changed)}
+        recorder = HistoryRecorder(cast(dict[str, DirectClient], servers), ["r"], random.Random(3))
+        client = asyncio.create_task(recorder.run_client("c1"))
         await changed.wait()
-        await recorder.read_everything(1.0)
+        await recorder.read_all_registers(1.0)
         client.cancel()
         await asyncio.gather(client, return_exceptions=True)
         return recorder
 
-    recorder = asyncio.run(work())
+    recorder = asyncio.run(scenario())
     assert recorder.history[-1].value != INITIAL
     assert all(check(recorder.history, INITIAL))
 
 
-def recorded(*, late: bool) -> Recorder:
+def record_history(*, lagging: bool) -> HistoryRecorder:
     """Record 200 operations of two clients at two servers."""
 
-    async def work() -> Recorder:
+    async def scenario() -> HistoryRecorder:
         state = {"r": (INITIAL, 1)}
-        servers = {"n1": Replica(state, late=False), "n2": Replica(state, late=late)}
-        recorder = Recorder(cast(dict[str, Register], servers), ["r"], random.Random(3))
+        servers = {"n1": FakeServer(state, lagging=False), "n2": FakeServer(state, lagging=lagging)}
+        recorder = HistoryRecorder(cast(dict[str, DirectClient], servers), ["r"], random.Random(3))
         async with asyncio.TaskGroup() as group:
-            clients = [group.create_task(recorder.work(client)) for client in ("c1", "c2")]
+            clients = [group.create_task(recorder.run_client(client)) for client in ("c1", "c2")]
             await waiting.until(lambda: len(recorder.history) >= 200, lambda: recorder.outcomes)
             for task in clients:
                 task.cancel()
         return recorder
 
-    return asyncio.run(work())
+    return asyncio.run(scenario())
 
 
-def test_a_server_that_answers_from_an_old_copy_is_found_out() -> None:
-    good, bad = recorded(late=False), recorded(late=True)
+def test_server_that_serves_stale_reads_is_detected() -> None:
+    good, bad = record_history(lagging=False), record_history(lagging=True)
     assert min(len(good.history), len(bad.history)) > 20
     assert all(check(good.history, INITIAL))
     assert not all(check(bad.history, INITIAL))

@@ -17,11 +17,11 @@ from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
 
 from tests.chaos.server import toxiproxy_server
 
-PATIENCE = 10.0
+TIMEOUT_SECONDS = 10.0
 """Seconds in which a thing that must happen has happened."""
 
 
-class Echo:
+class EchoServer:
     """A server that sends back what it gets, and counts connections."""
 
     def __init__(self) -> None:
@@ -65,55 +65,55 @@ def toxiproxy(server: str) -> Toxiproxy:
 
 @pytest.fixture
 def proxy(toxiproxy: Toxiproxy) -> Iterator[Any]:
-    with closing(Echo()) as echo:
-        made = toxiproxy.create(upstream=echo.address, name="conformance", listen="127.0.0.1:0")
-        yield made
-        made.destroy()
+    with closing(EchoServer()) as echo:
+        created = toxiproxy.create(upstream=echo.address, name="conformance", listen="127.0.0.1:0")
+        yield created
+        created.destroy()
 
 
 def connect(proxy: Any) -> socket.socket:
     host, _, port = proxy.listen.rpartition(":")
-    return socket.create_connection((host, int(port)), PATIENCE)
+    return socket.create_connection((host, int(port)), TIMEOUT_SECONDS)
 
 
-def echoed(connection: socket.socket, data: bytes) -> bytes:
+def round_trip(connection: socket.socket, data: bytes) -> bytes:
     """What comes back until as much has come, or the end."""
     connection.sendall(data)
-    return received(connection, len(data))
+    return receive(connection, len(data))
 
 
-def received(connection: socket.socket, count: int) -> bytes:
-    found = b""
-    while len(found) < count and (more := connection.recv(65536)):
-        found += more
-    return found
+def receive(connection: socket.socket, count: int) -> bytes:
+    data = b""
+    while len(data) < count and (chunk := connection.recv(65536)):
+        data += chunk
+    return data
 
 
-def test_the_version_and_the_proxies_are_told(toxiproxy: Toxiproxy, proxy: Any) -> None:
+def test_version_and_proxies_are_reported(toxiproxy: Toxiproxy, proxy: Any) -> None:
     assert toxiproxy.running()
     assert toxiproxy.version()
     assert toxiproxy.get_proxy("conformance").upstream == proxy.upstream
     assert not proxy.listen.endswith(":0")
 
 
-def test_data_passes_both_ways(proxy: Any) -> None:
+def test_data_passes_in_both_directions(proxy: Any) -> None:
     data = bytes(range(256)) * 1000
     with connect(proxy) as connection:
-        assert echoed(connection, data) == data
+        assert round_trip(connection, data) == data
 
 
-def test_a_name_is_used_once(proxy: Any, server: str) -> None:
-    again = {"name": "conformance", "upstream": proxy.upstream, "listen": "127.0.0.1:0"}
-    assert requests.post(f"http://{server}/proxies", json=again, timeout=PATIENCE).status_code == 409
+def test_duplicate_proxy_name_is_rejected(proxy: Any, server: str) -> None:
+    duplicate = {"name": "conformance", "upstream": proxy.upstream, "listen": "127.0.0.1:0"}
+    assert requests.post(f"http://{server}/proxies", json=duplicate, timeout=TIMEOUT_SECONDS).status_code == 409
 
 
-def test_what_does_not_exist_is_not_found(toxiproxy: Toxiproxy, proxy: Any, server: str) -> None:
-    assert requests.get(f"http://{server}/proxies/nobody", timeout=PATIENCE).status_code == 404
+def test_missing_proxy_or_toxic_is_not_found(toxiproxy: Toxiproxy, proxy: Any, server: str) -> None:
+    assert requests.get(f"http://{server}/proxies/nobody", timeout=TIMEOUT_SECONDS).status_code == 404
     with pytest.raises(NotFound):
         proxy.destroy_toxic("nothing")
 
 
-def test_unknown_toxics_streams_and_doubles_are_refused(proxy: Any) -> None:
+def test_unknown_type_unknown_stream_and_duplicate_toxic_are_rejected(proxy: Any) -> None:
     with pytest.raises(InvalidToxic):
         proxy.add_toxic(type="gremlin")
     with pytest.raises(InvalidToxic):
@@ -123,7 +123,7 @@ def test_unknown_toxics_streams_and_doubles_are_refused(proxy: Any) -> None:
         proxy.add_toxic(type="latency", attributes={"latency": 1})
 
 
-def test_a_toxic_is_shown_with_all_its_attributes_and_can_be_taken_away(proxy: Any) -> None:
+def test_toxic_is_listed_with_all_attributes_and_can_be_removed(proxy: Any) -> None:
     proxy.add_toxic(type="latency", attributes={"latency": 5})
     toxic = proxy.get_toxic("latency_downstream")
     assert (toxic.type, toxic.stream, toxic.toxicity) == ("latency", "downstream", 1)
@@ -133,46 +133,46 @@ def test_a_toxic_is_shown_with_all_its_attributes_and_can_be_taken_away(proxy: A
 
 
 @pytest.mark.parametrize("stream", ["upstream", "downstream"])
-def test_latency_delays_each_chunk_of_its_direction(proxy: Any, stream: str) -> None:
+def test_latency_delays_each_chunk_in_its_direction(proxy: Any, stream: str) -> None:
     with connect(proxy) as connection:
         proxy.add_toxic(type="latency", stream=stream, attributes={"latency": 200})
-        began = time.monotonic()
-        assert echoed(connection, b"hello") == b"hello"
-        assert time.monotonic() - began >= 0.199
+        started = time.monotonic()
+        assert round_trip(connection, b"hello") == b"hello"
+        assert time.monotonic() - started >= 0.199
         proxy.destroy_toxic(f"latency_{stream}")
-        assert echoed(connection, b"again") == b"again"
+        assert round_trip(connection, b"again") == b"again"
 
 
-def test_bandwidth_limits_the_rate(proxy: Any) -> None:
+def test_bandwidth_limits_transfer_rate(proxy: Any) -> None:
     proxy.add_toxic(type="bandwidth", stream="upstream", attributes={"rate": 100})
     with connect(proxy) as connection:
-        began = time.monotonic()
+        started = time.monotonic()
         data = b"x" * 50_000
-        assert echoed(connection, data) == data
-        assert time.monotonic() - began >= 0.4
+        assert round_trip(connection, data) == data
+        assert time.monotonic() - started >= 0.4
 
 
-def test_timeout_swallows_data_and_closes_after_its_time(proxy: Any) -> None:
+def test_timeout_discards_data_and_closes_connection_on_expiry(proxy: Any) -> None:
     proxy.add_toxic(type="timeout", stream="upstream", attributes={"timeout": 300})
     with connect(proxy) as connection:
-        began = time.monotonic()
-        assert echoed(connection, b"lost") == b""
-        assert time.monotonic() - began >= 0.25
+        started = time.monotonic()
+        assert round_trip(connection, b"lost") == b""
+        assert time.monotonic() - started >= 0.25
 
 
-def test_a_timeout_of_nothing_swallows_data_until_it_is_taken_away(proxy: Any) -> None:
+def test_zero_timeout_discards_data_until_toxic_is_removed(proxy: Any) -> None:
     with connect(proxy) as connection:
-        assert echoed(connection, b"before") == b"before"
+        assert round_trip(connection, b"before") == b"before"
         proxy.add_toxic(type="timeout", stream="upstream", attributes={"timeout": 0})
         connection.sendall(b"lost")
         connection.settimeout(0.3)
         with pytest.raises(TimeoutError):
             connection.recv(100)
         proxy.destroy_toxic("timeout_upstream")
-        connection.settimeout(PATIENCE)
+        connection.settimeout(TIMEOUT_SECONDS)
         assert connection.recv(100) == b""  # what was swallowed cannot be brought back: the connection ends
     with connect(proxy) as connection:
-        assert echoed(connection, b"new") == b"new"
+        assert round_trip(connection, b"new") == b"new"
 
 
 def test_reset_peer_resets_once_data_flows(proxy: Any) -> None:
@@ -183,40 +183,40 @@ def test_reset_peer_resets_once_data_flows(proxy: Any) -> None:
             connection.recv(100)
 
 
-def test_slow_close_holds_the_end_back(proxy: Any) -> None:
+def test_slow_close_delays_end_of_stream(proxy: Any) -> None:
     proxy.add_toxic(type="slow_close", stream="downstream", attributes={"delay": 300})
     with connect(proxy) as connection:
-        assert echoed(connection, b"x") == b"x"
-        began = time.monotonic()
+        assert round_trip(connection, b"x") == b"x"
+        started = time.monotonic()
         connection.shutdown(socket.SHUT_WR)
         assert connection.recv(100) == b""
-        assert time.monotonic() - began >= 0.29
+        assert time.monotonic() - started >= 0.29
 
 
-def test_limit_data_passes_so_many_bytes_and_closes(proxy: Any) -> None:
+def test_limit_data_closes_connection_after_given_byte_count(proxy: Any) -> None:
     proxy.add_toxic(type="limit_data", stream="downstream", attributes={"bytes": 100})
     with connect(proxy) as connection:
         connection.sendall(b"x" * 60)
-        assert received(connection, 60) == b"x" * 60
+        assert receive(connection, 60) == b"x" * 60
         connection.sendall(b"y" * 60)
-        assert received(connection, 60) == b"y" * 40
+        assert receive(connection, 60) == b"y" * 40
 
 
-def test_no_connection_is_hit_by_a_toxic_of_no_toxicity(proxy: Any) -> None:
+def test_toxic_with_zero_toxicity_affects_no_connection(proxy: Any) -> None:
     proxy.add_toxic(type="timeout", stream="upstream", toxicity=0.0, attributes={"timeout": 50})
     with connect(proxy) as connection:
-        assert echoed(connection, b"x") == b"x"
+        assert round_trip(connection, b"x") == b"x"
 
 
-def test_a_proxy_that_is_down_refuses_connections_and_has_dropped_the_old_ones(proxy: Any) -> None:
+def test_disabled_proxy_refuses_new_connections_and_drops_existing_ones(proxy: Any) -> None:
     with connect(proxy) as connection:
-        assert echoed(connection, b"x") == b"x"
+        assert round_trip(connection, b"x") == b"x"
         with proxy.down():
             assert connection.recv(100) == b""
             with pytest.raises(ConnectionRefusedError):
                 connect(proxy)
     with connect(proxy) as connection:
-        assert echoed(connection, b"up") == b"up"
+        assert round_trip(connection, b"up") == b"up"
 
 
 def test_reset_enables_every_proxy_and_removes_every_toxic(toxiproxy: Toxiproxy, proxy: Any) -> None:
@@ -227,12 +227,12 @@ def test_reset_enables_every_proxy_and_removes_every_toxic(toxiproxy: Toxiproxy,
     assert proxy.toxics() == {}
 
 
-def test_populate_leaves_what_is_right_and_replaces_what_is_not(toxiproxy: Toxiproxy, proxy: Any, server: str) -> None:
+def test_populate_keeps_matching_proxy_and_replaces_changed_one(toxiproxy: Toxiproxy, proxy: Any, server: str) -> None:
     same = {"name": "conformance", "upstream": proxy.upstream, "listen": proxy.listen}
     proxy.add_toxic(type="latency", attributes={"latency": 5})
-    answer = requests.post(f"http://{server}/populate", json=[same], timeout=PATIENCE)
-    assert answer.status_code == 201
+    response = requests.post(f"http://{server}/populate", json=[same], timeout=TIMEOUT_SECONDS)
+    assert response.status_code == 201
     assert set(proxy.toxics()) == {"latency_downstream"}
     other = {**same, "upstream": "127.0.0.1:9"}
-    requests.post(f"http://{server}/populate", json=[other], timeout=PATIENCE)
+    requests.post(f"http://{server}/populate", json=[other], timeout=TIMEOUT_SECONDS)
     assert toxiproxy.get_proxy("conformance").upstream == "127.0.0.1:9"

@@ -10,15 +10,15 @@ from tests.compatibility.surface import Surface
 
 def breaking_changes(old: Surface, new: Surface) -> list[str]:
     """Return one line for each removal or incompatible change. Additions are compatible."""
-    found = []
+    changes = []
     for name, before in old.items():
         if name not in new:
             if not _is_covered_by_variadic_argument(name, new):
-                found.append(f"{name}: removed")
+                changes.append(f"{name}: removed")
             continue
         for key in sorted(before.keys() | new[name].keys()):
-            found += [f"{name}: {why}" for why in _property_changes(key, before.get(key), new[name].get(key))]
-    return found
+            changes += [f"{name}: {reason}" for reason in _property_changes(key, before.get(key), new[name].get(key))]
+    return changes
 
 
 def _is_covered_by_variadic_argument(name: str, new: Surface) -> bool:
@@ -30,7 +30,7 @@ def _is_covered_by_variadic_argument(name: str, new: Surface) -> bool:
 def _property_changes(key: str, old: Any, new: Any) -> Iterator[str]:
     match key:
         case "parameters":  # a class without its own constructor has none recorded
-            yield from _signature_changes(*(["self"] if one is None else one for one in (old, new)))
+            yield from _signature_changes(*(["self"] if signature is None else signature for signature in (old, new)))
         case "required":
             yield from (f"{name} is now required" for name in new if name not in old)
         case "choices" if old is None:
@@ -49,21 +49,25 @@ def _signature_changes(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
     before, after = _positional(old), _positional(new)
     if after[: len(before)] != before or (_is_variadic(old) and (after != before or not _is_variadic(new))):
         yield f"positional parameters changed from ({', '.join(old)}) to ({', '.join(new)})"
-    if any(word.startswith("**") for word in old) and not any(word.startswith("**") for word in new):
+    if any(parameter.startswith("**") for parameter in old) and not any(
+        parameter.startswith("**") for parameter in new
+    ):
         yield "arbitrary keyword arguments are no longer accepted"
-    named = {word.removesuffix("=") for word in new}
-    for word in old:
-        if not word.startswith("*") and word.removesuffix("=") not in named:
-            yield f"parameter {word.removesuffix('=')} was removed"
-    for word in new:
-        if not word.startswith("*") and not word.endswith("=") and word not in old:
-            yield f"parameter {word} is now required"
+    names = {parameter.removesuffix("=") for parameter in new}
+    for parameter in old:
+        if not parameter.startswith("*") and parameter.removesuffix("=") not in names:
+            yield f"parameter {parameter.removesuffix('=')} was removed"
+    for parameter in new:
+        if not parameter.startswith("*") and not parameter.endswith("=") and parameter not in old:
+            yield f"parameter {parameter} is now required"
 
 
-def _positional(words: Sequence[str]) -> list[str]:
-    end = next((index for index, word in enumerate(words) if word.startswith("*")), len(words))
-    return [word.removesuffix("=") for word in words[:end]]
+def _positional(parameters: Sequence[str]) -> list[str]:
+    end = next((index for index, parameter in enumerate(parameters) if parameter.startswith("*")), len(parameters))
+    return [parameter.removesuffix("=") for parameter in parameters[:end]]
 
 
-def _is_variadic(words: Sequence[str]) -> bool:
-    return any(word.startswith("*") and word != "*" and not word.startswith("**") for word in words)
+def _is_variadic(parameters: Sequence[str]) -> bool:
+    return any(
+        parameter.startswith("*") and parameter != "*" and not parameter.startswith("**") for parameter in parameters
+    )

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 from tests.compatibility.changes import breaking_changes
-from tests.compatibility.surface import Surface, current
+from tests.compatibility.surface import Surface, current_surface
 
 RECORDED = Path(__file__).parents[1] / "data" / "public-surface.json"
 
@@ -34,7 +34,7 @@ def record(surface: Surface, path: Path = RECORDED) -> list[str]:
 
 def main() -> int:
     """Return 1 if the surface was not recorded."""
-    if broken := record(current()):
+    if broken := record(current_surface()):
         print("Nothing was recorded. Restore the following first:", *broken, sep="\n  ", file=sys.stderr)
     return 1 if broken else 0
 

@@ -21,8 +21,8 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 from hasys.cli.main import app
-from hasys.model.events import CATALOGUE
-from hasys.telemetry.metrics import TABLE
+from hasys.model.events import CATALOG
+from hasys.telemetry.metrics import ALL_METRICS
 
 Properties = dict[str, Any]
 Surface = dict[str, Properties]
@@ -34,58 +34,60 @@ PUBLIC_MODULES = ("hasys.api.client", "hasys.api.client.context", "hasys.api.sch
 PUBLIC_NAMES = ("hasys.api.schema.kinds.Ref", "hasys.cli.main.main", "hasys.cli.witness.main")
 
 
-def current() -> Surface:
+def current_surface() -> Surface:
     """Return the surface of this source tree."""
-    return dict([*_command("hasys", app), *_protos(), *_python(), *_events(), *_metrics()])
+    return dict(
+        [*_command_entries("hasys", app), *_proto_entries(), *_python_entries(), *_event_entries(), *_metric_entries()]
+    )
 
 
 # ---------------------------------------------------------------- command line
-def _command(path: str, command: click.Command) -> Entries:
-    options = [one for one in command.params if isinstance(one, click.Option)]
-    arguments = [one for one in command.params if isinstance(one, click.Argument)]
-    required = [max(one.opts, key=len) for one in options if one.required]
-    required += [f"#{position}" for position, one in enumerate(arguments, 1) if one.required]
+def _command_entries(path: str, command: click.Command) -> Entries:
+    options = [parameter for parameter in command.params if isinstance(parameter, click.Option)]
+    arguments = [parameter for parameter in command.params if isinstance(parameter, click.Argument)]
+    required = [max(parameter.opts, key=len) for parameter in options if parameter.required]
+    required += [f"#{position}" for position, parameter in enumerate(arguments, 1) if parameter.required]
     yield f"command {path}", {"required": sorted(required)}
     for option in options:
         takes_value = not (option.is_flag or option.count)
         for flag in (*option.opts, *option.secondary_opts):
-            yield f"option {path} {flag}", {"values": option.nargs if takes_value else 0, **_accepted(option)}
+            yield f"option {path} {flag}", {"values": option.nargs if takes_value else 0, **_accepted_values(option)}
     for position, argument in enumerate(arguments, 1):
-        yield f"argument {path} #{position}", _accepted(argument)
+        yield f"argument {path} #{position}", _accepted_values(argument)
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
             child = command.get_command(context, name)
             assert child is not None
-            yield from _command(f"{path} {name}", child)
+            yield from _command_entries(f"{path} {name}", child)
 
 
-def _accepted(parameter: click.Parameter) -> Properties:
-    found: Properties = {}
+def _accepted_values(parameter: click.Parameter) -> Properties:
+    properties: Properties = {}
     if parameter.multiple or parameter.nargs == -1:
-        found["repeatable"] = True
+        properties["repeatable"] = True
     if isinstance(parameter.type, click.Choice):
-        found["choices"] = sorted(map(str, parameter.type.choices))
-    return found
+        properties["choices"] = sorted(map(str, parameter.type.choices))
+    return properties
 
 
 # ---------------------------------------------------------------- protobuf
-def _protos() -> Entries:
+def _proto_entries() -> Entries:
     for package in PROTO_PACKAGES:
         for module in _modules_of(package):
             yield f"python {module.__name__}", {"kind": "module"}
             if module.__name__.endswith("_pb2"):
                 file = FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
-                yield from _proto_file(file)
+                yield from _proto_file_entries(file)
                 for declaration in (*file.message_type, *file.enum_type):
                     yield f"python {module.__name__}.{declaration.name}", {"kind": "value"}
 
 
-def _proto_file(file: FileDescriptorProto) -> Entries:
+def _proto_file_entries(file: FileDescriptorProto) -> Entries:
     for message in file.message_type:
-        yield from _message(file.package, message)
+        yield from _message_entries(file.package, message)
     for enum in file.enum_type:
-        yield from _enum(file.package, enum)
+        yield from _enum_entries(file.package, enum)
     for service in file.service:
         for rpc in service.method:
             request = "stream " * rpc.client_streaming + rpc.input_type
@@ -93,45 +95,49 @@ def _proto_file(file: FileDescriptorProto) -> Entries:
             yield f"rpc {file.package}.{service.name}/{rpc.name}", {"request": request, "response": response}
 
 
-def _message(scope: str, message: DescriptorProto) -> Entries:
+def _message_entries(scope: str, message: DescriptorProto) -> Entries:
     name = f"{scope}.{message.name}"
     yield f"message {name}", {}
     for field in message.field:
         repeated = field.label == FieldDescriptorProto.LABEL_REPEATED
         kind = field.type_name or FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
-        found: Properties = {"number": field.number, "type": "repeated " * repeated + kind, "json": field.json_name}
+        properties: Properties = {
+            "number": field.number,
+            "type": "repeated " * repeated + kind,
+            "json": field.json_name,
+        }
         if field.HasField("oneof_index"):
-            found["oneof"] = message.oneof_decl[field.oneof_index].name
-        yield f"field {name}.{field.name}", found
+            properties["oneof"] = message.oneof_decl[field.oneof_index].name
+        yield f"field {name}.{field.name}", properties
     for nested in message.nested_type:
-        yield from _message(name, nested)
+        yield from _message_entries(name, nested)
     for enum in message.enum_type:
-        yield from _enum(name, enum)
+        yield from _enum_entries(name, enum)
 
 
-def _enum(scope: str, enum: EnumDescriptorProto) -> Entries:
+def _enum_entries(scope: str, enum: EnumDescriptorProto) -> Entries:
     for value in enum.value:
         yield f"enum {scope}.{enum.name}.{value.name}", {"number": value.number}
 
 
 # ---------------------------------------------------------------- Python
-def _python() -> Entries:
+def _python_entries() -> Entries:
     modules = map(importlib.import_module, PUBLIC_MODULES)
     for module in (*modules, *(module for package in PUBLIC_PACKAGES for module in _modules_of(package))):
         yield f"python {module.__name__}", {"kind": "module"}
-        for name in _exported(module):
-            yield from _object(f"{module.__name__}.{name}", getattr(module, name))
+        for name in _exported_names(module):
+            yield from _object_entries(f"{module.__name__}.{name}", getattr(module, name))
     for path in PUBLIC_NAMES:
         parent, _, name = path.rpartition(".")
-        yield from _object(path, getattr(importlib.import_module(parent), name))
+        yield from _object_entries(path, getattr(importlib.import_module(parent), name))
 
 
 def _modules_of(package: str) -> list[ModuleType]:
-    found = pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}.")
-    return [importlib.import_module(module.name) for module in found]
+    modules = pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}.")
+    return [importlib.import_module(module.name) for module in modules]
 
 
-def _exported(module: ModuleType) -> list[str]:
+def _exported_names(module: ModuleType) -> list[str]:
     """Return ``__all__``, or else the names without a leading underscore that the module defines itself."""
     if hasattr(module, "__all__"):
         return list(module.__all__)
@@ -141,13 +147,13 @@ def _exported(module: ModuleType) -> list[str]:
             names.append(node.name)
         elif isinstance(node, ast.Assign | ast.AnnAssign):
             targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            names += [one.id for target in targets for one in ast.walk(target) if isinstance(one, ast.Name)]
+            names += [child.id for target in targets for child in ast.walk(target) if isinstance(child, ast.Name)]
     return [name for name in names if not name.startswith("_") and type(getattr(module, name)).__name__ != "TypeVar"]
 
 
-def _object(path: str, value: object) -> Entries:
+def _object_entries(path: str, value: object) -> Entries:
     if inspect.isclass(value) and value.__module__.startswith("hasys."):
-        yield from _class(path, value)
+        yield from _class_entries(path, value)
     elif inspect.isfunction(value):
         kind = "coroutine" if inspect.iscoroutinefunction(value) else "function"
         yield f"python {path}", {"kind": kind, "parameters": parameters(value)}
@@ -155,18 +161,18 @@ def _object(path: str, value: object) -> Entries:
         yield f"python {path}", {"kind": "value"}
 
 
-def _class(path: str, cls: type) -> Entries:
-    own = [base for base in cls.__mro__ if base.__module__.startswith("hasys.")]
-    found: Properties = {"kind": "class"}
-    if inspect.isfunction(cls.__init__) and any("__init__" in vars(base) for base in own):
-        found["parameters"] = parameters(cls.__init__)
+def _class_entries(path: str, cls: type) -> Entries:
+    project_bases = [base for base in cls.__mro__ if base.__module__.startswith("hasys.")]
+    properties: Properties = {"kind": "class"}
+    if inspect.isfunction(cls.__init__) and any("__init__" in vars(base) for base in project_bases):
+        properties["parameters"] = parameters(cls.__init__)
     if issubclass(cls, BaseException):  # callers catch an error by its base classes
-        found["bases"] = sorted(base.__name__ for base in cls.__mro__[1:-1])
-    yield f"python {path}", found
-    for name in sorted({name for base in own for name in (*vars(base), *_attributes(base))}):
+        properties["bases"] = sorted(base.__name__ for base in cls.__mro__[1:-1])
+    yield f"python {path}", properties
+    for name in sorted({name for base in project_bases for name in (*vars(base), *_attributes(base))}):
         if not name.startswith("_") or name in ("__enter__", "__aenter__", "__iter__", "__aiter__", "__call__"):
             member = inspect.getattr_static(cls, name, None)
-            yield from _object(f"{path}.{name}", getattr(member, "__func__", member))
+            yield from _object_entries(f"{path}.{name}", getattr(member, "__func__", member))
 
 
 @cache
@@ -180,19 +186,21 @@ def _attributes(cls: type) -> list[str]:
 
 def parameters(function: Any) -> list[str]:
     """Return the parameters as in a definition, without types and default values: ``["a", "b=", "*", "c="]``."""
-    found: list[str] = []
-    for one in inspect.signature(function).parameters.values():
-        if one.kind is one.KEYWORD_ONLY and not any(word.startswith("*") for word in found):
-            found.append("*")
-        stars = {one.VAR_POSITIONAL: "*", one.VAR_KEYWORD: "**"}.get(one.kind, "")
-        found.append(stars + one.name + "=" * (one.default is not one.empty))
-    return found
+    rendered: list[str] = []
+    for parameter in inspect.signature(function).parameters.values():
+        if parameter.kind is parameter.KEYWORD_ONLY and not any(item.startswith("*") for item in rendered):
+            rendered.append("*")
+        stars = {parameter.VAR_POSITIONAL: "*", parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
+        rendered.append(stars + parameter.name + "=" * (parameter.default is not parameter.empty))
+    return rendered
 
 
 # ---------------------------------------------------------------- events and metrics
-def _events() -> Entries:
-    return ((f"event {name}", {}) for name in CATALOGUE)
+def _event_entries() -> Entries:
+    return ((f"event {name}", {}) for name in CATALOG)
 
 
-def _metrics() -> Entries:
-    return ((f"metric {one.name}", {"kind": str(one.kind), "labels": sorted(one.labels)}) for one in TABLE)
+def _metric_entries() -> Entries:
+    return (
+        (f"metric {metric.name}", {"kind": str(metric.kind), "labels": sorted(metric.labels)}) for metric in ALL_METRICS
+    )

@@ -10,25 +10,25 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.cli.main import COMMANDS
-from hasys.model.events import CATALOGUE
+from hasys.model.events import CATALOG
 from tests.compatibility.changes import breaking_changes
 from tests.compatibility.record import load, record
-from tests.compatibility.surface import Properties, current, parameters
+from tests.compatibility.surface import Properties, current_surface, parameters
 
 
 def test_nothing_public_was_removed_or_changed_incompatibly() -> None:
-    assert breaking_changes(load(), current()) == []
+    assert breaking_changes(load(), current_surface()) == []
 
 
-def test_removals_from_the_real_code_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removals_from_real_code_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(Client, "list_operations")
     monkeypatch.delitem(COMMANDS, "version")
-    monkeypatch.delitem(CATALOGUE, "NodeLost")
+    monkeypatch.delitem(CATALOG, "NodeLost")
     assert {
         "python hasys.api.client.Client.list_operations: removed",
         "command hasys version: removed",
         "event NodeLost: removed",
-    } <= set(breaking_changes(load(), current()))
+    } <= set(breaking_changes(load(), current_surface()))
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,9 @@ def test_removals_from_the_real_code_are_detected(monkeypatch: pytest.MonkeyPatc
         (lambda a, b=1, *, key=0, needed: None, False),
     ],
 )
-def test_a_signature_must_accept_every_call_that_it_accepted(changed: Callable[..., None], compatible: bool) -> None:
+def test_changed_signature_is_compatible_only_if_it_accepts_all_earlier_calls(
+    changed: Callable[..., None], compatible: bool
+) -> None:
     old = {"f": {"parameters": parameters(lambda a, b=1, *, key=0: None)}}
     assert (breaking_changes(old, {"f": {"parameters": parameters(changed)}}) == []) is compatible
 
@@ -71,12 +73,12 @@ def test_widening_is_compatible_and_narrowing_is_not(wide: Properties, narrow: P
 
 
 @pytest.mark.parametrize("change", [{"number": 2}, {"type": "bytes"}, {"json": "other"}, {"oneof": "kind"}])
-def test_any_change_of_a_protobuf_field_is_incompatible(change: Properties) -> None:
+def test_any_change_of_protobuf_field_is_incompatible(change: Properties) -> None:
     field = {"number": 1, "type": "string", "json": "name"}
     assert len(breaking_changes({"x": field}, {"x": field | change})) == 1
 
 
-def test_recording_adds_entries_and_refuses_to_forget_any(tmp_path: Path) -> None:
+def test_recording_adds_entries_and_refuses_to_drop_any(tmp_path: Path) -> None:
     path = tmp_path / "surface.json"
     path.write_text(json.dumps({"event Old": {}}))
     assert record({"event Old": {}, "event New": {}}, path) == []

@@ -16,9 +16,11 @@ import pytest
 
 
 def run_module(*argv: str) -> str:
-    done = subprocess.run([sys.executable, "-P", "-m", *argv], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    result = subprocess.run(
+        [sys.executable, "-P", "-m", *argv], capture_output=True, text=True, timeout=60, check=False
+    )
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 @pytest.mark.parametrize(
@@ -35,17 +37,17 @@ def run_module(*argv: str) -> str:
 def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) -> None:
     usage = run_module(*command.split(), "--help")
     assert usage.lower().startswith("usage:")
-    assert [word for word in accepted.split() if word not in usage] == []
+    assert [argument for argument in accepted.split() if argument not in usage] == []
 
 
-def test_certificate_module_prints_a_key_and_a_certificate() -> None:
+def test_certificate_module_prints_key_and_certificate() -> None:
     output = run_module("hasys.postgresql.certificate")
     assert "BEGIN PRIVATE KEY" in output
     assert "BEGIN CERTIFICATE" in output
 
 
 @pytest.mark.parametrize("name", ["hasys.disks.size", "hasys.cli.door"])
-def test_module_that_needs_a_device_or_a_socket_can_be_run_as_a_program(name: str) -> None:
+def test_module_that_needs_device_or_socket_is_executable(name: str) -> None:
     body = ast.parse(inspect.getsource(importlib.import_module(name))).body
     assert "__name__ == '__main__'" in [ast.unparse(node.test) for node in body if isinstance(node, ast.If)]
 

@@ -17,7 +17,7 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.directories import forms, holding, life, talk
-from hasys.directories.notes import NotesFile
+from hasys.directories.notes import MetadataFile
 from hasys.drill import report
 from hasys.model.copyset import Notes
 
@@ -29,7 +29,7 @@ FORMATS = {
     "known": holding.Known,
     "at-site": holding.AtSite,
     "life": life._Known,
-    "drill": report.Said,
+    "drill": report.DrillMessage,
 }
 
 
@@ -42,10 +42,10 @@ def restrict(value: Any, template: Any) -> Any:
     return value
 
 
-def assert_means(value: object, line: bytes) -> None:
+def assert_encodes_to(value: object, line: bytes) -> None:
     """Assert that the value is written with every field of the line, so that the old version can read it too."""
     golden = json.loads(line)
-    assert restrict(json.loads(forms.written(value)), golden) == golden
+    assert restrict(json.loads(forms.encode(value)), golden) == golden
 
 
 @pytest.mark.parametrize("name", FORMATS)
@@ -53,7 +53,7 @@ def test_every_golden_message_is_read_without_loss(name: str) -> None:
     lines = (GOLDEN / f"{name}.jsonl").read_bytes().splitlines()
     assert lines
     for line in lines:
-        assert_means(forms.read(FORMATS[name], line), line)
+        assert_encodes_to(forms.decode(FORMATS[name], line), line)
 
 
 def test_every_golden_role_still_exists() -> None:
@@ -61,19 +61,19 @@ def test_every_golden_role_still_exists() -> None:
     assert {message["role"] for message in messages if message["is"] == "State"} <= set(talk.Role)
 
 
-def test_golden_metadata_file_yields_the_newer_of_its_two_slots(tmp_path: Path) -> None:
+def test_golden_metadata_file_yields_newer_of_its_two_slots(tmp_path: Path) -> None:
     (tmp_path / "notes").write_bytes(gzip.decompress((GOLDEN / "notes.gz").read_bytes()))
     directory = os.open(tmp_path, os.O_RDONLY)
     try:
-        file = NotesFile(directory, Mock())
+        file = MetadataFile(directory, Mock())
         file.close()
     finally:
         os.close(directory)
-    assert file.known
-    assert_means(file.notes, (GOLDEN / "notes.jsonl").read_bytes())
+    assert file.initialized
+    assert_encodes_to(file.metadata, (GOLDEN / "notes.jsonl").read_bytes())
 
 
-def test_socket_paths_and_the_greeting_are_unchanged() -> None:
-    assert talk.talk_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
-    assert talk.door_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
+def test_socket_paths_and_greeting_are_unchanged() -> None:
+    assert talk.control_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
+    assert talk.handoff_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
     assert talk.greeting("shop") == b"hasys directories 1 shop\n"

@@ -18,147 +18,147 @@ import anyio
 
 from hasys import drbd
 from hasys.model.drbd import Volume
-from hasys.resources.drbd import Drbd
+from hasys.resources.drbd import DrbdAdmin
 
-PATIENCE = 20.0
+STATE_TIMEOUT_SECONDS = 20.0
 """Seconds for a connection to change its state, in a guest without KVM."""
 
 
-class Rig(Protocol):
+class DrbdHarness(Protocol):
     """A resource of DRBD whose other node cannot be reached."""
 
     resource: str
 
-    def adm(self, *words: str) -> tuple[int, str]:
+    def adm(self, *args: str) -> tuple[int, str]:
         """Exit status of drbdadm, and what it said."""
         ...
 
     def volume(self) -> Volume: ...
 
-    def renew(self) -> None:
+    def reset(self) -> None:
         """Up, Secondary, UpToDate, looking for its peer."""
         ...
 
-    def hold(self) -> Any:
+    def hold_open(self) -> Any:
         """As long as this is entered, somebody has the device open."""
         ...
 
 
-def a_disk_that_is_up_to_date_is_promoted_and_steps_back_as_often_as_one_likes(rig: Rig) -> None:
+def check_promote_and_demote_are_idempotent(harness: DrbdHarness) -> None:
     for verb, primary in (("primary", True), ("primary", True), ("secondary", False), ("secondary", False)):
-        code, said = rig.adm(verb, rig.resource)
-        assert code == 0, said
-        assert rig.volume().primary is primary
+        code, output = harness.adm(verb, harness.resource)
+        assert code == 0, output
+        assert harness.volume().is_primary is primary
 
 
-def without_its_peer_it_looks_for_it_and_may_be_started(rig: Rig) -> None:
-    volume = rig.volume()
+def check_volume_without_peer_is_connecting_and_startable(harness: DrbdHarness) -> None:
+    volume = harness.volume()
     assert volume.size > 0
-    assert [peer.connected for peer in volume.peers] == [False]
-    assert volume.refusal() == ""
-    assert volume.trouble().startswith("not connected")
+    assert [peer.is_connected for peer in volume.peers] == [False]
+    assert volume.start_blocker() == ""
+    assert volume.replication_problems().startswith("not connected")
 
 
-def what_is_open_stays_primary(rig: Rig) -> None:
-    assert rig.adm("primary", rig.resource)[0] == 0
-    with rig.hold():
-        code, said = rig.adm("secondary", rig.resource)
+def check_open_device_cannot_be_demoted(harness: DrbdHarness) -> None:
+    assert harness.adm("primary", harness.resource)[0] == 0
+    with harness.hold_open():
+        code, output = harness.adm("secondary", harness.resource)
         assert code != 0
-        assert "held open" in said, said
-        assert rig.volume().primary
-    assert rig.adm("secondary", rig.resource)[0] == 0
+        assert "held open" in output, output
+        assert harness.volume().is_primary
+    assert harness.adm("secondary", harness.resource)[0] == 0
 
 
-def a_disk_that_is_outdated_is_not_promoted(rig: Rig) -> None:
-    assert rig.adm("outdate", rig.resource)[0] == 0
-    volume = rig.volume()
+def check_outdated_disk_cannot_be_promoted(harness: DrbdHarness) -> None:
+    assert harness.adm("outdate", harness.resource)[0] == 0
+    volume = harness.volume()
     assert volume.disk == "Outdated"
-    assert "Outdated" in volume.refusal()
-    code, said = rig.adm("primary", rig.resource)
+    assert "Outdated" in volume.start_blocker()
+    code, output = harness.adm("primary", harness.resource)
     assert code != 0
-    assert "UpToDate" in said, said
-    assert not rig.volume().primary
+    assert "UpToDate" in output, output
+    assert not harness.volume().is_primary
 
 
-def told_to_disconnect_it_stands_alone_until_told_to_connect(rig: Rig) -> None:
-    assert rig.adm("disconnect", rig.resource)[0] == 0
-    until(rig, "StandAlone")
-    assert rig.volume().refusal().startswith("StandAlone")
-    assert rig.adm("connect", rig.resource)[0] == 0
-    until(rig, "WFConnection", "Connecting")
-    assert rig.volume().refusal() == ""
+def check_disconnected_volume_is_standalone_until_reconnected(harness: DrbdHarness) -> None:
+    assert harness.adm("disconnect", harness.resource)[0] == 0
+    wait_for_state(harness, "StandAlone")
+    assert harness.volume().start_blocker().startswith("StandAlone")
+    assert harness.adm("connect", harness.resource)[0] == 0
+    wait_for_state(harness, "WFConnection", "Connecting")
+    assert harness.volume().start_blocker() == ""
 
 
-def what_is_down_is_no_volume(rig: Rig) -> None:
-    assert rig.adm("down", rig.resource)[0] == 0
+def check_down_resource_has_no_status(harness: DrbdHarness) -> None:
+    assert harness.adm("down", harness.resource)[0] == 0
     try:
-        rig.volume()
-    except drbd.Down as e:
-        assert f"drbdadm up {rig.resource}" in str(e)  # noqa: PT017  also run without pytest
+        harness.volume()
+    except drbd.VolumeDown as e:
+        assert f"drbdadm up {harness.resource}" in str(e)  # noqa: PT017  also run without pytest
     else:
         raise AssertionError("it is down and was seen")
-    assert rig.adm("up", rig.resource)[0] == 0
-    until(rig, "WFConnection", "Connecting")
-    assert rig.volume().role == "Secondary"
+    assert harness.adm("up", harness.resource)[0] == 0
+    wait_for_state(harness, "WFConnection", "Connecting")
+    assert harness.volume().role == "Secondary"
 
 
-def a_resource_that_is_not_in_its_configuration_is_refused(rig: Rig) -> None:
-    assert rig.adm("primary", "no-such")[0] != 0
+def check_unconfigured_resource_is_refused(harness: DrbdHarness) -> None:
+    assert harness.adm("primary", "no-such")[0] != 0
 
 
-def until(rig: Rig, *states: str) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while (volume := rig.volume()).peers[0].state not in states:
+def wait_for_state(harness: DrbdHarness, *states: str) -> None:
+    deadline = time.monotonic() + STATE_TIMEOUT_SECONDS
+    while (volume := harness.volume()).peers[0].state not in states:
         assert time.monotonic() < deadline, volume
         time.sleep(0.1)
 
 
-CLAIMS = (
-    without_its_peer_it_looks_for_it_and_may_be_started,
-    a_disk_that_is_up_to_date_is_promoted_and_steps_back_as_often_as_one_likes,
-    what_is_open_stays_primary,
-    told_to_disconnect_it_stands_alone_until_told_to_connect,
-    what_is_down_is_no_volume,
-    a_disk_that_is_outdated_is_not_promoted,
-    a_resource_that_is_not_in_its_configuration_is_refused,
+CHECKS = (
+    check_volume_without_peer_is_connecting_and_startable,
+    check_promote_and_demote_are_idempotent,
+    check_open_device_cannot_be_demoted,
+    check_disconnected_volume_is_standalone_until_reconnected,
+    check_down_resource_has_no_status,
+    check_outdated_disk_cannot_be_promoted,
+    check_unconfigured_resource_is_refused,
 )
 
 
-class Real:
+class RealDrbd:
     """DRBD of this machine."""
 
     def __init__(self, resource: str, device: str) -> None:
         self.resource, self._device = resource, device
 
-    def adm(self, *words: str) -> tuple[int, str]:
-        done = subprocess.run(
-            ["drbdadm", *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+    def adm(self, *args: str) -> tuple[int, str]:
+        result = subprocess.run(
+            ["drbdadm", *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
         )
-        return done.returncode, done.stdout
+        return result.returncode, result.stdout
 
     def volume(self) -> Volume:
-        return anyio.run(Drbd().look, self.resource, self._device)
+        return anyio.run(DrbdAdmin().status, self.resource, self._device)
 
-    def renew(self) -> None:
+    def reset(self) -> None:
         self.adm("up", self.resource)
         self.adm("connect", self.resource)
-        until(self, "WFConnection", "Connecting")
-        for words in (("primary", "--force"), ("secondary",)):
-            code, said = self.adm(*words, self.resource)
-            assert code == 0, said
+        wait_for_state(self, "WFConnection", "Connecting")
+        for args in (("primary", "--force"), ("secondary",)):
+            code, output = self.adm(*args, self.resource)
+            assert code == 0, output
 
     @contextmanager
-    def hold(self) -> Iterator[None]:
-        held = os.open(self._device, os.O_RDWR)
+    def hold_open(self) -> Iterator[None]:
+        fd = os.open(self._device, os.O_RDWR)
         try:
             yield
         finally:
-            os.close(held)
+            os.close(fd)
 
 
 if __name__ == "__main__":
-    here = Real(*sys.argv[1:])
-    for claim in CLAIMS:
-        here.renew()
-        claim(here)
-        print(claim.__name__)
+    real_drbd = RealDrbd(*sys.argv[1:])
+    for check in CHECKS:
+        real_drbd.reset()
+        check(real_drbd)
+        print(check.__name__)

@@ -13,118 +13,134 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.resources.ipvs import (
-    BY_PORT,
-    FALLBACK,
-    FORGETS,
-    LETS_GO,
-    PERSISTENT,
-    TAKES_ON,
-    Back,
-    Change,
+    EXPIRE_NODEST_CONN,
+    EXPIRE_QUIESCENT_TEMPLATE,
+    FLAG_FALLBACK,
+    FLAG_HASH_PORT,
+    FLAG_PERSISTENT,
+    SLOPPY_TCP,
+    Backend,
+    BackendConfig,
     Forwarding,
-    Front,
+    Frontend,
     Ipvs,
-    Kernel,
-    Server,
-    Service,
-    Verb,
-    changes,
+    IpvsChange,
+    KernelIpvs,
+    Operation,
+    VirtualService,
+    compute_changes,
 )
 
-V4 = Front("192.0.2.80", 80, socket.IPPROTO_TCP)
-V6 = Front("fd00::80", 53, socket.IPPROTO_UDP)
-ONE, TWO, THREE = (Back(f"192.0.2.8{number}", 80) for number in (1, 2, 3))
-DIRECT = Server(1, Forwarding.DIRECT)
-HASHED = Service("mh", FALLBACK | BY_PORT, 0, {ONE: DIRECT, TWO: replace(DIRECT, weight=2)})
+FRONTEND_V4 = Frontend("192.0.2.80", 80, socket.IPPROTO_TCP)
+FRONTEND_V6 = Frontend("fd00::80", 53, socket.IPPROTO_UDP)
+BACKEND_1, BACKEND_2, BACKEND_3 = (Backend(f"192.0.2.8{number}", 80) for number in (1, 2, 3))
+DIRECT = BackendConfig(1, Forwarding.DIRECT)
+HASHED_SERVICE = VirtualService(
+    "mh", FLAG_FALLBACK | FLAG_HASH_PORT, 0, {BACKEND_1: DIRECT, BACKEND_2: replace(DIRECT, weight=2)}
+)
 
 
-async def become(ipvs: Ipvs, front: Front, wanted: Service, *closed: Back) -> list[Change]:
-    todo = list(changes(await ipvs.look(front), wanted, closed))
-    await ipvs.do(front, todo)
-    return todo
+async def reconcile(ipvs: Ipvs, frontend: Frontend, desired: VirtualService, *closed: Backend) -> list[IpvsChange]:
+    changes = list(compute_changes(await ipvs.get_service(frontend), desired, closed))
+    await ipvs.apply(frontend, changes)
+    return changes
 
 
-async def what_was_asked_for_is_there_and_nothing_more_is_to_do(ipvs: Ipvs) -> None:
-    assert await ipvs.look(V4) is None
-    await become(ipvs, V4, HASHED)
-    assert await ipvs.look(V4) == HASHED
-    assert await become(ipvs, V4, HASHED) == []
+async def check_applied_service_needs_no_further_changes(ipvs: Ipvs) -> None:
+    assert await ipvs.get_service(FRONTEND_V4) is None
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE)
+    assert await ipvs.get_service(FRONTEND_V4) == HASHED_SERVICE
+    assert await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE) == []
 
 
-async def each_way_to_a_server_and_each_setting_is_kept(ipvs: Ipvs) -> None:
-    ways = dict(zip((ONE, TWO, THREE), (Server(7, way) for way in Forwarding), strict=True))
-    for wanted in (Service("rr"), Service("wlc", PERSISTENT, 300, ways), Service("sh", FALLBACK, 0, ways)):
-        await become(ipvs, V4, wanted)
-        assert await ipvs.look(V4) == wanted
+async def check_forwarding_methods_and_settings_round_trip(ipvs: Ipvs) -> None:
+    backends = dict(
+        zip((BACKEND_1, BACKEND_2, BACKEND_3), (BackendConfig(7, forwarding) for forwarding in Forwarding), strict=True)
+    )
+    for desired in (
+        VirtualService("rr"),
+        VirtualService("wlc", FLAG_PERSISTENT, 300, backends),
+        VirtualService("sh", FLAG_FALLBACK, 0, backends),
+    ):
+        await reconcile(ipvs, FRONTEND_V4, desired)
+        assert await ipvs.get_service(FRONTEND_V4) == desired
 
 
-async def a_closed_server_stays_in_its_place(ipvs: Ipvs) -> None:
-    await become(ipvs, V4, HASHED, TWO)
-    closed = {**HASHED.servers, TWO: Server(0, Forwarding.DIRECT)}
-    assert await ipvs.look(V4) == replace(HASHED, servers=closed)
-    assert await become(ipvs, V4, HASHED) == [Change(Verb.SET, TWO, HASHED.servers[TWO])]
-    assert await ipvs.look(V4) == HASHED
+async def check_closed_backend_is_kept_with_zero_weight(ipvs: Ipvs) -> None:
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE, BACKEND_2)
+    closed = {**HASHED_SERVICE.servers, BACKEND_2: BackendConfig(0, Forwarding.DIRECT)}
+    assert await ipvs.get_service(FRONTEND_V4) == replace(HASHED_SERVICE, servers=closed)
+    assert await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE) == [
+        IpvsChange(Operation.SET, BACKEND_2, HASHED_SERVICE.servers[BACKEND_2])
+    ]
+    assert await ipvs.get_service(FRONTEND_V4) == HASHED_SERVICE
 
 
-async def a_server_that_is_not_wanted_any_more_goes_alone(ipvs: Ipvs) -> None:
-    await become(ipvs, V4, HASHED)
-    assert await become(ipvs, V4, replace(HASHED, servers={ONE: DIRECT})) == [Change(Verb.DELETE, TWO)]
-    assert await ipvs.look(V4) == replace(HASHED, servers={ONE: DIRECT})
+async def check_removing_backend_leaves_others_unchanged(ipvs: Ipvs) -> None:
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE)
+    assert await reconcile(ipvs, FRONTEND_V4, replace(HASHED_SERVICE, servers={BACKEND_1: DIRECT})) == [
+        IpvsChange(Operation.DELETE, BACKEND_2)
+    ]
+    assert await ipvs.get_service(FRONTEND_V4) == replace(HASHED_SERVICE, servers={BACKEND_1: DIRECT})
 
 
-async def addresses_of_ipv6_are_balanced_beside_those_of_ipv4(ipvs: Ipvs) -> None:
-    other = Service("rr", servers={Back("fd00::81", 53): DIRECT})
-    await become(ipvs, V4, HASHED)
-    await become(ipvs, V6, other)
-    assert (await ipvs.look(V4), await ipvs.look(V6)) == (HASHED, other)
+async def check_ipv6_and_ipv4_services_coexist(ipvs: Ipvs) -> None:
+    other = VirtualService("rr", servers={Backend("fd00::81", 53): DIRECT})
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE)
+    await reconcile(ipvs, FRONTEND_V6, other)
+    assert (await ipvs.get_service(FRONTEND_V4), await ipvs.get_service(FRONTEND_V6)) == (HASHED_SERVICE, other)
 
 
-async def what_is_there_is_not_made_again_and_what_is_not_is_not_changed(ipvs: Ipvs) -> None:
-    await become(ipvs, V4, HASHED)
-    for change in (Change(Verb.ADD, to=HASHED), Change(Verb.ADD, ONE, DIRECT), Change(Verb.SET, THREE, DIRECT)):
+async def check_adding_existing_or_changing_missing_entry_fails(ipvs: Ipvs) -> None:
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE)
+    for change in (
+        IpvsChange(Operation.ADD, config=HASHED_SERVICE),
+        IpvsChange(Operation.ADD, BACKEND_1, DIRECT),
+        IpvsChange(Operation.SET, BACKEND_3, DIRECT),
+    ):
         try:
-            await ipvs.do(V4, [change])
+            await ipvs.apply(FRONTEND_V4, [change])
         except HasysError:
             continue
         raise AssertionError(f"{change} was done")
 
 
-async def settings_of_the_kernel_are_switched_off_with_the_last_service(ipvs: Ipvs) -> None:
-    all_of_them = [TAKES_ON, LETS_GO, FORGETS]
-    await become(ipvs, V4, HASHED)
-    await become(ipvs, V6, Service("rr"))
-    assert await ipvs.tune(all_of_them) == all_of_them
-    assert await ipvs.tune(all_of_them) == []
-    await ipvs.drop(V4, all_of_them)
-    assert await ipvs.look(V4) is None
-    assert await ipvs.tune(all_of_them) == []
-    await ipvs.drop(V6, [LETS_GO])
-    assert await ipvs.tune(all_of_them) == [LETS_GO]
-    await ipvs.drop(V6, all_of_them)
-    assert await ipvs.tune([]) == []
+async def check_sysctls_are_disabled_with_last_service(ipvs: Ipvs) -> None:
+    sysctls = [SLOPPY_TCP, EXPIRE_QUIESCENT_TEMPLATE, EXPIRE_NODEST_CONN]
+    await reconcile(ipvs, FRONTEND_V4, HASHED_SERVICE)
+    await reconcile(ipvs, FRONTEND_V6, VirtualService("rr"))
+    assert await ipvs.enable_sysctls(sysctls) == sysctls
+    assert await ipvs.enable_sysctls(sysctls) == []
+    await ipvs.delete_service(FRONTEND_V4, sysctls)
+    assert await ipvs.get_service(FRONTEND_V4) is None
+    assert await ipvs.enable_sysctls(sysctls) == []
+    await ipvs.delete_service(FRONTEND_V6, [EXPIRE_QUIESCENT_TEMPLATE])
+    assert await ipvs.enable_sysctls(sysctls) == [EXPIRE_QUIESCENT_TEMPLATE]
+    await ipvs.delete_service(FRONTEND_V6, sysctls)
+    assert await ipvs.enable_sysctls([]) == []
 
 
-CLAIMS: tuple[Callable[[Ipvs], Awaitable[None]], ...] = (
-    what_was_asked_for_is_there_and_nothing_more_is_to_do,
-    each_way_to_a_server_and_each_setting_is_kept,
-    a_closed_server_stays_in_its_place,
-    a_server_that_is_not_wanted_any_more_goes_alone,
-    addresses_of_ipv6_are_balanced_beside_those_of_ipv4,
-    what_is_there_is_not_made_again_and_what_is_not_is_not_changed,
-    settings_of_the_kernel_are_switched_off_with_the_last_service,
+CHECKS: tuple[Callable[[Ipvs], Awaitable[None]], ...] = (
+    check_applied_service_needs_no_further_changes,
+    check_forwarding_methods_and_settings_round_trip,
+    check_closed_backend_is_kept_with_zero_weight,
+    check_removing_backend_leaves_others_unchanged,
+    check_ipv6_and_ipv4_services_coexist,
+    check_adding_existing_or_changing_missing_entry_fails,
+    check_sysctls_are_disabled_with_last_service,
 )
 
 
 async def main() -> None:
-    kernel = Kernel()
-    await kernel.load()
-    for claim in CLAIMS:
+    kernel = KernelIpvs()
+    await kernel.load_module()
+    for check in CHECKS:
         try:
-            await claim(kernel)
+            await check(kernel)
         finally:
-            for front in (V4, V6):
-                await kernel.drop(front, (TAKES_ON, LETS_GO, FORGETS))
-        print(claim.__name__, flush=True)  # type: ignore[attr-defined]
+            for frontend in (FRONTEND_V4, FRONTEND_V6):
+                await kernel.delete_service(frontend, (SLOPPY_TCP, EXPIRE_QUIESCENT_TEMPLATE, EXPIRE_NODEST_CONN))
+        print(check.__name__, flush=True)  # type: ignore[attr-defined]
 
 
 if __name__ == "__main__":

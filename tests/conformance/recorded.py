@@ -21,22 +21,22 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import KINDS
-from hasys.store.raft.disk import Folder
+from hasys.store.raft.disk import LogDirectory
 from hasys.store.raft.frames import SnapshotFile
 from hasys.store.raft.journal import open_journal
 from hasys.v1 import api_pb2, monitors_pb2, objects_pb2, raft_pb2, rules_pb2, store_pb2
 
-DATA = Path(__file__).resolve().parents[1] / "data"
-SCHEMA = DATA / "schema.binpb"
-STORE = DATA / "store"
+DATA_DIR = Path(__file__).resolve().parents[1] / "data"
+SCHEMA_FILE = DATA_DIR / "schema.binpb"
+STORE_DIR = DATA_DIR / "store"
 """The data folder of a member: journal, snapshot, marks."""
-MEANING = DATA / "meaning.json"
+DECODED_FILE = DATA_DIR / "meaning.json"
 """What the files of the store say, field by field, by name."""
-FILES = (rules_pb2, monitors_pb2, objects_pb2, store_pb2, raft_pb2, api_pb2)
+PROTO_MODULES = (rules_pb2, monitors_pb2, objects_pb2, store_pb2, raft_pb2, api_pb2)
 
 
 # ---------------------------------------------------------------- messages with every field set
-class Filler:
+class MessageFiller:
     """Fills messages, each field with a value that no other one has."""
 
     def __init__(self, after: int = 0) -> None:
@@ -45,34 +45,34 @@ class Filler:
 
     def fill(self, message: Message, choice: int = 0) -> None:
         """Every field; of a union the one of that number (around the end: from the beginning again)."""
-        for field in _wanted(message, choice):
+        for field in _fields_to_fill(message, choice):
             if _is_map(field):
-                self._entry(getattr(message, field.name), field, choice)
+                self._add_map_entry(getattr(message, field.name), field, choice)
             elif field.is_repeated:
-                for turn in range(2):
-                    self._append(getattr(message, field.name), field, choice + turn)
+                for offset in range(2):
+                    self._append(getattr(message, field.name), field, choice + offset)
             elif field.message_type is not None:
-                part = getattr(message, field.name)
-                part.SetInParent()
-                self.fill(part, choice)
+                child = getattr(message, field.name)
+                child.SetInParent()
+                self.fill(child, choice)
             else:
-                setattr(message, field.name, self._value(field, choice))
+                setattr(message, field.name, self._next_value(field, choice))
 
     def _append(self, values: Any, field: FieldDescriptor, choice: int) -> None:
         if field.message_type is not None:
             self.fill(values.add(), choice)
         else:
-            values.append(self._value(field, choice))
+            values.append(self._next_value(field, choice))
 
-    def _entry(self, values: Any, field: FieldDescriptor, choice: int) -> None:
-        entry = _message(field).fields_by_name
-        key = self._value(entry["key"], choice)
+    def _add_map_entry(self, values: Any, field: FieldDescriptor, choice: int) -> None:
+        entry = _message_type(field).fields_by_name
+        key = self._next_value(entry["key"], choice)
         if entry["value"].message_type is not None:
             self.fill(values[key], choice)
         else:
-            values[key] = self._value(entry["value"], choice)
+            values[key] = self._next_value(entry["value"], choice)
 
-    def _value(self, field: FieldDescriptor, choice: int) -> Any:
+    def _next_value(self, field: FieldDescriptor, choice: int) -> Any:
         self._serial += 1
         kinds = FieldDescriptor
         if field.enum_type is not None:
@@ -88,10 +88,10 @@ class Filler:
         return self._serial
 
 
-def _wanted(message: Message, choice: int) -> Iterator[Any]:
+def _fields_to_fill(message: Message, choice: int) -> Iterator[Any]:
     for field in message.DESCRIPTOR.fields:
-        union = field.containing_oneof
-        if union is None or union.fields[choice % len(union.fields)] is field:
+        oneof = field.containing_oneof
+        if oneof is None or oneof.fields[choice % len(oneof.fields)] is field:
             yield field
 
 
@@ -99,25 +99,25 @@ def _is_map(field: FieldDescriptor) -> bool:
     return field.message_type is not None and field.message_type.GetOptions().map_entry
 
 
-def _message(field: FieldDescriptor) -> Descriptor:
+def _message_type(field: FieldDescriptor) -> Descriptor:
     assert field.message_type is not None
     return field.message_type
 
 
-def filled_object(filler: Filler, kind: str) -> objects_pb2.Object:
+def filled_object(filler: MessageFiller, kind: str) -> objects_pb2.Object:
     """An object of that kind, named as the store names one."""
     obj = objects_pb2.Object()
-    part = getattr(obj, KINDS[kind].field)
-    part.SetInParent()
-    filler.fill(part, 1)
-    part.metadata.name = f"a-{kind.lower()}"
-    part.metadata.group = "a-group" if KINDS[kind].grouped or KINDS[kind].observes else ""
+    body = getattr(obj, KINDS[kind].field)
+    body.SetInParent()
+    filler.fill(body, 1)
+    body.metadata.name = f"a-{kind.lower()}"
+    body.metadata.group = "a-group" if KINDS[kind].grouped or KINDS[kind].is_monitor else ""
     if kind == "VirtualIP":  # the state machine compares addresses
-        part.spec.address = "10.0.0.9/24"
+        body.spec.address = "10.0.0.9/24"
     return obj
 
 
-def filled_snapshot(filler: Filler) -> store_pb2.Snapshot:
+def filled_snapshot(filler: MessageFiller) -> store_pb2.Snapshot:
     """Every kind once."""
     snapshot = store_pb2.Snapshot()
     filler.fill(snapshot)
@@ -126,7 +126,7 @@ def filled_snapshot(filler: Filler) -> store_pb2.Snapshot:
     return snapshot
 
 
-def filled_commands(filler: Filler) -> list[bytes]:
+def filled_commands(filler: MessageFiller) -> list[bytes]:
     """Payloads of log entries: a command with each kind of mutation, and what changes the members."""
     command = store_pb2.Command()
     filler.fill(command)
@@ -141,72 +141,72 @@ def filled_commands(filler: Filler) -> list[bytes]:
 
 
 # ---------------------------------------------------------------- the files
-def write_store(folder: Path) -> None:
+def write_store(directory: Path) -> None:
     """A member's data folder as it stands after a snapshot and some entries, a term and a vote."""
-    filler = Filler()
+    filler = MessageFiller()
     snapshot = filled_snapshot(filler).SerializeToString(deterministic=True)
-    folder.mkdir(parents=True)
-    disk = Folder(folder)
+    directory.mkdir(parents=True)
+    disk = LogDirectory(directory)
     journal = open_journal(disk).journal
     for index, payload in enumerate([b"old", *filled_commands(filler)], start=2):
         journal.append(payload, index, 1)
-    journal.ballot(7, "n2")
+    journal.set_ballot(7, "n2")
     journal.become_voter()
     journal.compact(SnapshotFile(2, 1, snapshot), keep=0)
     while (job := journal.take_job()) is not None:
         job.run()
-        journal.done(job)
+        journal.complete_job(job)
     disk.close()
 
 
-def read_store(folder: Path) -> dict[str, Any]:
+def read_store(directory: Path) -> dict[str, Any]:
     """What the files say to this version, field by field. Opening may write: give it a copy."""
-    disk = Folder(folder)
+    disk = LogDirectory(directory)
     opened = open_journal(disk)
     disk.close()
     journal = opened.journal
-    assert journal.snapshot is not None, opened.lost
+    assert journal.snapshot is not None, opened.loss_reason
     payloads = [command for command, _, _ in journal.items[1:]]
     types: tuple[Any, ...] = (store_pb2.Command, raft_pb2.Admission, raft_pb2.Membership)
     return {
-        "lost": opened.lost,
+        "lost": opened.loss_reason,
         "term": journal.term,
         "votedFor": journal.voted_for,
         "voting": journal.voting,
         "log": [[index, term] for _, index, term in journal.items],
-        "snapshot": told(store_pb2.Snapshot.FromString(journal.snapshot.data)),
-        "entries": [told(kind.FromString(payload)) for kind, payload in zip(types, payloads, strict=True)],
+        "snapshot": to_dict(store_pb2.Snapshot.FromString(journal.snapshot.data)),
+        "entries": [to_dict(kind.FromString(payload)) for kind, payload in zip(types, payloads, strict=True)],
     }
 
 
-def told(message: Message) -> Any:
+def to_dict(message: Message) -> Any:
     """The meaning of a message: names of fields and of enum values, no numbers of either."""
     return MessageToDict(message, preserving_proto_field_name=True)
 
 
-def schema() -> FileDescriptorSet:
+def current_schema() -> FileDescriptorSet:
     """The schema that this version has."""
-    found = FileDescriptorSet()
-    for module in FILES:
+    descriptors = FileDescriptorSet()
+    for module in PROTO_MODULES:
         file = descriptor_pb2.FileDescriptorProto()
         module.DESCRIPTOR.CopyToProto(file)
-        found.file.add().CopyFrom(file)
-    return found
+        descriptors.file.add().CopyFrom(file)
+    return descriptors
 
 
 def main() -> int:
     """Record anew, unless that would forget something."""
-    from tests.conformance.test_stored_objects import broken_promises
+    from tests.conformance.test_stored_objects import incompatibilities
 
-    if SCHEMA.exists():
-        broken = broken_promises(FileDescriptorSet.FromString(SCHEMA.read_bytes()), schema())
+    if SCHEMA_FILE.exists():
+        broken = incompatibilities(FileDescriptorSet.FromString(SCHEMA_FILE.read_bytes()), current_schema())
         if broken:
             print("refused: stored objects of earlier versions could not be read:", *broken, sep="\n  ")
             return 1
-    shutil.rmtree(STORE, ignore_errors=True)
-    write_store(STORE)
-    SCHEMA.write_bytes(schema().SerializeToString(deterministic=True))
-    MEANING.write_text(json.dumps(read_store(STORE), indent=1, sort_keys=True) + "\n")
+    shutil.rmtree(STORE_DIR, ignore_errors=True)
+    write_store(STORE_DIR)
+    SCHEMA_FILE.write_bytes(current_schema().SerializeToString(deterministic=True))
+    DECODED_FILE.write_text(json.dumps(read_store(STORE_DIR), indent=1, sort_keys=True) + "\n")
     return 0
 
 

@@ -10,36 +10,36 @@ import anyio
 import pytest
 
 from hasys.model.drbd import Volume
-from hasys.resources.drbd import Drbd
-from tests.conformance.drbd import CLAIMS, Rig
+from hasys.resources.drbd import DrbdAdmin
+from tests.conformance.drbd import CHECKS, DrbdHarness
 from tests.lab.fake_drbd import FakeDrbd
 
 
-class Standing:
+class FakeHarness:
     """The stand-in, without its peer."""
 
     resource = FakeDrbd.resource
 
     def __init__(self, fake: FakeDrbd) -> None:
         self._fake = fake
-        self.adm = fake.adm
+        self.adm = fake.run_drbdadm
 
     def volume(self) -> Volume:
-        return anyio.run(Drbd(self._fake.kernel).look, self.resource, self._fake.device)
+        return anyio.run(DrbdAdmin(self._fake.kernel).status, self.resource, self._fake.device)
 
-    def renew(self) -> None:
+    def reset(self) -> None:
         self._fake.set(state=self._fake.searching, peer_role="Unknown", peer_disk="DUnknown")
 
     @contextmanager
-    def hold(self) -> Iterator[None]:
+    def hold_open(self) -> Iterator[None]:
         self._fake.set(held=True)
         yield
         self._fake.set(held=False)
 
 
 @pytest.mark.parametrize("version", [8, 9])
-@pytest.mark.parametrize("claim", CLAIMS, ids=lambda claim: claim.__name__)
-def test_the_stand_in_conforms(claim: Callable[[Rig], None], version: int, tmp_path: Path) -> None:
-    rig = Standing(FakeDrbd(tmp_path / "drbd", version))
-    rig.renew()
-    claim(rig)
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+def test_fake_drbd_conforms(check: Callable[[DrbdHarness], None], version: int, tmp_path: Path) -> None:
+    harness = FakeHarness(FakeDrbd(tmp_path / "drbd", version))
+    harness.reset()
+    check(harness)

@@ -12,30 +12,38 @@ import pytest
 
 from hasys import store
 from hasys.api import server
-from hasys.api.schema.kinds import Ref, inner
+from hasys.api.schema.kinds import Ref, unwrap
 from hasys.model.errors import Unavailable
-from hasys.store.port import Applied, Engine
+from hasys.store.port import ApplyResult, ConsensusEngine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Command, Mutation, Outcome
 from tests import waiting
-from tests.conformance.stages import ENGINES, STAGES, Seat, Stage, leader, leading, until
+from tests.conformance.stages import (
+    ENGINES,
+    HARNESSES,
+    EngineHarness,
+    RunningMember,
+    current_leader,
+    wait_for_leader,
+    wait_until,
+)
 
 pytestmark = pytest.mark.anyio
-TIMEOUT = waiting.LIMIT
+TIMEOUT = waiting.LIMIT_SECONDS
 
 
-@pytest.fixture(params=STAGES)
-async def stage(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Stage]:
-    stage = STAGES[request.param](tmp_path)
+@pytest.fixture(params=HARNESSES)
+async def harness(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[EngineHarness]:
+    instance = HARNESSES[request.param](tmp_path)
     try:
-        await stage.start()
-        yield stage
+        await instance.start()
+        yield instance
     finally:
-        await stage.stop()
+        await instance.stop()
 
 
-def group(name: str, *nodes: str) -> pb.Object:
+def make_group(name: str, *nodes: str) -> pb.Object:
     obj = pb.Object()
     obj.group.metadata.name = name
     for node in nodes or ("n1", "n2"):
@@ -43,196 +51,197 @@ def group(name: str, *nodes: str) -> pb.Object:
     return obj
 
 
-def command(name: str, *mutations: Mutation) -> bytes:
+def encode_command(name: str, *mutations: Mutation) -> bytes:
     return bytes(Command(id=name, actor="test", mutations=mutations).SerializeToString())
 
 
-async def put(engine: Engine, name: str) -> Applied:
-    return await engine.propose(command(f"put {name}", Mutation(put_spec=group(name))), timeout=TIMEOUT)
+async def put_group(engine: ConsensusEngine, name: str) -> ApplyResult:
+    return await engine.propose(encode_command(f"put {name}", Mutation(put_spec=make_group(name))), timeout=TIMEOUT)
 
 
-def outcome(applied: Applied) -> Outcome:
-    return Outcome.FromString(applied.answer)
+def decode_outcome(applied: ApplyResult) -> Outcome:
+    return Outcome.FromString(applied.response)
 
 
-def names(seat: Seat) -> list[str]:
-    return [obj.group.metadata.name for obj in seat.machine.list("Group")]
+def group_names(member: RunningMember) -> list[str]:
+    return [obj.group.metadata.name for obj in member.machine.list("Group")]
 
 
-async def caught_up(stage: Stage, index: int) -> None:
-    await until(stage, lambda: all(s.engine.status().applied >= index for s in stage.seats.values()))
+async def wait_until_applied(harness: EngineHarness, index: int) -> None:
+    await wait_until(harness, lambda: all(s.engine.status().applied_index >= index for s in harness.members.values()))
 
 
 # ---------------------------------------------------------------- proposals and objects
-async def test_what_any_member_takes_is_applied_on_every_member_with_the_same_result(stage: Stage) -> None:
-    seats = list(stage.seats.values())
-    writes = [put(seats[i % len(seats)].engine, f"g{i}") for i in range(20)]
+async def test_proposals_to_any_member_are_applied_identically_on_all_members(harness: EngineHarness) -> None:
+    members = list(harness.members.values())
+    writes = [put_group(members[i % len(members)].engine, f"g{i}") for i in range(20)]
     results = await asyncio.gather(*writes)
-    assert all(outcome(r).done for r in results)
+    assert all(decode_outcome(r).done for r in results)
     assert len({r.index for r in results}) == 20
-    await caught_up(stage, max(r.index for r in results))
-    assert {s.machine.snapshot() for s in seats} == {seats[0].machine.snapshot()}
-    assert names(seats[0]) == sorted(f"g{i}" for i in range(20))
+    await wait_until_applied(harness, max(r.index for r in results))
+    assert {s.machine.snapshot() for s in members} == {members[0].machine.snapshot()}
+    assert group_names(members[0]) == sorted(f"g{i}" for i in range(20))
 
 
-async def test_a_write_is_applied_here_when_its_answer_comes_and_later_ones_come_later(stage: Stage) -> None:
-    for seat in stage.seats.values():
-        first = await put(seat.engine, f"{seat.name}-a")
-        assert f"{seat.name}-a" in names(seat)
-        second = await put(seat.engine, f"{seat.name}-b")
+async def test_write_is_applied_locally_before_reply_and_ordered_after_earlier_ones(harness: EngineHarness) -> None:
+    for member in harness.members.values():
+        first = await put_group(member.engine, f"{member.name}-a")
+        assert f"{member.name}-a" in group_names(member)
+        second = await put_group(member.engine, f"{member.name}-b")
         assert first.index < second.index
-        found = seat.machine.get(Ref("Group", "", f"{seat.name}-b"))
-        assert found is not None
-        assert inner(found).metadata.resource_version == second.index
+        stored = member.machine.get(Ref("Group", "", f"{member.name}-b"))
+        assert stored is not None
+        assert unwrap(stored).metadata.resource_version == second.index
 
 
-async def test_of_conditional_writes_that_race_one_is_done(stage: Stage) -> None:
-    first = await put((await leading(stage)).engine, "web")
-    rivals = [
-        seat.engine.propose(
-            command(f"rival {i}", Mutation(put_spec=group("web", f"n{i}"), expect_version=first.index)), timeout=TIMEOUT
+async def test_exactly_one_of_racing_conditional_writes_succeeds(harness: EngineHarness) -> None:
+    first = await put_group((await wait_for_leader(harness)).engine, "web")
+    racing = [
+        member.engine.propose(
+            encode_command(f"rival {i}", Mutation(put_spec=make_group("web", f"n{i}"), expect_version=first.index)),
+            timeout=TIMEOUT,
         )
-        for i, seat in enumerate([*stage.seats.values()] * 3)
+        for i, member in enumerate([*harness.members.values()] * 3)
     ]
-    results = [outcome(r) for r in await asyncio.gather(*rivals)]
+    results = [decode_outcome(r) for r in await asyncio.gather(*racing)]
     assert sum(r.done for r in results) == 1
     assert {r.code for r in results if not r.done} == {"Conflict"}
 
 
-async def test_a_command_that_comes_twice_is_done_once(stage: Stage) -> None:
-    engine = (await leading(stage)).engine
-    create = command("the same", Mutation(put_spec=group("web"), expect_absent=True))
+async def test_duplicate_command_is_applied_once(harness: EngineHarness) -> None:
+    engine = (await wait_for_leader(harness)).engine
+    create = encode_command("the same", Mutation(put_spec=make_group("web"), expect_absent=True))
     first = await engine.propose(create, timeout=TIMEOUT)
     again = await engine.propose(create, timeout=TIMEOUT)
-    assert first.answer == again.answer
-    assert outcome(again).done
+    assert first.response == again.response
+    assert decode_outcome(again).done
 
 
-async def test_the_engine_tells_how_far_it_has_applied(stage: Stage) -> None:
-    seat = await leading(stage)
-    told: list[int] = []
-    seat.engine.on_applied(told.append)
-    applied = await put(seat.engine, "web")
-    await until(stage, lambda: bool(told) and told[-1] >= applied.index)
-    assert told == sorted(told)
-    assert seat.engine.status().applied >= applied.index
+async def test_engine_reports_applied_index(harness: EngineHarness) -> None:
+    member = await wait_for_leader(harness)
+    indexes: list[int] = []
+    member.engine.on_applied(indexes.append)
+    applied = await put_group(member.engine, "web")
+    await wait_until(harness, lambda: bool(indexes) and indexes[-1] >= applied.index)
+    assert indexes == sorted(indexes)
+    assert member.engine.status().applied_index >= applied.index
 
 
 # ---------------------------------------------------------------- watches
-async def test_a_watch_on_any_member_is_complete_and_in_order(stage: Stage) -> None:
-    for seat in stage.seats.values():
-        stream = seat.hub.watch(("Group",))
+async def test_watch_on_any_member_is_complete_and_ordered(harness: EngineHarness) -> None:
+    for member in harness.members.values():
+        stream = member.hub.watch(("Group",))
         await anext(stream)
-        wanted = [f"{seat.name}-{i}" for i in range(10)]
-        results = [await put(seat.engine, name) for name in wanted]
-        seen: list[tuple[str, int]] = []
+        expected = [f"{member.name}-{i}" for i in range(10)]
+        results = [await put_group(member.engine, name) for name in expected]
+        received: list[tuple[str, int]] = []
         async with asyncio.timeout(TIMEOUT):
-            while len(seen) < 10:
+            while len(received) < 10:
                 changes = (await anext(stream)).changes
-                seen += [
+                received += [
                     (c.object.group.metadata.name, c.object.group.metadata.resource_version)
                     for c in changes
-                    if c.type == WatchResponse.ADDED and c.object.group.metadata.name in wanted
+                    if c.type == WatchResponse.ADDED and c.object.group.metadata.name in expected
                 ]
-        assert seen == list(zip(wanted, [r.index for r in results], strict=True))
+        assert received == list(zip(expected, [r.index for r in results], strict=True))
 
 
 # ---------------------------------------------------------------- without a majority
-async def test_without_a_majority_nothing_is_taken_granted_or_confirmed(stage: Stage) -> None:
-    await put((await leading(stage)).engine, "before")
-    await stage.lose_majority()
-    (seat,) = stage.seats.values()
-    await until(stage, lambda: leader(stage) is None)
+async def test_nothing_is_accepted_granted_or_confirmed_without_quorum(harness: EngineHarness) -> None:
+    await put_group((await wait_for_leader(harness)).engine, "before")
+    await harness.lose_majority()
+    (member,) = harness.members.values()
+    await wait_until(harness, lambda: current_leader(harness) is None)
     with pytest.raises(Unavailable):
-        await put_briefly(seat.engine, "after")
+        await put_with_short_timeout(member.engine, "after")
     with pytest.raises(Unavailable):
-        await seat.engine.confirm(timeout=0.3)
-    assert seat.engine.authority() is None
-    assert not seat.engine.status().quorum
-    assert names(seat) == ["before"]
+        await member.engine.confirm_leadership(timeout=0.3)
+    assert member.engine.leadership_proof() is None
+    assert not member.engine.status().quorum
+    assert group_names(member) == ["before"]
 
 
-async def put_briefly(engine: Engine, name: str) -> Applied:
-    return await engine.propose(command(f"put {name}", Mutation(put_spec=group(name))), timeout=0.3)
+async def put_with_short_timeout(engine: ConsensusEngine, name: str) -> ApplyResult:
+    return await engine.propose(encode_command(f"put {name}", Mutation(put_spec=make_group(name))), timeout=0.3)
 
 
 # ---------------------------------------------------------------- evidence of authority
-async def test_evidence_of_a_term_belongs_to_one_member_and_never_goes_back(stage: Stage) -> None:
-    seat = await leading(stage)
-    seen: dict[int, tuple[str, float, int]] = {}
+async def test_leadership_proof_of_term_belongs_to_one_member_and_is_monotonic(harness: EngineHarness) -> None:
+    member = await wait_for_leader(harness)
+    by_term: dict[int, tuple[str, float, int]] = {}
     for i in range(30):
-        await put(seat.engine, f"g{i}")
-        for other in stage.seats.values():
-            evidence = other.engine.authority()
-            if evidence is None:
+        await put_group(member.engine, f"g{i}")
+        for other in harness.members.values():
+            proof = other.engine.leadership_proof()
+            if proof is None:
                 continue
-            name, t_q, applied = seen.get(evidence.term, (other.name, evidence.t_q, evidence.applied))
+            name, t_q, applied = by_term.get(proof.term, (other.name, proof.t_q, proof.applied))
             assert name == other.name
-            assert t_q <= evidence.t_q <= asyncio.get_running_loop().time()
-            assert applied <= evidence.applied
-            seen[evidence.term] = (name, evidence.t_q, evidence.applied)
-    assert seen
+            assert t_q <= proof.t_q <= asyncio.get_running_loop().time()
+            assert applied <= proof.applied
+            by_term[proof.term] = (name, proof.t_q, proof.applied)
+    assert by_term
 
 
-async def test_a_later_leader_counts_no_proof_of_an_earlier_one_as_over(stage: Stage) -> None:
+async def test_new_leader_accounts_for_last_proof_of_previous_leader(harness: EngineHarness) -> None:
     """All members here share one clock, so their evidence can be compared."""
-    seat = await leading(stage)
-    await put(seat.engine, "web")
-    earlier = seat.engine.authority()
+    member = await wait_for_leader(harness)
+    await put_group(member.engine, "web")
+    earlier = member.engine.leadership_proof()
     assert earlier is not None
-    await stage.another_leader()
-    later = (await leading(stage)).engine.authority()
+    await harness.replace_leader()
+    later = (await wait_for_leader(harness)).engine.leadership_proof()
     assert later is not None
     assert later.term > earlier.term
     assert later.silent_since >= earlier.t_q
     assert later.applied >= earlier.applied
 
 
-async def test_a_leader_is_confirmed_and_a_follower_is_not(stage: Stage) -> None:
-    seat = await leading(stage)
-    await seat.engine.confirm(timeout=TIMEOUT)
-    for other in stage.seats.values():
-        if other is not seat:
+async def test_confirm_leadership_succeeds_only_on_leader(harness: EngineHarness) -> None:
+    member = await wait_for_leader(harness)
+    await member.engine.confirm_leadership(timeout=TIMEOUT)
+    for other in harness.members.values():
+        if other is not member:
             with pytest.raises(Unavailable):
-                await other.engine.confirm(timeout=1.0)
+                await other.engine.confirm_leadership(timeout=1.0)
 
 
-async def test_a_change_of_leader_is_told(stage: Stage) -> None:
-    told: list[str] = []
-    for seat in stage.seats.values():
-        seat.engine.on_change(lambda name=seat.name: told.append(name))  # type: ignore[misc]
-    await stage.another_leader()
-    assert set(stage.seats) <= set(told)
+async def test_leader_change_is_reported_to_every_member(harness: EngineHarness) -> None:
+    notified: list[str] = []
+    for member in harness.members.values():
+        member.engine.on_change(lambda name=member.name: notified.append(name))  # type: ignore[misc]
+    await harness.replace_leader()
+    assert set(harness.members) <= set(notified)
 
 
 # ---------------------------------------------------------------- restarts
-async def test_a_restart_of_all_keeps_everything_that_was_acknowledged(stage: Stage) -> None:
-    results = [await put((await leading(stage)).engine, f"g{i}") for i in range(10)]
-    term = max(s.engine.status().term for s in stage.seats.values())
-    await stage.restart()
-    seat = await leading(stage)
-    assert names(seat) == [f"g{i}" for i in range(10)]
-    again = await put(seat.engine, "after")
+async def test_restart_of_all_members_keeps_acknowledged_writes(harness: EngineHarness) -> None:
+    results = [await put_group((await wait_for_leader(harness)).engine, f"g{i}") for i in range(10)]
+    term = max(s.engine.status().term for s in harness.members.values())
+    await harness.restart()
+    member = await wait_for_leader(harness)
+    assert group_names(member) == [f"g{i}" for i in range(10)]
+    again = await put_group(member.engine, "after")
     assert again.index > max(r.index for r in results)
-    assert seat.engine.status().term >= term
+    assert member.engine.status().term >= term
 
 
-async def test_a_lost_leader_takes_no_acknowledged_write_along(stage: Stage) -> None:
-    last = [await put((await leading(stage)).engine, f"g{i}") for i in range(10)][-1]
-    await stage.another_leader()
-    seat = await leading(stage)
-    assert seat.machine.revision >= last.index
-    assert names(seat) == [f"g{i}" for i in range(10)]
+async def test_loss_of_leader_keeps_acknowledged_writes(harness: EngineHarness) -> None:
+    last = [await put_group((await wait_for_leader(harness)).engine, f"g{i}") for i in range(10)][-1]
+    await harness.replace_leader()
+    member = await wait_for_leader(harness)
+    assert member.machine.revision >= last.index
+    assert group_names(member) == [f"g{i}" for i in range(10)]
 
 
-def test_every_engine_is_put_to_the_test() -> None:
+def test_every_engine_has_harness() -> None:
     """An engine is a class of the store, or of the server around it, that has what the port names; one that others
     extend is put to it through them."""
-    needed = {name for name in vars(Engine) if not name.startswith("_")}
+    interface = {name for name in vars(ConsensusEngine) if not name.startswith("_")}
     packages = ((store.__path__, "hasys.store."), (server.__path__, "hasys.api.server."))
-    modules = [import_module(found.name) for package in packages for found in walk_packages(*package)]
-    classes = {c for module in modules for c in vars(module).values() if isinstance(c, type) and needed <= {*dir(c)}}
+    modules = [import_module(info.name) for package in packages for info in walk_packages(*package)]
+    classes = {c for module in modules for c in vars(module).values() if isinstance(c, type) and interface <= {*dir(c)}}
     engines = {c for c in classes if not vars(c).get("_is_protocol")}
-    extended = {c for c in engines if any(c is not other and issubclass(other, c) for other in engines)}
-    assert engines - extended == set(ENGINES.values()) - {ENGINES["memory"]}  # the tests' own
-    assert ENGINES.keys() == STAGES.keys()
+    base_classes = {c for c in engines if any(c is not other and issubclass(other, c) for other in engines)}
+    assert engines - base_classes == set(ENGINES.values()) - {ENGINES["memory"]}  # the tests' own
+    assert ENGINES.keys() == HARNESSES.keys()

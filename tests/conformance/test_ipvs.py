@@ -8,10 +8,10 @@ import anyio
 import pytest
 
 from hasys.resources.ipvs import Ipvs
-from tests.conformance.ipvs import CLAIMS
+from tests.conformance.ipvs import CHECKS
 from tests.unit.resources.fake_ipvs import FakeIpvs
 
 
-@pytest.mark.parametrize("claim", CLAIMS, ids=lambda claim: claim.__name__)
-def test_the_stand_in_conforms(claim: Callable[[Ipvs], Awaitable[None]]) -> None:
-    anyio.run(claim, FakeIpvs())
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+def test_fake_ipvs_conforms(check: Callable[[Ipvs], Awaitable[None]]) -> None:
+    anyio.run(check, FakeIpvs())

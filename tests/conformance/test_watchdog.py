@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.conformance.watchdog import CLAIMS, Open
+from tests.conformance.watchdog import CHECKS, OpenWatchdog
 from tests.unit.guard.fakes import FakeWatchdog
 
 
-@pytest.mark.parametrize("claim", CLAIMS, ids=lambda claim: claim.__name__)
-def test_the_fake_conforms(claim: Callable[[Open], None]) -> None:
-    claim(FakeWatchdog(lambda: 0.0).open)
+@pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)
+def test_fake_watchdog_conforms(check: Callable[[OpenWatchdog], None]) -> None:
+    check(FakeWatchdog(lambda: 0.0).open)

@@ -10,23 +10,23 @@ import errno
 from collections.abc import Callable
 from pathlib import Path
 
-from hasys.config import Watchdog
-from hasys.guard.watchdog import LinuxDevice
+from hasys.config import WatchdogConfig
+from hasys.guard.watchdog import WatchdogDevice
 
-Open = Callable[[Watchdog], LinuxDevice]
+OpenWatchdog = Callable[[WatchdogConfig], WatchdogDevice]
 
 
-def the_timeout_that_is_asked_for_is_granted(open: Open) -> None:
+def check_requested_timeout_is_granted(open_device: OpenWatchdog) -> None:
     for seconds in (30, 11):
-        device = open(Watchdog("auto", timeout=seconds))
+        device = open_device(WatchdogConfig("auto", timeout=seconds))
         device.disarm()
         assert device.timeout == float(seconds)
 
 
-def only_one_can_have_it(open: Open) -> None:
-    device = open(Watchdog("auto", timeout=30))
+def check_device_is_exclusive(open_device: OpenWatchdog) -> None:
+    device = open_device(WatchdogConfig("auto", timeout=30))
     try:
-        open(Watchdog("auto", timeout=30))
+        open_device(WatchdogConfig("auto", timeout=30))
     except OSError as e:
         assert e.errno == errno.EBUSY  # noqa: PT017  also run without pytest
     else:
@@ -35,44 +35,44 @@ def only_one_can_have_it(open: Open) -> None:
         device.disarm()
 
 
-def it_is_petted_as_often_as_one_likes(open: Open) -> None:
-    device = open(Watchdog("auto", timeout=30))
+def check_device_can_be_petted_repeatedly(open_device: OpenWatchdog) -> None:
+    device = open_device(WatchdogConfig("auto", timeout=30))
     for _ in range(100):
         device.pet()
     device.disarm()
 
 
-def it_can_be_disarmed_and_armed_again(open: Open) -> None:
+def check_device_can_be_disarmed_and_rearmed(open_device: OpenWatchdog) -> None:
     for _ in range(3):
-        device = open(Watchdog("auto", timeout=30))
+        device = open_device(WatchdogConfig("auto", timeout=30))
         assert device.stoppable
         device.disarm()
 
 
-def one_that_is_not_there_is_an_error_of_the_system(open: Open) -> None:
+def check_missing_device_raises_enoent(open_device: OpenWatchdog) -> None:
     try:
-        open(Watchdog("auto", Path("/dev/watchdog77"), 30))
+        open_device(WatchdogConfig("auto", Path("/dev/watchdog77"), 30))
     except OSError as e:
         assert e.errno == errno.ENOENT  # noqa: PT017  also run without pytest
     else:
         raise AssertionError("what is not there was opened")
 
 
-def one_that_was_let_go_can_be_taken_up_again(open: Open) -> None:
-    open(Watchdog("auto", timeout=30)).close()
-    open(Watchdog("auto", timeout=30)).disarm()
+def check_closed_device_can_be_reopened(open_device: OpenWatchdog) -> None:
+    open_device(WatchdogConfig("auto", timeout=30)).close()
+    open_device(WatchdogConfig("auto", timeout=30)).disarm()
 
 
-CLAIMS = (
-    one_that_was_let_go_can_be_taken_up_again,
-    the_timeout_that_is_asked_for_is_granted,
-    only_one_can_have_it,
-    it_is_petted_as_often_as_one_likes,
-    it_can_be_disarmed_and_armed_again,
-    one_that_is_not_there_is_an_error_of_the_system,
+CHECKS = (
+    check_closed_device_can_be_reopened,
+    check_requested_timeout_is_granted,
+    check_device_is_exclusive,
+    check_device_can_be_petted_repeatedly,
+    check_device_can_be_disarmed_and_rearmed,
+    check_missing_device_raises_enoent,
 )
 
 if __name__ == "__main__":
-    for claim in CLAIMS:
-        claim(LinuxDevice)
-        print(claim.__name__)
+    for check in CHECKS:
+        check(WatchdogDevice)
+        print(check.__name__)

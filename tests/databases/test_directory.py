@@ -11,7 +11,7 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
 from tests.databases import test_mariadb, test_postgresql
-from tests.databases.conftest import VIP, Stage, writing
+from tests.databases.conftest import VIP, DatabaseHarness, start_writer
 from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Cluster
 from tests.proofs import proves
@@ -20,57 +20,59 @@ FAULTS = ("power", "kill", "switchover", "cut", "freeze")
 
 
 @contextmanager
-def replicated(
-    fill: Callable[[Path], None], database: str, process: str, insert: str, ask: Sequence[str]
-) -> Iterator[Stage]:
+def directory_database(
+    initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str]
+) -> Iterator[DatabaseHarness]:
     """As :func:`.conftest.stage`, without a disk that both servers reach."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         lab.record.data.chmod(0o711)  # the database's user must get there
-        point = lab.record.data / "shared"
-        point.mkdir()
+        mount_point = lab.record.data / "shared"
+        mount_point.mkdir()
         for name in cluster.nodes:
             machine = cluster.machine(name)
-            own = machine.disk / "shared"
-            own.mkdir()
-            machine.devices[str(point)] = str(own)
-            machine.run("mount", "--bind", str(own), str(point))
-        subprocess.run(["mount", "--bind", str(cluster.machine("n1").disk / "shared"), str(point)], check=True)
+            local = machine.disk / "shared"
+            local.mkdir()
+            machine.devices[str(mount_point)] = str(local)
+            machine.run("mount", "--bind", str(local), str(mount_point))
+        subprocess.run(["mount", "--bind", str(cluster.machine("n1").disk / "shared"), str(mount_point)], check=True)
         try:
-            fill(point)
+            initialize(mount_point)
         finally:
-            subprocess.run(["umount", str(point)], check=True)
+            subprocess.run(["umount", str(mount_point)], check=True)
         cluster.wait_ready()
         cluster.apply(
             group_manifest("db")
             + "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: disk, group: db}\n"
-            + f"spec: {{path: {point}}}\n"
+            + f"spec: {{path: {mount_point}}}\n"
             + address_manifest(f"{VIP}/24", name="db-ip", group="db")
-            + database.replace("{point}", str(point))
+            + database.replace("{point}", str(mount_point))
         )
         cluster.wait_running("db", timeout=60)
-        yield writing(cluster, process, insert, ask)
+        yield start_writer(cluster, process, insert, query)
         lab.holders.assert_never_two()
 
 
 @proves("D2")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not (test_postgresql.BINARIES / "initdb").exists(), reason="needs PostgreSQL: make databases")
-def test_d2_postgresql_in_a_replicated_directory_loses_nothing_that_was_acknowledged() -> None:
-    connection = test_postgresql.CONNECTION
+@pytest.mark.skipif(not (test_postgresql.BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
+def test_d2_postgresql_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
+    connection = test_postgresql.CONNINFO
     insert = f'psql -qX "{connection}" -c "insert into t values ($n)"'
-    ask = ("psql", "-qXtA", connection, "-c", "select n from t")
-    with replicated(test_postgresql.fill, test_postgresql.DATABASE, "postgres", insert, ask) as made:
-        made.torture(FAULTS)
+    query = ("psql", "-qXtA", connection, "-c", "select n from t")
+    with directory_database(
+        test_postgresql.init_database, test_postgresql.MANIFEST, "postgres", insert, query
+    ) as harness:
+        harness.run_faults(FAULTS)
 
 
 @proves("D2")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not test_mariadb.SERVER.exists(), reason="needs MariaDB: make databases")
-def test_d2_mariadb_in_a_replicated_directory_loses_nothing_that_was_acknowledged() -> None:
+@pytest.mark.skipif(not test_mariadb.MARIADBD.exists(), reason="needs MariaDB: make databases")
+def test_d2_mariadb_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
     connection = f"--no-defaults -h {VIP} -u w --connect-timeout=2 d"
     insert = f'mariadb {connection} -e "insert into t values ($n)"'
-    ask = ("mariadb", *connection.split(), "-NBe", "select n from t")
-    with replicated(test_mariadb.fill, test_mariadb.DATABASE, "mariadbd", insert, ask) as made:
-        made.torture(FAULTS)
+    query = ("mariadb", *connection.split(), "-NBe", "select n from t")
+    with directory_database(test_mariadb.init_database, test_mariadb.MANIFEST, "mariadbd", insert, query) as harness:
+        harness.run_faults(FAULTS)

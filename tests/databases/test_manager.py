@@ -13,39 +13,41 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.manager.database import Database
-from hasys.manager.database.tables import EVENT_WORDS, EVENTS, HEARD
-from hasys.manager.past.events import Events
-from tests.databases.test_postgresql import BINARIES
-from tests.unit.manager import test_past_events as claims
+from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
+from hasys.manager.past.events import EventStore
+from tests.databases.test_postgresql import BIN_DIR
+from tests.unit.manager import test_past_events as unit_tests
 
 pytestmark = [
     pytest.mark.anyio,
-    pytest.mark.skipif(not (BINARIES / "initdb").exists(), reason="needs PostgreSQL: make databases"),
+    pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases"),
 ]
-globals().update({name: one for name, one in vars(claims).items() if name.startswith("test_") or name == "events"})
+globals().update(
+    {name: value for name, value in vars(unit_tests).items() if name.startswith("test_") or name == "events"}
+)
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Database]:
     """Heard on a socket in its own folder alone, which is not pytest's: that one is closed to other users."""
     with tempfile.TemporaryDirectory(prefix="hasys-postgresql-") as name:
-        folder, run = Path(name), list[str]()
+        directory, as_postgres = Path(name), list[str]()
         if os.geteuid() == 0:
-            run = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"]
-            shutil.chown(folder, "postgres", "postgres")
-        data = folder / "data"
-        made = [*run, BINARIES / "initdb", "-D", data, "-A", "trust", "-U", "hasys", "-E", "UTF8"]
-        subprocess.run(made, check=True, capture_output=True, cwd=folder)
-        settings = f"-c listen_addresses= -c unix_socket_directories={folder} -c fsync=off"
-        control = [*run, BINARIES / "pg_ctl", "-D", data, "-w"]
-        start = [*control, "-l", folder / "log", "-o", settings, "start"]
-        subprocess.run(start, check=True, capture_output=True, cwd=folder)
+            as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"]
+            shutil.chown(directory, "postgres", "postgres")
+        data = directory / "data"
+        initdb = [*as_postgres, BIN_DIR / "initdb", "-D", data, "-A", "trust", "-U", "hasys", "-E", "UTF8"]
+        subprocess.run(initdb, check=True, capture_output=True, cwd=directory)
+        settings = f"-c listen_addresses= -c unix_socket_directories={directory} -c fsync=off"
+        pg_ctl = [*as_postgres, BIN_DIR / "pg_ctl", "-D", data, "-w"]
+        start = [*pg_ctl, "-l", directory / "log", "-o", settings, "start"]
+        subprocess.run(start, check=True, capture_output=True, cwd=directory)
         try:
-            database = Database(f"postgresql+psycopg://hasys@/postgres?host={folder}")
+            database = Database(f"postgresql+psycopg://hasys@/postgres?host={directory}")
             yield database
             database.close()
         finally:
-            subprocess.run([*control, "-m", "immediate", "stop"], check=True, capture_output=True, cwd=folder)
+            subprocess.run([*pg_ctl, "-m", "immediate", "stop"], check=True, capture_output=True, cwd=directory)
 
 
 @pytest.fixture
@@ -53,14 +55,14 @@ async def database(server: Database) -> Database:
     """Without events."""
 
     def clear(connection: sa.Connection) -> None:
-        for table in (EVENTS, EVENT_WORDS, HEARD):
+        for table in (EVENTS, EVENT_TERMS, EVENT_WATERMARKS):
             connection.execute(sa.delete(table))
 
-    await server.do(clear)
+    await server.transact(clear)
     return server
 
 
-async def test_the_size_on_the_disk_is_told(database: Database) -> None:
-    count, size, first = await Events(database).size()
+async def test_statistics_report_the_size_on_disk(database: Database) -> None:
+    count, size, first = await EventStore(database).statistics()
     assert (count, first) == (0, None)
     assert size > 0

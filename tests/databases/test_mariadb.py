@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.databases.conftest import VIP, stage
+from tests.databases.conftest import VIP, shared_disk_database
 from tests.proofs import proves
 
-SERVER = Path("/usr/sbin/mariadbd")
-DATABASE = """---
+MARIADBD = Path("/usr/sbin/mariadbd")
+MANIFEST = """---
 apiVersion: hasys/v1
 kind: Database
 metadata: {name: server, group: db}
@@ -26,7 +26,7 @@ spec:
   checkInterval: 500ms
   startTimeout: 60s
 """
-START = """cd "$1" && rm -f sock
+START_SCRIPT = """cd "$1" && rm -f sock
 mariadbd --no-defaults --datadir="$1/data" --socket="$1/sock" --pid-file="$1/pid" --bind-address=0.0.0.0 --port=3306 \\
   --innodb-buffer-pool-size=32M --innodb-log-file-size=32M --skip-name-resolve >>log 2>&1 &
 until mariadb-admin --no-defaults -S sock -u mysql --silent ping >/dev/null 2>&1; do
@@ -35,32 +35,34 @@ until mariadb-admin --no-defaults -S sock -u mysql --silent ping >/dev/null 2>&1
 done
 """
 """Returns when it serves, as a start command must."""
-USERS = """create database d;
+SETUP_SQL = """create database d;
 create table d.t (n int) engine=innodb;
 create user w@'10.77.0.%';
 grant all on d.* to w@'10.77.0.%';
 """
 
 
-def fill(point: Path) -> None:
+def init_database(mount_point: Path) -> None:
     """A new database with one table, and a user for the client."""
-    data = point / "data"
+    data = mount_point / "data"
     data.mkdir()
-    for path in (point, data):
+    for path in (mount_point, data):
         shutil.chown(path, "mysql", "mysql")
-    (point / "start").write_text(START)
+    (mount_point / "start").write_text(START_SCRIPT)
     install = ["mariadb-install-db", "--no-defaults", f"--datadir={data}", "--user=mysql", "--skip-test-db"]
     subprocess.run(install, check=True, capture_output=True)
-    bootstrap: list[str | Path] = [SERVER, "--no-defaults", "--bootstrap", f"--datadir={data}", "--user=mysql"]
-    statements = "flush privileges;\n" + USERS
+    bootstrap: list[str | Path] = [MARIADBD, "--no-defaults", "--bootstrap", f"--datadir={data}", "--user=mysql"]
+    statements = "flush privileges;\n" + SETUP_SQL
     subprocess.run(bootstrap, input=statements.encode(), check=True, capture_output=True)
 
 
 @proves("B4")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not SERVER.exists(), reason="needs MariaDB: make databases")
-def test_b4_mariadb_on_a_shared_disk_loses_nothing_that_was_acknowledged() -> None:
+@pytest.mark.skipif(not MARIADBD.exists(), reason="needs MariaDB: make databases")
+def test_b4_mariadb_on_a_shared_disk_loses_no_acknowledged_commit() -> None:
     connection = f"--no-defaults -h {VIP} -u w --connect-timeout=2 d"
     insert = f'mariadb {connection} -e "insert into t values ($n)"'
-    with stage(fill, DATABASE, "mariadbd", insert, ("mariadb", *connection.split(), "-NBe", "select n from t")) as made:
-        made.torture()
+    with shared_disk_database(
+        init_database, MANIFEST, "mariadbd", insert, ("mariadb", *connection.split(), "-NBe", "select n from t")
+    ) as harness:
+        harness.run_faults()

@@ -12,11 +12,11 @@ import pytest
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
-from hasys.api.schema.validation import check_alone
+from hasys.api.schema.validation import check_object
 from hasys.cli.new import mariadb
-from hasys.cli.new.common import virtual_address
-from hasys.cli.new.sites import Places
-from hasys.cli.volume.asking import Found
+from hasys.cli.new.common import parse_virtual_address
+from hasys.cli.new.sites import GroupAddresses
+from hasys.cli.volume.asking import VolumeInfo
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
@@ -25,34 +25,36 @@ PASSWORD = "not-a-secret"
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
+def data_dir() -> Iterator[Path]:
     """Where the user of the database gets to, unlike pytest's own folders."""
-    with tempfile.TemporaryDirectory(prefix="hasys-mariadb-") as made:
-        os.chmod(made, 0o755)
-        yield Path(made) / "mysql"
+    with tempfile.TemporaryDirectory(prefix="hasys-mariadb-") as parent:
+        os.chmod(parent, 0o755)
+        yield Path(parent) / "mysql"
 
 
 @proves("B4")
-@pytest.mark.skipif(not mariadb.SERVER.exists() or os.geteuid() != 0, reason="needs root and MariaDB: make databases")
-def test_b4_a_new_mariadb_starts_as_its_manifest_says_lets_its_user_in_and_stops(folder: Path) -> None:
-    places = Places(virtual_address("192.0.2.120/24"))
-    mariadb.fill(folder, HOST, PASSWORD)
-    volume = Found("data", "db", pb.ReplicatedVolumeSpec(mount_point=str(folder.parent)), ("n1", "n2"))
-    objects = load([("db.yaml", mariadb.manifest(Path("db.yaml"), volume, folder, places))]).objects
-    assert [fault for obj in objects for fault in check_alone(obj)] == []
+@pytest.mark.skipif(not mariadb.MARIADBD.exists() or os.geteuid() != 0, reason="needs root and MariaDB: make databases")
+def test_b4_generated_mariadb_manifest_starts_the_server_admits_its_user_and_stops(data_dir: Path) -> None:
+    addresses = GroupAddresses(parse_virtual_address("192.0.2.120/24"))
+    mariadb.init_database(data_dir, HOST, PASSWORD)
+    volume = VolumeInfo("data", "db", pb.ReplicatedVolumeSpec(mount_point=str(data_dir.parent)), ("n1", "n2"))
+    objects = load([("db.yaml", mariadb.render_manifest(Path("db.yaml"), volume, data_dir, addresses))]).objects
+    assert [fault for obj in objects for fault in check_object(obj)] == []
     assert [ref_of(obj).kind for obj in objects] == ["VirtualIP", "Database"]
     spec = objects[1].database.spec
     assert list(spec.after) == ["data", "db-ip"]
 
     def run(*command: str) -> subprocess.CompletedProcess[str]:
         user = ("setpriv", "--reuid=mysql", "--regid=mysql", "--init-groups", "--")
-        return subprocess.run([*user, *command], cwd=folder, stdout=subprocess.PIPE, text=True, timeout=60, check=False)
+        return subprocess.run(
+            [*user, *command], cwd=data_dir, stdout=subprocess.PIPE, text=True, timeout=60, check=False
+        )
 
     assert run(*spec.status).returncode != 0
-    log = folder / "started"
+    log = data_dir / "started"
     with log.open("w") as output:  # the server keeps what it is given open
         command = ["setpriv", "--reuid=mysql", "--regid=mysql", "--init-groups", "--", *spec.start]
-        subprocess.run(command, cwd=folder, stdout=output, stderr=output, timeout=60, check=True)
+        subprocess.run(command, cwd=data_dir, stdout=output, stderr=output, timeout=60, check=True)
     try:
         assert run(*spec.status).returncode == 0
         client = (
@@ -69,4 +71,4 @@ def test_b4_a_new_mariadb_starts_as_its_manifest_says_lets_its_user_in_and_stops
         assert run(*client).stdout == "admin@%\n"
     finally:
         assert run(*spec.stop).returncode == 0
-    assert not (folder / "pid").exists()
+    assert not (data_dir / "pid").exists()

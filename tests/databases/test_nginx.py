@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.databases.conftest import VIP, stage
+from tests.databases.conftest import VIP, shared_disk_database
 from tests.proofs import proves
 
 pytestmark = proves("B3")
 
 PORT = 8080
-SERVER = """---
+MANIFEST = """---
 apiVersion: hasys/v1
 kind: Application
 metadata: {name: server, group: db}
@@ -34,17 +34,17 @@ http {
 """
 
 
-def fill(point: Path) -> None:
+def init_site(mount_point: Path) -> None:
     """The configuration, and an empty folder."""
-    (point / "files").mkdir()
-    (point / "nginx.conf").write_text(CONFIGURATION.replace("{point}", str(point)))
+    (mount_point / "files").mkdir()
+    (mount_point / "nginx.conf").write_text(CONFIGURATION.replace("{point}", str(mount_point)))
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.skipif(shutil.which("nginx") is None or shutil.which("curl") is None, reason="needs nginx: make databases")
-def test_b3_files_put_on_nginx_on_a_shared_disk_are_there_after_every_failover() -> None:
+def test_b3_files_uploaded_to_nginx_on_a_shared_disk_survive_every_failover() -> None:
     url = f"http://{VIP}:{PORT}/"
     insert = f"curl -sf -m 5 -o /dev/null -X PUT --data-binary $n {url}$n"
-    ask = ("sh", "-c", f"curl -sf -m 5 {url} | grep -o '\"name\":\"[0-9]*\"' | tr -dc '0-9\\n'")
-    with stage(fill, SERVER, "nginx: master", insert, ask) as made:
-        made.torture()
+    query = ("sh", "-c", f"curl -sf -m 5 {url} | grep -o '\"name\":\"[0-9]*\"' | tr -dc '0-9\\n'")
+    with shared_disk_database(init_site, MANIFEST, "nginx: master", insert, query) as harness:
+        harness.run_faults()

@@ -6,17 +6,19 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.manager.database import Database
-from hasys.manager.database.tables import CONTACTS, DELIVERIES, FOLLOWED, GATHERINGS, RULES, SILENCES
+from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
 from tests.databases.test_manager import server
-from tests.databases.test_postgresql import BINARIES
-from tests.unit.manager.telling import test_teller as claims
+from tests.databases.test_postgresql import BIN_DIR
+from tests.unit.manager.telling import test_teller as unit_tests
 
 __all__ = ["server"]
 pytestmark = [
     pytest.mark.anyio,
-    pytest.mark.skipif(not (BINARIES / "initdb").exists(), reason="needs PostgreSQL: make databases"),
+    pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases"),
 ]
-globals().update({name: one for name, one in vars(claims).items() if name.startswith("test_") or name == "world"})
+globals().update(
+    {name: value for name, value in vars(unit_tests).items() if name.startswith("test_") or name == "world"}
+)
 
 
 @pytest.fixture
@@ -29,8 +31,8 @@ async def database(server: Database) -> Database:
     """Without anything to tell."""
 
     def clear(connection: sa.Connection) -> None:
-        for table in (CONTACTS, RULES, SILENCES, FOLLOWED, GATHERINGS, DELIVERIES):
+        for table in (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES):
             connection.execute(sa.delete(table))
 
-    await server.do(clear)
+    await server.transact(clear)
     return server

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.databases.conftest import VIP, stage
+from tests.databases.conftest import VIP, shared_disk_database
 from tests.proofs import proves
 
-BINARIES = next(iter(sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)), Path("/none"))
-DATABASE = f"""---
+BIN_DIR = next(iter(sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)), Path("/none"))
+MANIFEST = f"""---
 apiVersion: hasys/v1
 kind: Database
 metadata: {{name: server, group: db}}
@@ -20,35 +20,35 @@ spec:
   after: [disk, db-ip]
   user: postgres
   workingDirectory: "{{point}}"
-  start: [{BINARIES}/pg_ctl, -D, "{{point}}/data", -l, "{{point}}/log", -w, -t, "60", start]
-  stop: [{BINARIES}/pg_ctl, -D, "{{point}}/data", -m, fast, -w, stop]
-  status: [{BINARIES}/pg_isready, -q, -h, "{{point}}"]
+  start: [{BIN_DIR}/pg_ctl, -D, "{{point}}/data", -l, "{{point}}/log", -w, -t, "60", start]
+  stop: [{BIN_DIR}/pg_ctl, -D, "{{point}}/data", -m, fast, -w, stop]
+  status: [{BIN_DIR}/pg_isready, -q, -h, "{{point}}"]
   checkInterval: 500ms
   startTimeout: 60s
 """
-CONNECTION = f"host={VIP} user=postgres dbname=postgres connect_timeout=2 tcp_user_timeout=2000"
+CONNINFO = f"host={VIP} user=postgres dbname=postgres connect_timeout=2 tcp_user_timeout=2000"
 
 
-def fill(point: Path) -> None:
+def init_database(mount_point: Path) -> None:
     """A new database with one table."""
-    shutil.chown(point, "postgres", "postgres")
-    data = point / "data"
-    run = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"]
-    initdb: list[str | Path] = [*run, BINARIES / "initdb", "-D", data, "-A", "trust"]
-    subprocess.run(initdb, check=True, capture_output=True, cwd=point)
-    with (data / "postgresql.conf").open("a") as f:
-        f.write(f"\nlisten_addresses = '*'\nunix_socket_directories = '{point}'\nmax_wal_size = 64MB\n")
-    with (data / "pg_hba.conf").open("a") as f:
-        f.write("\nhost all all 10.77.0.0/24 trust\n")
-    single: list[str | Path] = [*run, BINARIES / "postgres", "--single", "-D", data, "postgres"]
-    subprocess.run(single, input=b"create table t (n int)\n", check=True, capture_output=True, cwd=point)
+    shutil.chown(mount_point, "postgres", "postgres")
+    data = mount_point / "data"
+    as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--"]
+    initdb: list[str | Path] = [*as_postgres, BIN_DIR / "initdb", "-D", data, "-A", "trust"]
+    subprocess.run(initdb, check=True, capture_output=True, cwd=mount_point)
+    with (data / "postgresql.conf").open("a") as file:
+        file.write(f"\nlisten_addresses = '*'\nunix_socket_directories = '{mount_point}'\nmax_wal_size = 64MB\n")
+    with (data / "pg_hba.conf").open("a") as file:
+        file.write("\nhost all all 10.77.0.0/24 trust\n")
+    single: list[str | Path] = [*as_postgres, BIN_DIR / "postgres", "--single", "-D", data, "postgres"]
+    subprocess.run(single, input=b"create table t (n int)\n", check=True, capture_output=True, cwd=mount_point)
 
 
 @proves("B4")
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(not (BINARIES / "initdb").exists(), reason="needs PostgreSQL: make databases")
-def test_b4_postgresql_on_a_shared_disk_loses_nothing_that_was_acknowledged() -> None:
-    insert = f'psql -qX "{CONNECTION}" -c "insert into t values ($n)"'
-    ask = ("psql", "-qXtA", CONNECTION, "-c", "select n from t")
-    with stage(fill, DATABASE, "postgres", insert, ask) as made:
-        made.torture()
+@pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
+def test_b4_postgresql_on_a_shared_disk_loses_no_acknowledged_commit() -> None:
+    insert = f'psql -qX "{CONNINFO}" -c "insert into t values ($n)"'
+    query = ("psql", "-qXtA", CONNINFO, "-c", "select n from t")
+    with shared_disk_database(init_database, MANIFEST, "postgres", insert, query) as harness:
+        harness.run_faults()

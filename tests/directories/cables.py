@@ -8,29 +8,29 @@ from collections.abc import Callable
 from contextlib import suppress
 
 
-class Cable:
+class FaultProxy:
     """Leads to a port of this machine."""
 
-    def __init__(self, to: int) -> None:
-        self._to = to
+    def __init__(self, target_port: int) -> None:
+        self._target_port = target_port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
-        self._whole = threading.Event()
-        self._whole.set()
+        self._forwarding = threading.Event()
+        self._forwarding.set()
         self._sockets: set[socket.socket] = set()
         self._threads: list[threading.Thread] = []
-        self._start(self._accept)
+        self._start_thread(self._accept)
 
-    def pull(self) -> None:
+    def unplug(self) -> None:
         """Nothing gets through, and nobody is told."""
-        self._whole.clear()
+        self._forwarding.clear()
 
-    def plug(self) -> None:
+    def plug_in(self) -> None:
         """What was under way when it was pulled never arrives: those connections are dead."""
-        self.cut()
-        self._whole.set()
+        self.close_connections()
+        self._forwarding.set()
 
-    def cut(self) -> None:
+    def close_connections(self) -> None:
         """End every connection."""
         for sock in list(self._sockets):
             with suppress(OSError):
@@ -38,35 +38,35 @@ class Cable:
 
     def close(self) -> None:
         """For good."""
-        self.plug()
+        self.plug_in()
         self._listener.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:
             thread.join(10)
         self._listener.close()
 
-    def _start(self, job: Callable[..., None], *arguments: object) -> None:
-        self._threads.append(threading.Thread(target=job, args=arguments, daemon=True))
+    def _start_thread(self, target: Callable[..., None], *arguments: object) -> None:
+        self._threads.append(threading.Thread(target=target, args=arguments, daemon=True))
         self._threads[-1].start()
 
     def _accept(self) -> None:
         with suppress(OSError):
             while True:
-                near, _ = self._listener.accept()
-                far = socket.socket()
+                client, _ = self._listener.accept()
+                server = socket.socket()
                 try:
-                    far.connect(("127.0.0.1", self._to))
+                    server.connect(("127.0.0.1", self._target_port))
                 except OSError:
-                    near.close()
-                    far.close()
+                    client.close()
+                    server.close()
                     continue
-                self._sockets |= {near, far}
-                self._start(self._carry, near, far)
-                self._start(self._carry, far, near)
+                self._sockets |= {client, server}
+                self._start_thread(self._forward, client, server)
+                self._start_thread(self._forward, server, client)
 
-    def _carry(self, source: socket.socket, target: socket.socket) -> None:
+    def _forward(self, source: socket.socket, target: socket.socket) -> None:
         with suppress(OSError):
             while data := source.recv(1 << 16):
-                self._whole.wait()
+                self._forwarding.wait()
                 target.sendall(data)
         with suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)

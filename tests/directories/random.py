@@ -20,67 +20,67 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from tests.directories.stage import Node, Stage, stage
+from tests.directories.stage import Environment, Node, create_environment
 
 Files = dict[str, bytes]
-PROGRAMS = 3
+WORKLOAD_COUNT = 3
 
 
-class Program:
+class Workload:
     """Changes a directory of its own by one call at a time, and remembers what must be there."""
 
     def __init__(self, name: str, rng: random.Random) -> None:
         self.name = name
         self.files: Files = {}
-        self.maybe: Files = {}
+        self.pending: Files = {}
         """As it is if the last call has had its effect."""
         self.calls = 0
-        self._under_way = ("", 0, b"")
+        self._last_write = ("", 0, b"")
         self._rng = rng
 
-    def run(self, root: Path, end: float) -> None:
+    def run(self, root: Path, deadline: float) -> None:
         """Until that time, or until the directory is gone."""
-        folder = root / self.name
+        directory = root / self.name
         try:
-            folder.mkdir(exist_ok=True)
-            while time.monotonic() < end:
-                self._step(folder)
-                self.files = self.maybe
+            directory.mkdir(exist_ok=True)
+            while time.monotonic() < deadline:
+                self._step(directory)
+                self.files = self.pending
                 self.calls += 1
         except OSError as e:
             if e.errno not in (5, 103, 107):  # EIO, ECONNABORTED, ENOTCONN
                 raise
 
-    def _step(self, folder: Path) -> None:
+    def _step(self, directory: Path) -> None:
         rng, files = self._rng, dict(self.files)
         name = str(rng.randrange(12))
-        at = folder / name
-        self.maybe = files
+        path = directory / name
+        self.pending = files
         if name not in files:
             files[name] = b""
-            os.close(os.open(at, os.O_CREAT | os.O_EXCL | os.O_WRONLY))
+            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY))
             return
         action = rng.random()
         if action < 0.7:
-            self._write(at, files, name)
+            self._write(path, files, name)
         elif action < 0.8:
             files[name] = files[name][: rng.randrange(len(files[name]) + 1)]
-            os.truncate(at, len(files[name]))
+            os.truncate(path, len(files[name]))
         elif action < 0.9:
             del files[name]
-            at.unlink()
+            path.unlink()
         else:
-            other = str(rng.randrange(12))
-            files[other] = files.pop(name)
-            at.rename(folder / other)
+            new_name = str(rng.randrange(12))
+            files[new_name] = files.pop(name)
+            path.rename(directory / new_name)
 
-    def _write(self, at: Path, files: Files, name: str) -> None:
+    def _write(self, path: Path, files: Files, name: str) -> None:
         rng, old = self._rng, files[name]
         offset = rng.randrange(len(old) + 1)
         data = rng.randbytes(rng.choice((10, 4096, 100_000)))
         files[name] = old[:offset] + data + old[offset + len(data) :]
-        self._under_way = name, offset, data
-        fd = os.open(at, os.O_WRONLY)
+        self._last_write = name, offset, data
+        fd = os.open(path, os.O_WRONLY)
         try:
             os.pwrite(fd, data, offset)
             if rng.random() < 0.05:
@@ -88,91 +88,97 @@ class Program:
         finally:
             os.close(fd)
 
-    def learn(self, root: Path) -> Files:
+    def reload(self, root: Path) -> Files:
         """Go on from what lies there."""
-        folder = root / self.name
-        self.files = self.maybe = {at.name: at.read_bytes() for at in folder.iterdir()} if folder.exists() else {}
+        directory = root / self.name
+        self.files = self.pending = (
+            {path.name: path.read_bytes() for path in directory.iterdir()} if directory.exists() else {}
+        )
         return self.files
 
     def check(self, root: Path) -> None:
         """What lies there is what must; from now on that is known."""
-        files, maybe = self.files, self.maybe
-        found = self.learn(root)
-        if found not in (files, maybe) and found != self._partly(files, found):
-            differ = sorted(n for n in found.keys() | files.keys() if found.get(n) != files.get(n))
-            told = [(n, *(_said(state.get(n)) for state in (found, files, maybe))) for n in differ]
-            raise AssertionError(f"{root}: confirmed changes are missing: {told}, under way: {self._under_way[:2]}")
+        files, pending = self.files, self.pending
+        actual = self.reload(root)
+        if actual not in (files, pending) and actual != self._with_partial_write(files, actual):
+            differing = sorted(n for n in actual.keys() | files.keys() if actual.get(n) != files.get(n))
+            details = [(n, *(_describe(state.get(n)) for state in (actual, files, pending))) for n in differing]
+            raise AssertionError(f"{root}: confirmed changes are missing: {details}, under way: {self._last_write[:2]}")
 
-    def _partly(self, files: Files, found: Files) -> Files:
+    def _with_partial_write(self, files: Files, actual: Files) -> Files:
         """The last write may have got halfway, as on any disk."""
-        name, offset, data = self._under_way
-        old, there = files.get(name, b""), found.get(name, b"")[offset:]
-        done = next(
-            (i for i, (a, b) in enumerate(zip(data, there, strict=False)) if a != b), min(len(data), len(there))
+        name, offset, data = self._last_write
+        old, current = files.get(name, b""), actual.get(name, b"")[offset:]
+        written = next(
+            (i for i, (a, b) in enumerate(zip(data, current, strict=False)) if a != b), min(len(data), len(current))
         )
-        return {**files, name: old[:offset] + data[:done] + old[offset + done :]}
+        return {**files, name: old[:offset] + data[:written] + old[offset + written :]}
 
 
-def _said(content: bytes | None) -> str:
+def _describe(content: bytes | None) -> str:
     return "none" if content is None else f"{len(content)} bytes, {hashlib.blake2b(content, digest_size=4).hexdigest()}"
 
 
-class Round:
+class FaultRound:
     """Something that breaks, and how the group goes on."""
 
-    def __init__(self, s: Stage, rng: random.Random, writer: Node, programs: Sequence[threading.Thread]) -> None:
-        self.s, self.rng, self.writer = s, rng, writer
-        self._programs = programs
-        self.forgotten = False
+    def __init__(
+        self, env: Environment, rng: random.Random, primary: Node, threads: Sequence[threading.Thread]
+    ) -> None:
+        self.env, self.rng, self.primary = env, rng, primary
+        self._threads = threads
+        self.may_lose_unsynced = False
         """What was not synced may be gone: no other copy had it."""
-        self.other = rng.choice([node for node in s.nodes if node is not writer])
+        self.secondary = rng.choice([node for node in env.nodes if node is not primary])
 
     def nothing(self) -> None:
         """Also that must hold."""
 
     def kill_receiver(self) -> None:
         """And start it after a while."""
-        self.other.kill()
+        self.secondary.kill()
         time.sleep(self.rng.random() * 3)
-        self.other.start()
+        self.secondary.start()
 
     def cut_power_of_receiver(self) -> None:
         """What it had not written back is gone."""
-        self.other.lose_power()
-        self.other.start()
+        self.secondary.lose_power()
+        self.secondary.start()
 
     def cut_power_of_writer(self) -> None:
         """The same, and another copy takes over."""
-        old = self._kill_writer()
-        self.forgotten = self._alone()
+        old = self._kill_primary()
+        self.may_lose_unsynced = self._is_primary_alone()
         old.lose_power()
-        if self.forgotten:
+        if self.may_lose_unsynced:
             old.start()
-            self.s.permit(old)
-            old.write()
+            self.env.permit(old)
+            old.promote()
         else:
             self._take_over()
             old.start()
 
-    def _kill_writer(self) -> Node:
+    def _kill_primary(self) -> Node:
         """As a fence does: the programs end before anybody can see what lies below."""
-        self.writer.kill()
-        for program in self._programs:
+        self.primary.kill()
+        for program in self._threads:
             program.join()
-        return self.writer
+        return self.primary
 
-    def _alone(self) -> bool:
+    def _is_primary_alone(self) -> bool:
         """Does only the writer have everything? A busy machine is slow enough for that."""
-        return set(self.s.store.copies.members) == {self.writer.name}
+        return set(self.env.store.replica_set.members) == {self.primary.name}
 
     def _take_over(self) -> None:
-        whole = self.s.store.copies.whole({node.name: node.state.life for node in self.s.nodes if node.alive})
-        self.writer = self.rng.choice([node for node in self.s.nodes if node.name in whole and node.alive])
-        self.writer.write()
+        in_sync = self.env.store.replica_set.in_sync_nodes(
+            {node.name: node.state.life for node in self.env.nodes if node.is_alive}
+        )
+        self.primary = self.rng.choice([node for node in self.env.nodes if node.name in in_sync and node.is_alive])
+        self.primary.promote()
 
     def freeze_receiver(self) -> None:
         """For less or more than it takes to count as lost."""
-        worker = self.other.worker
+        worker = self.secondary.worker
         assert worker is not None
         worker.send_signal(signal.SIGSTOP)
         time.sleep(self.rng.random() * 3)
@@ -180,65 +186,65 @@ class Round:
 
     def pull_cable(self) -> None:
         """The same of its network."""
-        self.other.cable.pull()
+        self.secondary.proxy.unplug()
         time.sleep(self.rng.random() * 3)
-        self.other.cable.plug()
+        self.secondary.proxy.plug_in()
 
     def cut_connection(self) -> None:
         """Several times."""
         for _ in range(3):
-            self.other.cable.cut()
+            self.secondary.proxy.close_connections()
             time.sleep(self.rng.random())
 
     def lose_store(self) -> None:
         """And a receiver with it."""
-        self.s.store.reached = False
-        self.other.cable.cut()
+        self.env.store.reachable = False
+        self.secondary.proxy.close_connections()
         time.sleep(self.rng.random() * 3)
-        self.s.store.reached = True
+        self.env.store.reachable = True
 
     def kill_writer(self) -> None:
         """A whole copy takes over: another one, or the same in a new process."""
-        old = self._kill_writer()
-        early = self._alone() or self.rng.random() < 0.5
-        if early:
+        old = self._kill_primary()
+        restart_first = self._is_primary_alone() or self.rng.random() < 0.5
+        if restart_first:
             old.start()
         self._take_over()
-        if not early:
+        if not restart_first:
             old.start()
 
 
-FAULTS: Mapping[str, Callable[[Round], None]] = {
-    name.replace("_", "-"): getattr(Round, name) for name in vars(Round) if not name.startswith("_")
+FAULTS: Mapping[str, Callable[[FaultRound], None]] = {
+    name.replace("_", "-"): getattr(FaultRound, name) for name in vars(FaultRound) if not name.startswith("_")
 }
 
 
-def rounds(s: Stage, rng: random.Random, only: str, end: float) -> int:
+def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float) -> int:
     """How many held."""
-    programs = [Program(f"p{number}", rng) for number in range(PROGRAMS)]
-    writer, count = s.nodes[0], 0
-    while time.monotonic() < end:
+    workloads = [Workload(f"p{number}", rng) for number in range(WORKLOAD_COUNT)]
+    primary, count = env.nodes[0], 0
+    while time.monotonic() < deadline:
         fault = only or rng.choice(list(FAULTS))
         sys.stdout.write(f"{count} {fault} ")
         sys.stdout.flush()
-        until_then = time.monotonic() + 1 + rng.random() * 3
-        threads = [threading.Thread(target=one.run, args=(writer.path, until_then)) for one in programs]
+        write_until = time.monotonic() + 1 + rng.random() * 3
+        threads = [threading.Thread(target=workload.run, args=(primary.path, write_until)) for workload in workloads]
         for thread in threads:
             thread.start()
         time.sleep(rng.random() * 2)
-        this = Round(s, rng, writer, threads)
-        FAULTS[fault](this)
-        writer = this.writer
+        fault_round = FaultRound(env, rng, primary, threads)
+        FAULTS[fault](fault_round)
+        primary = fault_round.primary
         for thread in threads:
             thread.join()
-        for program in programs:
-            if this.forgotten:
-                program.learn(writer.path)
+        for workload in workloads:
+            if fault_round.may_lose_unsynced:
+                workload.reload(primary.path)
             else:
-                program.check(writer.path)
-        s.in_step(*s.nodes)
-        s.same()
-        sys.stdout.write(f"{sum(program.calls for program in programs)}\n")
+                workload.check(primary.path)
+        env.wait_in_sync(*env.nodes)
+        env.assert_identical()
+        sys.stdout.write(f"{sum(workload.calls for workload in workloads)}\n")
         count += 1
     return count
 
@@ -250,15 +256,18 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.randrange(10**6))
     parser.add_argument("--nodes", type=int, default=2)
     parser.add_argument("--only", choices=FAULTS, default="")
-    given = parser.parse_args()
-    sys.stdout.write(f"seed {given.seed}\n")
-    with tempfile.TemporaryDirectory() as folder, stage(Path(folder), given.nodes, loss_timeout=1.0) as s:
-        s.form()
-        for node in s.nodes:
-            node.insert_disk(200)
+    options = parser.parse_args()
+    sys.stdout.write(f"seed {options.seed}\n")
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        create_environment(Path(directory), options.nodes, loss_timeout=1.0) as env,
+    ):
+        env.init_replica_set()
+        for node in env.nodes:
+            node.create_disk(200)
             node.start()
-        s.nodes[0].write()
-        count = rounds(s, random.Random(given.seed), given.only, time.monotonic() + given.minutes * 60)
+        env.nodes[0].promote()
+        count = run_rounds(env, random.Random(options.seed), options.only, time.monotonic() + options.minutes * 60)
     sys.stdout.write(f"{count} rounds held\n")
     return 0
 

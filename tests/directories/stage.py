@@ -20,59 +20,59 @@ from typing import Any
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from hasys.directories import exposure, talk
-from hasys.directories.door import Doorman
+from hasys.directories.door import ReplicationListener
 from hasys.fuse import mount
-from hasys.model.copyset import CopySet, changed, formed
+from hasys.model.copyset import CopySet, apply_change, initial_set
 from hasys.model.errors import Refused
-from tests.certs import Authority, issue, make_ca
-from tests.directories.cables import Cable
+from tests.certs import ClusterCa, issue, make_ca
+from tests.directories.cables import FaultProxy
 from tests.ports import free_port
 
 GROUP = "shop"
-_SHUTDOWN, _WITHOUT_LOG = 0x8004587D, 2
+_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 """_IOR('X', 125, __u32), fs/ext4/ioctl.c: as if the power was cut."""
-PATIENCE = 30.0
+TIMEOUT_SECONDS = 30.0
 """Seconds for anything that should happen soon."""
 
 
-class Store:
+class FakeStore:
     """One record, changed by the rules of the real one."""
 
     def __init__(self) -> None:
-        self.copies = CopySet()
+        self.replica_set = CopySet()
         self.epoch = 0
-        self.reached = True
-        self.alone: set[str] = set()
+        self.reachable = True
+        self.without_quorum: set[str] = set()
         """Nodes that hear no leader, and have the right to go on."""
         self._lock = threading.Lock()
 
-    def ask(self, node: str, epoch: int, ask: talk.Ask) -> talk.Answer:
+    def handle_request(self, node: str, epoch: int, request: talk.Ask) -> talk.Answer:
         """What the agent on ``node`` hears."""
         with self._lock:
-            if node in self.alone:
-                return talk.Answer(ask.number, alone=True)
-            if not self.reached:
-                return talk.Answer(ask.number)
+            if node in self.without_quorum:
+                return talk.Answer(request.number, alone=True)
+            if not self.reachable:
+                return talk.Answer(request.number)
             try:
-                self.copies = changed(self.copies, ask.change, node, epoch, ask.generation)
+                self.replica_set = apply_change(self.replica_set, request.change, node, epoch, request.generation)
             except Refused as e:
-                return talk.Answer(ask.number, self.copies, str(e))
-            return talk.Answer(ask.number, self.copies)
+                return talk.Answer(request.number, self.replica_set, str(e))
+            return talk.Answer(request.number, self.replica_set)
 
 
 class Node:
     """One server."""
 
-    def __init__(self, name: str, folder: Path, store: Store, authority: Authority, port: int) -> None:
+    def __init__(self, name: str, base_dir: Path, store: FakeStore, ca: ClusterCa, port: int) -> None:
         self.name = name
         self.port = port
-        self.cable = Cable(port)
+        self.proxy = FaultProxy(port)
         """On which others reach it."""
-        self.path = folder / "data"
-        self.run_dir = folder / "run"
+        self.path = base_dir / "data"
+        self.run_dir = base_dir / "run"
         self.path.mkdir(parents=True)
-        self._files = issue(authority, folder / "tls", name)
-        self._folder = folder
+        self._tls_files = issue(ca, base_dir / "tls", name)
+        self._base_dir = base_dir
         self._store = store
         self.epoch = 0
         self.worker: subprocess.Popen[bytes] | None = None
@@ -80,27 +80,29 @@ class Node:
         self.events: list[talk.Event] = []
         self.settings: talk.Settings | None = None
         self._socket: socket.socket | None = None
-        self._image = folder / "disk.img"
-        self.cleaned = False
+        self._image = base_dir / "disk.img"
+        self.closed = False
 
     def configure(
         self,
         others: Sequence[Node],
         directories: Mapping[str, Mapping[str, Any]] | None = None,
         direct: bool = False,
-        **more: Any,
+        **settings: Any,
     ) -> None:
         """What the agent says first. ``directories``: what else is said of each, by name; "data" is always there.
 
         ``direct``: past the cables, which take time of their own."""
-        wanted = directories or {"data": {}}
-        for name in wanted:
+        specs = directories or {"data": {}}
+        for name in specs:
             self.path.with_name(name).mkdir(exist_ok=True)
-        told = (talk.Directory(name, str(self.path.with_name(name)), **own) for name, own in wanted.items())
+        configured = (
+            talk.Directory(name, str(self.path.with_name(name)), **options) for name, options in specs.items()
+        )
         self.settings = talk.Settings(
-            "cluster/shop", GROUP, self.name, tuple(told),
-            {other.name: talk.Peer(("127.0.0.1",), other.port if direct else other.cable.port) for other in others},
-            str(self._files.ca), str(self._files.certificate), str(self._files.key), str(self._folder / "lib"), **more,
+            "cluster/shop", GROUP, self.name, tuple(configured),
+            {other.name: talk.Peer(("127.0.0.1",), other.port if direct else other.proxy.port) for other in others},
+            str(self._tls_files.ca), str(self._tls_files.certificate), str(self._tls_files.key), str(self._base_dir / "lib"), **settings,
         )  # fmt: skip
 
     # ---- the worker ----
@@ -108,43 +110,43 @@ class Node:
     def start(self) -> None:
         """A worker that has its copy."""
         self.launch()
-        until(lambda: self.state.role == talk.Role.RECEIVING, f"{self.name} has its copy", self)
+        wait_until(lambda: self.state.role == talk.Role.RECEIVING, f"{self.name} has its copy", self)
 
     def launch(self) -> None:
         """A worker, with an agent that listens to it."""
         command = [sys.executable, "-m", "hasys.directories", "--run-dir", str(self.run_dir), "--group", GROUP]
         self.worker = subprocess.Popen(command)
-        self.connect()
-        threading.Thread(target=self._mind, args=(self.worker,), daemon=True).start()
+        self.connect_agent()
+        threading.Thread(target=self._supervise, args=(self.worker,), daemon=True).start()
 
-    def _mind(self, worker: subprocess.Popen[bytes]) -> None:
+    def _supervise(self, worker: subprocess.Popen[bytes]) -> None:
         """One that ended by itself is started again."""
-        if worker.wait() > 0 and self.worker is worker and not self.cleaned:
+        if worker.wait() > 0 and self.worker is worker and not self.closed:
             time.sleep(0.2)
             self.launch()
 
-    def connect(self) -> None:
+    def connect_agent(self) -> None:
         """A new agent finds the worker."""
         assert self.settings is not None
         self.state = talk.State("")
-        self.leave()
+        self.disconnect_agent()
         sock = socket.socket(socket.AF_UNIX)
-        path = str(talk.talk_socket(self.run_dir, GROUP))
-        until(lambda: _connected(sock, path), f"the worker of {self.name} listens")
+        path = str(talk.control_socket(self.run_dir, GROUP))
+        wait_until(lambda: _try_connect(sock, path), f"the worker of {self.name} listens")
         self._socket = sock
         threading.Thread(target=self._listen, args=(sock,), daemon=True).start()
-        self.say(self.settings)
+        self.send(self.settings)
 
-    def leave(self) -> None:
+    def disconnect_agent(self) -> None:
         """The agent dies."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
-    def say(self, message: talk.ToWorker) -> None:
+    def send(self, message: talk.ToWorker) -> None:
         """To the worker."""
         assert self._socket is not None
-        self._socket.sendall(talk.line(message))
+        self._socket.sendall(talk.encode_line(message))
 
     def _listen(self, sock: socket.socket) -> None:
         lines = talk.Lines(talk.ToAgent)
@@ -156,27 +158,27 @@ class Node:
                     elif isinstance(message, talk.Event):
                         self.events.append(message)
                     else:
-                        sock.sendall(talk.line(self._store.ask(self.name, self.epoch, message)))
+                        sock.sendall(talk.encode_line(self._store.handle_request(self.name, self.epoch, message)))
 
-    def write(self, **more: bool) -> None:
-        """The group starts here: done when the directory is mounted. ``more``: see :class:`talk.Write`."""
+    def promote(self, **flags: bool) -> None:
+        """The group starts here: done when the directory is mounted. ``flags``: see :class:`talk.Write`."""
         self._store.epoch += 1
         self.epoch = self._store.epoch
-        self.say(talk.Write(self._store.copies, self.epoch, **more))  # type: ignore[arg-type]
-        until(lambda: self.state.role == talk.Role.WRITING, f"{self.name} writes", self)
+        self.send(talk.Write(self._store.replica_set, self.epoch, **flags))  # type: ignore[arg-type]
+        wait_until(lambda: self.state.role == talk.Role.WRITING, f"{self.name} writes", self)
 
     @property
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         """Is there a worker?"""
         return self.worker is not None and self.worker.poll() is None
 
-    def told(self) -> str:
+    def event_log(self) -> str:
         """All events."""
         return "\n".join(event.text for event in self.events)
 
-    def spoil(self, name: str) -> None:
+    def corrupt(self, name: str) -> None:
         """The disk gives another byte than it was given; its worker does not know."""
-        directory, _ = exposure.take(str(self.path))
+        directory, _ = exposure.open_past_view(str(self.path))
         file = os.open(name, os.O_WRONLY, dir_fd=directory)
         os.pwrite(file, b"!", 1000)
         os.close(file)
@@ -185,169 +187,178 @@ class Node:
     def stop(self) -> None:
         """In order: the worker ends with status 0."""
         assert self.worker is not None
-        self.say(talk.End())
-        assert self.worker.wait(PATIENCE) == 0
+        self.send(talk.End())
+        assert self.worker.wait(TIMEOUT_SECONDS) == 0
 
     def kill(self) -> None:
         """As the fence does: the connection to the kernel first."""
         worker, self.worker = self.worker, None  # nobody starts it anew
         assert worker is not None
-        for path in mount.mounted(str(self._folder)):
-            mount.cut(path)
+        for path in mount.mount_points(str(self._base_dir)):
+            mount.abort_connection(path)
         worker.send_signal(signal.SIGCONT)
         worker.kill()
         worker.wait()
 
     # ---- its disk ----
 
-    def insert_disk(self, megabytes: int, kind: str = "ext4") -> None:
+    def create_disk(self, megabytes: int, fs_type: str = "ext4") -> None:
         """An own file system below the directory; what was not synced is gone after :meth:`lose_power`."""
         with self._image.open("wb") as file:
             file.truncate(megabytes << 20)
-        options = ["-F", "-m", "0", "-E", "lazy_itable_init=0"] if kind == "ext4" else ["-f"]
-        subprocess.run([f"mkfs.{kind}", "-q", *options, self._image], check=True)
-        self.insert()
+        options = ["-F", "-m", "0", "-E", "lazy_itable_init=0"] if fs_type == "ext4" else ["-f"]
+        subprocess.run([f"mkfs.{fs_type}", "-q", *options, self._image], check=True)
+        self.mount_disk()
 
     def lose_power(self) -> None:
         """Nothing that waits in memory reaches the disk any more."""
-        if self.alive:
+        if self.is_alive:
             self.kill()
-        exposure.uncover(str(self.path))
+        exposure.unmount(str(self.path))
         disk = os.open(self.path, os.O_RDONLY)
-        fcntl.ioctl(disk, _SHUTDOWN, struct.pack("I", _WITHOUT_LOG))
+        fcntl.ioctl(disk, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
         os.close(disk)
-        self.eject()
+        self.unmount_disk()
         # Labs that began meanwhile have copies of all mounts: the dead file system may live on there.
-        rest = self._image.with_name(f"disk-{time.monotonic_ns()}.img")
-        subprocess.run(["cp", "--sparse=always", self._image, rest], check=True)
+        new_image = self._image.with_name(f"disk-{time.monotonic_ns()}.img")
+        subprocess.run(["cp", "--sparse=always", self._image, new_image], check=True)
         self._image.unlink()
-        self._image = rest
-        self.insert()
+        self._image = new_image
+        self.mount_disk()
 
-    def eject(self) -> None:
+    def unmount_disk(self) -> None:
         """No worker has it."""
-        exposure.uncover(str(self.path))
+        exposure.unmount(str(self.path))
         subprocess.run(["umount", self.path], check=True)
 
-    def insert(self) -> None:
+    def mount_disk(self) -> None:
         """With what is on it."""
         subprocess.run(["mount", "-o", "loop", self._image, self.path], check=True)
 
-    def clean(self) -> None:
+    def close(self) -> None:
         """Nothing is left of it."""
-        self.cleaned = True
-        self.cable.close()
-        if self.alive:
+        self.closed = True
+        self.proxy.close()
+        if self.is_alive:
             self.kill()
-        for name in os.listdir(self._folder):  # also what is in no settings any more
-            exposure.uncover(str(self._folder / name))
-        self.leave()
+        for name in os.listdir(self._base_dir):  # also what is in no settings any more
+            exposure.unmount(str(self._base_dir / name))
+        self.disconnect_agent()
         if os.path.ismount(self.path):
             subprocess.run(["umount", self.path], check=True)
 
 
-class Stage:
+class Environment:
     """Some nodes, and who runs their doors."""
 
-    def __init__(self, folder: Path, count: int, portal: BlockingPortal, **settings: Any) -> None:
-        self.store = Store()
-        authority = make_ca()
-        self.nodes = [Node(f"n{i}", folder / f"n{i}", self.store, authority, free_port()) for i in range(1, count + 1)]
-        self._doors = []
+    def __init__(self, base_dir: Path, count: int, portal: BlockingPortal, **settings: Any) -> None:
+        self.store = FakeStore()
+        ca = make_ca()
+        self.nodes = [Node(f"n{i}", base_dir / f"n{i}", self.store, ca, free_port()) for i in range(1, count + 1)]
+        self._listeners = []
         for node in self.nodes:
             node.configure([other for other in self.nodes if other is not node], **settings)
-            doorman = Doorman(node.run_dir)
-            self._doors.append(portal.start_task_soon(doorman.serve, ["127.0.0.1"], node.port))
+            listener = ReplicationListener(node.run_dir)
+            self._listeners.append(portal.start_task_soon(listener.serve, ["127.0.0.1"], node.port))
 
     def permit(self, node: Node) -> None:
         """Placement does this when no whole copy was heard for a while."""
-        lives = {other.name: other.state.life for other in self.nodes if other.state.life}
-        self.store.copies = self.store.copies.permitting(node.name, lives)
+        incarnations = {other.name: other.state.life for other in self.nodes if other.state.life}
+        self.store.replica_set = self.store.replica_set.permit_primary(node.name, incarnations)
 
-    def form(self, first: str = "n1") -> None:
+    def init_replica_set(self, first: str = "n1") -> None:
         """No copy has notes yet."""
-        self.store.copies = formed({node.name: None for node in self.nodes}, first)
+        self.store.replica_set = initial_set({node.name: None for node in self.nodes}, first)
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """The copies are new, all run, and the first one writes."""
-        self.form()
+        self.init_replica_set()
         for node in self.nodes:
             node.start()
-        self.nodes[0].write()
+        self.nodes[0].promote()
 
-    def same(self) -> dict[str, tuple[object, ...]]:
+    def assert_identical(self) -> dict[str, tuple[object, ...]]:
         """What lies in all copies alike, once they are in step. Times of written files are exact from a sync on."""
-        self.in_step(*self.nodes)
+        self.wait_in_sync(*self.nodes)
         for node in self.nodes:
             if node.state.role == talk.Role.WRITING:
-                flush(node.path)
-        self.in_step(*self.nodes)  # a copy that came back may have been left behind by that
-        first, *others = (tree(node.path) for node in self.nodes)
+                fsync_files(node.path)
+        self.wait_in_sync(*self.nodes)  # a copy that came back may have been left behind by that
+        first, *others = (snapshot_tree(node.path) for node in self.nodes)
         for other in others:
-            differ = {
+            differences = {
                 n: (first.get(n), other.get(n)) for n in first.keys() | other.keys() if first.get(n) != other.get(n)
             }
-            assert not differ, ascii(differ)[:1000]
+            assert not differences, ascii(differences)[:1000]
         return first
 
-    def in_step(self, *nodes: Node) -> None:
+    def wait_in_sync(self, *nodes: Node) -> None:
         """Wait until the set has exactly these, as they are now."""
 
-        def true() -> bool:
-            return dict(self.store.copies.members) == {node.name: node.state.life for node in nodes}
+        def is_expected_set() -> bool:
+            return dict(self.store.replica_set.members) == {node.name: node.state.life for node in nodes}
 
-        until(true, f"the set is {', '.join(node.name for node in nodes)}", *self.nodes)
+        wait_until(is_expected_set, f"the set is {', '.join(node.name for node in nodes)}", *self.nodes)
 
     def close(self) -> None:
-        for door in self._doors:
-            door.cancel()
+        for listener in self._listeners:
+            listener.cancel()
         for node in self.nodes:
-            node.clean()
+            node.close()
 
 
 @contextmanager
-def stage(folder: Path, count: int = 2, **settings: Any) -> Iterator[Stage]:
+def create_environment(base_dir: Path, count: int = 2, **settings: Any) -> Iterator[Environment]:
     """With all that the agent says: see :meth:`Node.configure` and :class:`hasys.directories.talk.Settings`."""
     with start_blocking_portal() as portal:
-        found = Stage(folder, count, portal, **settings)
+        env = Environment(base_dir, count, portal, **settings)
         try:
-            yield found
+            yield env
         finally:
-            found.close()
+            env.close()
 
 
-def until(true: Callable[[], bool], what: str, *nodes: Node) -> None:
+def wait_until(condition: Callable[[], bool], description: str, *nodes: Node) -> None:
     """Wait for it. Fails with what the nodes say."""
-    end = time.monotonic() + PATIENCE
-    while not true():
-        told = "".join(f"\n{node.name}: {node.state} {node.events}" for node in nodes)
-        assert time.monotonic() < end, f"not in time: {what}{told}"
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        details = "".join(f"\n{node.name}: {node.state} {node.events}" for node in nodes)
+        assert time.monotonic() < deadline, f"not in time: {description}{details}"
         time.sleep(0.01)
 
 
-def flush(path: Path) -> None:
+def fsync_files(path: Path) -> None:
     """Each file that lies there."""
-    for at in path.rglob("*"):
-        if at.is_file() and not at.is_symlink():
-            with at.open("rb") as file:
+    for entry in path.rglob("*"):
+        if entry.is_file() and not entry.is_symlink():
+            with entry.open("rb") as file:
                 os.fsync(file.fileno())
 
 
-def tree(path: Path) -> dict[str, tuple[object, ...]]:
+def snapshot_tree(path: Path) -> dict[str, tuple[object, ...]]:
     """All that lies in a copy, as it must be the same on every other one."""
-    found: dict[str, tuple[object, ...]] = {}
-    for folder, directories, files in os.walk(path):
-        if Path(folder) == path:
+    snapshot: dict[str, tuple[object, ...]] = {}
+    for parent, directories, files in os.walk(path):
+        if Path(parent) == path:
             directories[:] = set(directories) - {".hasys", "lost+found"}
         for name in (*directories, *files):
-            at = Path(folder) / name
-            stat = at.lstat()
-            content = os.readlink(at) if at.is_symlink() else _digest(at) if at.is_file() else ""
+            entry = Path(parent) / name
+            stat = entry.lstat()
+            content = os.readlink(entry) if entry.is_symlink() else _digest(entry) if entry.is_file() else ""
             times = () if name in directories else (stat.st_size, stat.st_mtime_ns)
-            names = [tag for tag in os.listxattr(at, follow_symlinks=False) if not tag.startswith("trusted.hasys.")]
-            tags = {tag: os.getxattr(at, tag, follow_symlinks=False) for tag in names}
-            found[str(at.relative_to(path))] = (stat.st_mode, stat.st_uid, stat.st_gid, *times, content, str(tags))
-    return found
+            names = [
+                xattr for xattr in os.listxattr(entry, follow_symlinks=False) if not xattr.startswith("trusted.hasys.")
+            ]
+            xattrs = {xattr: os.getxattr(entry, xattr, follow_symlinks=False) for xattr in names}
+            snapshot[str(entry.relative_to(path))] = (
+                stat.st_mode,
+                stat.st_uid,
+                stat.st_gid,
+                *times,
+                content,
+                str(xattrs),
+            )
+    return snapshot
 
 
 def _digest(path: Path) -> str:
@@ -355,7 +366,7 @@ def _digest(path: Path) -> str:
         return hashlib.file_digest(file, "blake2b").hexdigest()[:16]
 
 
-def _connected(sock: socket.socket, path: str) -> bool:
+def _try_connect(sock: socket.socket, path: str) -> bool:
     with suppress(OSError):
         sock.connect(path)
         return True

@@ -8,40 +8,40 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.talk import Role
-from tests.directories.stage import stage, until
+from tests.directories.stage import create_environment, wait_until
 from tests.proofs import proves
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 @proves("D2", "alone-1")
-def test_d2_what_one_of_them_wrote_alone_is_kept_under_its_path_and_somebody_hears_of_it(tmp_path: Path) -> None:
-    with stage(tmp_path, loss_timeout=1.0) as s:
-        n1, n2 = s.nodes
-        s.form()
-        for node in s.nodes:
+def test_d2_writes_of_the_losing_side_are_quarantined_by_path_and_reported(tmp_path: Path) -> None:
+    with create_environment(tmp_path, loss_timeout=1.0) as env:
+        n1, n2 = env.nodes
+        env.init_replica_set()
+        for node in env.nodes:
             node.start()
-        n1.write(keeps=True)
+        n1.promote(keeps=True)
         (n1.path / "orders").mkdir()
         (n1.path / "orders" / "invoice").write_text("both")
-        s.in_step(n1, n2)
-        for node in s.nodes:
-            node.cable.pull()
-        s.store.alone = {"n1", "n2"}
-        n2.write(keeps=True, on_oath=True)
-        for node in s.nodes:
+        env.wait_in_sync(n1, n2)
+        for node in env.nodes:
+            node.proxy.unplug()
+        env.store.without_quorum = {"n1", "n2"}
+        n2.promote(keeps=True, on_oath=True)
+        for node in env.nodes:
             (node.path / "orders" / "invoice").write_text(node.name)
             (node.path / f"of-{node.name}").write_text(node.name)
         n2.kill()
-        s.store.alone = set()
-        for node in s.nodes:
-            node.cable.plug()
+        env.store.without_quorum = set()
+        for node in env.nodes:
+            node.proxy.plug_in()
         n2.start()
-        s.in_step(n1, n2)
-        assert {"orders/invoice", "of-n1"} < set(s.same())
+        env.wait_in_sync(n1, n2)
+        assert {"orders/invoice", "of-n1"} < set(env.assert_identical())
         assert (n1.path / "orders" / "invoice").read_text() == "n1"
-        (folder,) = (n2.path / ".hasys").glob("kept-*")
-        assert (folder / "orders" / "invoice").read_text() == "n2"
-        assert (folder / "of-n2").read_text() == "n2"
-        until(lambda: str(folder) in n2.told(), "an event names the folder", n2)
+        (quarantine,) = (n2.path / ".hasys").glob("kept-*")
+        assert (quarantine / "orders" / "invoice").read_text() == "n2"
+        assert (quarantine / "of-n2").read_text() == "n2"
+        wait_until(lambda: str(quarantine) in n2.event_log(), "an event names the folder", n2)
         assert n1.state.role == Role.WRITING, "who has the group is not disturbed"

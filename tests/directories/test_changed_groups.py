@@ -8,126 +8,128 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import exposure, holding
-from tests.directories.stage import Node, Stage, stage, until
+from tests.directories.stage import Environment, Node, create_environment, wait_until
 from tests.proofs import proves
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
-def restart(s: Stage, *names: str) -> None:
+def restart(env: Environment, *names: str) -> None:
     """In order, with these directories from now on; the first node writes."""
-    for node in s.nodes:
-        node.configure([other for other in s.nodes if other is not node], {name: {} for name in names})
+    for node in env.nodes:
+        node.configure([other for other in env.nodes if other is not node], {name: {} for name in names})
         assert node.settings is not None
-        node.say(node.settings)
+        node.send(node.settings)
         node.stop()
-    for node in s.nodes:
+    for node in env.nodes:
         node.start()
-    s.nodes[0].write()
+    env.nodes[0].promote()
 
 
-def beside(node: Node, name: str) -> Path:
+def directory_path(node: Node, name: str) -> Path:
     return node.path.with_name(name)
 
 
-def kept(folder: Path) -> set[bytes]:
+def quarantined_contents(directory: Path) -> set[bytes]:
     """What was set aside there."""
-    return {file.read_bytes() for file in (folder / ".hasys").glob("kept-*/**/*") if file.is_file()}
+    return {file.read_bytes() for file in (directory / ".hasys").glob("kept-*/**/*") if file.is_file()}
 
 
 @proves("D2")
-def test_files_that_lay_where_the_first_copy_comes_are_set_aside(tmp_path: Path) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        for node in s.nodes:
+def test_initial_sync_quarantines_existing_files_of_the_secondary(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        for node in env.nodes:
             (node.path / "file").write_text(f"of {node.name}")
-        s.begin()
-        s.in_step(n1, n2)
+        env.start()
+        env.wait_in_sync(n1, n2)
         assert (n2.path / "file").read_text() == "of n1"
-        assert kept(n2.path) == {b"of n2"}
+        assert quarantined_contents(n2.path) == {b"of n2"}
 
 
 @proves("D2")
-def test_files_below_a_directory_that_joins_a_group_are_set_aside_and_the_copies_stay_whole(tmp_path: Path) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        s.begin()
-        s.in_step(n1, n2)
-        lives = dict(s.store.copies.members)
-        for node in s.nodes:
-            beside(node, "more").mkdir()
-            (beside(node, "more") / "file").write_text(f"of {node.name}")
-        restart(s, "data", "more")
-        there = beside(n2, "more") / "file"
-        until(lambda: there.exists() and there.read_text() == "of n1", "n2 has the files of the writer", n2)
-        s.in_step(n1, n2)
-        assert dict(s.store.copies.members) == lives, "an orderly restart ends no life"
-        assert kept(beside(n2, "more")) == {b"of n2"}
+def test_added_directory_quarantines_existing_files_and_replicas_stay_in_sync(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        incarnations = dict(env.store.replica_set.members)
+        for node in env.nodes:
+            directory_path(node, "more").mkdir()
+            (directory_path(node, "more") / "file").write_text(f"of {node.name}")
+        restart(env, "data", "more")
+        replicated = directory_path(n2, "more") / "file"
+        wait_until(
+            lambda: replicated.exists() and replicated.read_text() == "of n1", "n2 has the files of the writer", n2
+        )
+        env.wait_in_sync(n1, n2)
+        assert dict(env.store.replica_set.members) == incarnations, "an orderly restart ends no life"
+        assert quarantined_contents(directory_path(n2, "more")) == {b"of n2"}
 
 
-def test_a_group_goes_on_without_the_directory_that_had_its_notes(tmp_path: Path) -> None:
-    with stage(tmp_path, directories={"data": {}, "more": {}}) as s:
-        n1, n2 = s.nodes
-        s.begin()
-        s.in_step(n1, n2)
-        (beside(n1, "more") / "file").write_text("stays")
-        line = s.store.copies.line
-        for node in s.nodes:
+def test_group_continues_after_removing_the_directory_that_held_its_metadata(tmp_path: Path) -> None:
+    with create_environment(tmp_path, directories={"data": {}, "more": {}}) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        (directory_path(n1, "more") / "file").write_text("stays")
+        timeline = env.store.replica_set.line
+        for node in env.nodes:
             assert node.settings is not None
-            until(holding.known_file(Path(node.settings.data_dir), "shop").exists, "the copy is remembered")
-        restart(s, "more")
-        s.in_step(n1, n2)
-        assert s.store.copies.line == line
-        assert (beside(n2, "more") / "file").read_text() == "stays"
+            wait_until(holding.marker_file(Path(node.settings.data_dir), "shop").exists, "the copy is remembered")
+        restart(env, "more")
+        env.wait_in_sync(n1, n2)
+        assert env.store.replica_set.line == timeline
+        assert (directory_path(n2, "more") / "file").read_text() == "stays"
         assert not (n2.path / ".hasys" / "notes").exists(), "they would be taken for newer ones when it comes back"
 
 
-def test_a_standby_takes_a_new_directory_when_its_writer_has_it(tmp_path: Path) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        s.begin()
-        s.in_step(n1, n2)
-        for node in s.nodes:
-            node.configure([other for other in s.nodes if other is not node], {"data": {}, "more": {}})
+def test_standby_with_a_new_directory_replicates_before_the_primary_has_it(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        for node in env.nodes:
+            node.configure([other for other in env.nodes if other is not node], {"data": {}, "more": {}})
             assert node.settings is not None
-            node.say(node.settings)
+            node.send(node.settings)
         n2.kill()
         n2.start()  # has both, its writer does not
-        s.in_step(n1, n2)
+        env.wait_in_sync(n1, n2)
         (n1.path / "file").write_text("goes on")
-        assert set(s.same()) == {"file"}
+        assert set(env.assert_identical()) == {"file"}
 
 
-def test_a_standby_that_comes_back_without_a_deleted_directory_is_in_step_again(tmp_path: Path) -> None:
-    with stage(tmp_path, directories={"data": {}, "more": {}}) as s:
-        n1, n2 = s.nodes
-        s.begin()
-        s.in_step(n1, n2)
-        (beside(n1, "more") / "file").write_text("nobody wants it any more")
-        for node in s.nodes:
-            node.configure([other for other in s.nodes if other is not node], {"data": {}})
+def test_standby_resyncs_when_it_returns_without_a_removed_directory(tmp_path: Path) -> None:
+    with create_environment(tmp_path, directories={"data": {}, "more": {}}) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        (directory_path(n1, "more") / "file").write_text("nobody wants it any more")
+        for node in env.nodes:
+            node.configure([other for other in env.nodes if other is not node], {"data": {}})
             assert node.settings is not None
-            node.say(node.settings)
+            node.send(node.settings)
         n2.kill()
         (n1.path / "file").write_text("goes on")
         n2.start()
-        s.in_step(n1, n2)
-        assert set(s.same()) == {"file"}
+        env.wait_in_sync(n1, n2)
+        assert set(env.assert_identical()) == {"file"}
 
 
-def test_a_copy_whose_node_left_the_group_counts_no_more(tmp_path: Path) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        s.begin()
-        s.in_step(n1, n2)
+def test_replica_gets_a_new_incarnation_after_its_node_left_the_group(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
         before = n2.state.life
         n2.kill()
         assert n2.settings is not None
-        holding.let_go(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
-        exposure.uncover(str(n2.path))
+        holding.release_replica(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
+        exposure.unmount(str(n2.path))
         (n2.path / "mine").write_text("written meanwhile")
         n2.start()
-        until(lambda: n2.state.life not in ("", before), "another life", n2)
-        s.in_step(n1, n2)
-        assert set(s.same()) == set()
-        assert kept(n2.path) == {b"written meanwhile"}
+        wait_until(lambda: n2.state.life not in ("", before), "another life", n2)
+        env.wait_in_sync(n1, n2)
+        assert set(env.assert_identical()) == set()
+        assert quarantined_contents(n2.path) == {b"written meanwhile"}

@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import stage
+from tests.directories.stage import create_environment
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.deep, proves("D2", "D5"), pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")]
 
 
-def replace_by_link(path: Path) -> None:
+def replace_with_symlink(path: Path) -> None:
     """A directory is copied, removed and linked to in one breath."""
     shutil.copytree(path / "one", path / "two/one")
     shutil.rmtree(path / "two/one")
@@ -39,13 +39,13 @@ def count_under_lock(path: Path) -> None:
                 (path / "lock").unlink()
 
 
-def insert(file: Path) -> None:
+def insert_rows(file: Path) -> None:
     with closing(sqlite3.connect(file, timeout=60, isolation_level=None)) as database:
         for number in range(20):
             database.execute("insert into t values (?)", (number,))
 
 
-MAP = """
+MMAP_SCRIPT = """
 import fcntl, mmap, sys
 with open(sys.argv[1], "r+b") as opened, mmap.mmap(opened.fileno(), 0) as memory:
     fcntl.flock(opened, fcntl.LOCK_EX)
@@ -55,41 +55,41 @@ with open(sys.argv[1], "r+b") as opened, mmap.mmap(opened.fileno(), 0) as memory
 """In a process of its own: Python lets no other thread run meanwhile, and the cable between the nodes is one."""
 
 
-@pytest.mark.parametrize("away", [False, True], ids=["follows", "away"])
-def test_links_moves_locks_and_small_databases_end_the_same_on_both_copies(tmp_path: Path, away: bool) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        here, there = n1.path, n2.path
-        s.begin()
-        for folder in ("one", "two"):
-            (here / folder).mkdir()
+@pytest.mark.parametrize("secondary_down", [False, True], ids=["follows", "away"])
+def test_links_renames_locks_mmap_and_sqlite_give_identical_replicas(tmp_path: Path, secondary_down: bool) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        primary, secondary = n1.path, n2.path
+        env.start()
+        for directory in ("one", "two"):
+            (primary / directory).mkdir()
         for name in ("one/file", "one/image", "mapped"):
-            (here / name).write_bytes(os.urandom(1 << 20))
-        with closing(sqlite3.connect(here / "small.db")) as database:
+            (primary / name).write_bytes(os.urandom(1 << 20))
+        with closing(sqlite3.connect(primary / "small.db")) as database:
             database.executescript("pragma journal_mode=wal; create table t (n)")
-        s.same()
-        image = (there / "one/image").stat().st_ino
+        env.assert_identical()
+        image_inode = (secondary / "one/image").stat().st_ino
         with pytest.raises(OSError, match="Read-only"):
-            (there / "one/file").unlink()
-        if away:
+            (secondary / "one/file").unlink()
+        if secondary_down:
             n2.kill()
 
-        replace_by_link(here)
-        (here / "one/image").rename(here / "two/moved")
-        os.link(here / "one/file", here / "two/same")
-        with (here / "two/same").open("ab") as file:
+        replace_with_symlink(primary)
+        (primary / "one/image").rename(primary / "two/moved")
+        os.link(primary / "one/file", primary / "two/same")
+        with (primary / "two/same").open("ab") as file:
             file.write(b"by its other name")
-        subprocess.run([sys.executable, "-c", MAP, here / "mapped"], check=True)
+        subprocess.run([sys.executable, "-c", MMAP_SCRIPT, primary / "mapped"], check=True)
         with ThreadPoolExecutor(4) as threads:
-            list(threads.map(count_under_lock, [here] * 4))
-            list(threads.map(insert, [here / "small.db"] * 4))
+            list(threads.map(count_under_lock, [primary] * 4))
+            list(threads.map(insert_rows, [primary / "small.db"] * 4))
 
-        if away:
+        if secondary_down:
             n2.start()
-        found = s.same()
-        assert {"one/file", "two/one", "two/moved", "count"} <= found.keys()
-        assert (there / "two/moved").stat().st_ino == image, "it was moved there too, not sent again"
-        assert (there / "two/same").samefile(there / "one/file")
-        assert (there / "mapped").read_bytes()[4096:4102] == b"mapped"
-        with closing(sqlite3.connect(f"file:{there}/small.db?immutable=1", uri=True)) as database:
+        contents = env.assert_identical()
+        assert {"one/file", "two/one", "two/moved", "count"} <= contents.keys()
+        assert (secondary / "two/moved").stat().st_ino == image_inode, "it was moved there too, not sent again"
+        assert (secondary / "two/same").samefile(secondary / "one/file")
+        assert (secondary / "mapped").read_bytes()[4096:4102] == b"mapped"
+        with closing(sqlite3.connect(f"file:{secondary}/small.db?immutable=1", uri=True)) as database:
             assert database.execute("select count(*) from t").fetchone() == (80,)

@@ -12,35 +12,35 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import exposure, holding, talk, watermark
-from hasys.directories.inspection import HEARTBEAT_LAG
+from hasys.directories.inspection import HEARTBEAT_LAG_NS
 from hasys.quarantine import Quarantine
-from tests.directories.stage import GROUP, Node, Stage, stage, until
-from tests.directories.test_rounds import apart
+from tests.directories.stage import GROUP, Environment, Node, create_environment, wait_until
+from tests.directories.test_rounds import make_last_node_remote
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 ORIGINAL, STRAY = b"original" * 50_000, b"stray"
 
 
 @pytest.fixture
-def pair(tmp_path: Path) -> Iterator[Stage]:
-    with stage(tmp_path, directories={"data": {"exclude": ("cache",)}}) as s:
-        fill(s)
-        yield s
+def pair(tmp_path: Path) -> Iterator[Environment]:
+    with create_environment(tmp_path, directories={"data": {"exclude": ("cache",)}}) as env:
+        populate(env)
+        yield env
 
 
-def fill(s: Stage) -> None:
-    s.begin()
-    (s.nodes[0].path / "books").mkdir()
-    (s.nodes[0].path / "books/ledger").write_bytes(ORIGINAL)
-    (s.nodes[0].path / "note").write_bytes(b"note")
-    s.same()
+def populate(env: Environment) -> None:
+    env.start()
+    (env.nodes[0].path / "books").mkdir()
+    (env.nodes[0].path / "books/ledger").write_bytes(ORIGINAL)
+    (env.nodes[0].path / "note").write_bytes(b"note")
+    env.assert_identical()
 
 
-def shut_down(s: Stage) -> None:
+def shut_down(env: Environment) -> None:
     """Stop the workers and remove the views, as a reboot does."""
-    for node in s.nodes:
+    for node in env.nodes:
         node.stop()
-        exposure.uncover(str(node.path))
+        exposure.unmount(str(node.path))
 
 
 def overwrite(node: Node) -> None:
@@ -59,10 +59,10 @@ def data_dir(node: Node) -> Path:
     return Path(node.settings.data_dir)
 
 
-def quarantined(node: Node) -> set[bytes]:
+def quarantined_contents(node: Node) -> set[bytes]:
     """Return the contents of the files that the node's quarantine index leads to."""
     index = Quarantine(data_dir(node) / "quarantine")
-    until(lambda: bool(index.entries()), "the quarantine has an entry", node)
+    wait_until(lambda: bool(index.entries()), "the quarantine has an entry", node)
     return {file.read_bytes() for entry in index.entries() for file in entry.location.rglob("*") if file.is_file()}
 
 
@@ -71,9 +71,9 @@ def is_modified(node: Node) -> bool:
     return node.state.notes.modified
 
 
-def test_a_modified_standby_is_repaired_and_its_changes_are_quarantined(pair: Stage) -> None:
+def test_a_modified_standby_is_repaired_and_its_changes_are_quarantined(pair: Environment) -> None:
     n1, n2 = pair.nodes
-    before = pair.same()
+    before = pair.assert_identical()
     shut_down(pair)
     overwrite(n2)
     (n2.path / "new").write_bytes(b"new")
@@ -82,26 +82,26 @@ def test_a_modified_standby_is_repaired_and_its_changes_are_quarantined(pair: St
     n2.start()
     assert (is_modified(n1), is_modified(n2)) == (False, True)
     assert [event.kind for event in n2.events].count("ReplicaModified") == 1
-    n1.write()
-    assert pair.same() == before
-    assert quarantined(n2) == {STRAY + ORIGINAL[len(STRAY) :], b"new"}
-    until(lambda: not is_modified(n2), "the replica counts again", n2)
+    n1.promote()
+    assert pair.assert_identical() == before
+    assert quarantined_contents(n2) == {STRAY + ORIGINAL[len(STRAY) :], b"new"}
+    wait_until(lambda: not is_modified(n2), "the replica counts again", n2)
 
 
-def test_an_untouched_replica_stays_in_sync_whatever_happens_in_excluded_directories(pair: Stage) -> None:
+def test_untouched_replica_stays_in_sync_despite_changes_in_excluded_directories(pair: Environment) -> None:
     n1, _ = pair.nodes
     (n1.path / "cache").mkdir(exist_ok=True)
-    pair.same()
-    lives = dict(pair.store.copies.members)
+    pair.assert_identical()
+    incarnations = dict(pair.store.replica_set.members)
     shut_down(pair)
     for node in pair.nodes:
         (node.path / "cache/local").write_bytes(b"local")
         node.start()
-    assert {node.name: node.state.life for node in pair.nodes} == lives
+    assert {node.name: node.state.life for node in pair.nodes} == incarnations
     assert all(node.state.notes is not None and node.state.notes.line for node in pair.nodes)
 
 
-def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Stage) -> None:
+def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment) -> None:
     n1, n2 = pair.nodes
     shut_down(pair)
     overwrite(n1)
@@ -110,114 +110,119 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Stage) -> N
     n1.kill()
     n1.start()
     assert is_modified(n1), "the finding outlives the worker"
-    at_site = holding.at_site(data_dir(n1), GROUP)
-    assert at_site is not None
-    assert at_site.mixed, "'hasys site recover' does not start it"
+    lag = holding.read_lag(data_dir(n1), GROUP)
+    assert lag is not None
+    assert lag.mixed, "'hasys site recover' does not start it"
 
-    n1.say(talk.Write(replace(pair.store.copies, permitted="n1"), 7))
-    n1.say(talk.Hold(0))  # The worker answers this after it has handled the order, and only if it still receives.
-    until(lambda: any(event.kind == "GoesOn" for event in n1.events), "the order is handled", n1)
+    n1.send(talk.Write(replace(pair.store.replica_set, permitted="n1"), 7))
+    n1.send(talk.Hold(0))  # The worker answers this after it has handled the order, and only if it still receives.
+    wait_until(lambda: any(event.kind == "GoesOn" for event in n1.events), "the order is handled", n1)
     assert any(event.kind == "Holds" for event in n1.events)
 
     n2.start()
-    pair.store.copies = pair.store.copies.forcing("n1")
-    n1.write()
-    pair.same()
+    pair.store.replica_set = pair.store.replica_set.force_primary("n1")
+    n1.promote()
+    pair.assert_identical()
     assert not is_modified(n1)
     assert (n2.path / "books/ledger").read_bytes().startswith(STRAY)
-    assert quarantined(n2) == {ORIGINAL}
+    assert quarantined_contents(n2) == {ORIGINAL}
 
 
-def test_a_change_after_a_power_loss_is_detected_and_the_workers_own_writes_are_not(tmp_path: Path) -> None:
-    with stage(tmp_path) as s:
-        n1, n2 = s.nodes
-        for node in s.nodes:
-            node.insert_disk(64)
-        fill(s)
+def test_external_change_after_power_loss_is_detected_but_worker_writes_are_not(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        for node in env.nodes:
+            node.create_disk(64)
+        populate(env)
         with (n1.path / "note").open("ab", buffering=0) as note:
             note.write(b" of the last moment")
             os.fsync(note.fileno())
-        for node in s.nodes:
+        for node in env.nodes:
             node.kill()
-        for node in s.nodes:
+        for node in env.nodes:
             node.lose_power()
         n1.start()  # Like any reboot, this takes longer than the watermark can lag.
         assert n1.state.notes is not None
-        assert n1.state.notes.line, n1.told()
-        s.permit(n1)
-        n1.write()
-        until(lambda: is_past_the_watermark(n2), "the time of a reboot has passed")
+        assert n1.state.notes.line, n1.event_log()
+        env.permit(n1)
+        n1.promote()
+        wait_until(lambda: is_past_the_watermark(n2), "the time of a reboot has passed")
         overwrite(n2)
         n2.start()
-        s.same()
+        env.assert_identical()
         assert (n2.path / "books/ledger").read_bytes() == ORIGINAL
-        assert STRAY + ORIGINAL[len(STRAY) :] in quarantined(n2)
+        assert STRAY + ORIGINAL[len(STRAY) :] in quarantined_contents(n2)
 
 
 def is_past_the_watermark(node: Node) -> bool:
     metadata = os.open(node.path / ".hasys", os.O_RDONLY)
     try:
-        mark = watermark.read(metadata)
+        recorded = watermark.read(metadata)
     finally:
         os.close(metadata)
-    assert mark is not None
-    return time.time_ns() > mark.highest + 2 * HEARTBEAT_LAG
+    assert recorded is not None
+    return time.time_ns() > recorded.highest + 2 * HEARTBEAT_LAG_NS
 
 
-def test_a_replica_of_the_previous_release_is_judged_by_the_time_of_its_metadata(pair: Stage) -> None:
+def test_replica_of_the_previous_release_is_checked_against_its_metadata_time(pair: Environment) -> None:
     n1, n2 = pair.nodes
-    before = pair.same()
+    before = pair.assert_identical()
     shut_down(pair)
     for node in pair.nodes:
         os.removexattr(node.path / ".hasys", "trusted.hasys.watermark")
     n1.start()
     assert n1.state.notes is not None
-    assert n1.state.notes.line, n1.told()
+    assert n1.state.notes.line, n1.event_log()
     overwrite(n2)
     n2.start()
-    n1.write()
-    assert pair.same() == before
-    assert quarantined(n2) == {STRAY + ORIGINAL[len(STRAY) :]}
+    n1.promote()
+    assert pair.assert_identical() == before
+    assert quarantined_contents(n2) == {STRAY + ORIGINAL[len(STRAY) :]}
 
 
 def test_a_modified_replica_at_another_site_is_repaired(tmp_path: Path) -> None:
-    with stage(tmp_path, round_every=0.5) as s:
-        apart(s)
-        home, remote = s.nodes
-        (home.path / "books").mkdir()
-        (home.path / "books/ledger").write_bytes(ORIGINAL)
-        s.begin()
-        until(lambda: is_consistent(remote), "the remote replica is consistent", remote)
+    with create_environment(tmp_path, round_every=0.5) as env:
+        make_last_node_remote(env)
+        primary, remote = env.nodes
+        (primary.path / "books").mkdir()
+        (primary.path / "books/ledger").write_bytes(ORIGINAL)
+        env.start()
+        wait_until(lambda: is_consistent(remote), "the remote replica is consistent", remote)
         remote.stop()
-        exposure.uncover(str(remote.path))
+        exposure.unmount(str(remote.path))
         overwrite(remote)
         remote.start()
-        until(lambda: "changed while" in remote.told() and is_consistent(remote), "it is repaired", remote)
+        wait_until(lambda: "changed while" in remote.event_log() and is_consistent(remote), "it is repaired", remote)
         assert (remote.path / "books/ledger").read_bytes() == ORIGINAL
-        assert quarantined(remote) == {STRAY + ORIGINAL[len(STRAY) :]}
+        assert quarantined_contents(remote) == {STRAY + ORIGINAL[len(STRAY) :]}
 
 
 def is_consistent(remote: Node) -> bool:
-    notes = remote.state.notes
-    return notes is not None and bool(notes.until and notes.line) and not notes.joining and not notes.modified
+    metadata = remote.state.notes
+    return (
+        metadata is not None
+        and bool(metadata.until and metadata.line)
+        and not metadata.joining
+        and not metadata.modified
+    )
 
 
-def test_a_protected_replica_is_not_inspected(pair: Stage) -> None:
+def test_a_protected_replica_is_not_inspected(pair: Environment) -> None:
     """The change is made past the view, which no program can do by accident. An inspection would find it."""
     _, n2 = pair.nodes
     for node in pair.nodes:
         node.stop()
-    n2.spoil("books/ledger")
+    n2.corrupt("books/ledger")
     n2.start()
     assert not is_modified(n2)
 
 
-def test_a_process_that_began_before_the_view_was_mounted_keeps_the_replica_out_of_the_set(pair: Stage) -> None:
+def test_process_that_predates_the_view_keeps_the_replica_out_of_the_in_sync_set(pair: Environment) -> None:
     _, n2 = pair.nodes
     shut_down(pair)
     with subprocess.Popen(["sh", "-c", "read _; echo late > note"], cwd=n2.path, stdin=subprocess.PIPE) as service:
         n2.launch()
-        until(lambda: f"in use by process {service.pid}" in n2.state.trouble, "the process is named", n2)
+        wait_until(lambda: f"in use by process {service.pid}" in n2.state.trouble, "the process is named", n2)
         assert not n2.state.life
-    until(lambda: n2.state.role == talk.Role.RECEIVING, "the replica is taken", n2)
+    wait_until(lambda: n2.state.role == talk.Role.RECEIVING, "the replica is taken", n2)
     assert is_modified(n2)

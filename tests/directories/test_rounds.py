@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import talk
-from hasys.model.copyset import SITE
-from tests.directories.stage import Stage, flush, stage, tree, until
+from hasys.model.copyset import SITE_GENERATION_STEP
+from tests.directories.stage import Environment, create_environment, fsync_files, snapshot_tree, wait_until
 from tests.proofs import proves
 
 pytestmark = [
@@ -20,14 +20,14 @@ pytestmark = [
 ]
 
 
-def apart(s: Stage) -> None:
+def make_last_node_remote(env: Environment) -> None:
     """The last node is at another site."""
-    *home, far = s.nodes
-    for node in s.nodes:
+    *local_nodes, remote = env.nodes
+    for node in env.nodes:
         assert node.settings is not None
-        others = home if node is far else [far]
+        other_site = local_nodes if node is remote else [remote]
         peers = {
-            name: talk.Peer(peer.addresses, peer.port, far=name in {other.name for other in others})
+            name: talk.Peer(peer.addresses, peer.port, far=name in {other.name for other in other_site})
             for name, peer in node.settings.peers.items()
         }
         node.settings = talk.Settings(
@@ -36,72 +36,72 @@ def apart(s: Stage) -> None:
 
 
 @pytest.fixture
-def two_sites(tmp_path: Path) -> Iterator[Stage]:
-    with stage(tmp_path, 2, round_every=0.5) as s:
-        apart(s)
-        n1, _ = s.nodes
+def two_sites(tmp_path: Path) -> Iterator[Environment]:
+    with create_environment(tmp_path, 2, round_every=0.5) as env:
+        make_last_node_remote(env)
+        n1, _ = env.nodes
         (n1.path / "before").write_bytes(b"lay there before hasys" * 1000)
-        s.begin()
-        yield s
+        env.start()
+        yield env
 
 
-def standing(s: Stage) -> talk.Standing:
-    return s.nodes[0].state.nodes.get(s.nodes[-1].name, talk.Standing())
+def remote_status(env: Environment) -> talk.Standing:
+    return env.nodes[0].state.nodes.get(env.nodes[-1].name, talk.Standing())
 
 
-def caught_up(s: Stage) -> None:
+def wait_caught_up(env: Environment) -> None:
     """The copy is as what was written until now."""
-    n1, *_, far = s.nodes
-    flush(n1.path)
-    until(lambda: standing(s).until > 0, "the copy has a whole state", *s.nodes)
+    n1, *_, remote = env.nodes
+    fsync_files(n1.path)
+    wait_until(lambda: remote_status(env).until > 0, "the copy has a whole state", *env.nodes)
 
     def is_equal() -> bool:
         with suppress(FileNotFoundError):  # A batch is being applied.
-            return tree(n1.path) == tree(far.path)
+            return snapshot_tree(n1.path) == snapshot_tree(remote.path)
         return False
 
-    until(is_equal, "the copy is the same", *s.nodes)
+    wait_until(is_equal, "the copy is the same", *env.nodes)
 
 
-def test_the_copy_follows_in_rounds_and_is_never_in_the_set(two_sites: Stage) -> None:
+def test_remote_replica_follows_in_batches_and_never_joins_the_in_sync_set(two_sites: Environment) -> None:
     n1, _ = two_sites.nodes
-    caught_up(two_sites)
+    wait_caught_up(two_sites)
     (n1.path / "folder").mkdir()
     (n1.path / "folder" / "file").write_bytes(os.urandom(3_000_000))
     os.rename(n1.path / "before", n1.path / "folder" / "moved")
-    caught_up(two_sites)
+    wait_caught_up(two_sites)
     with (n1.path / "folder" / "file").open("r+b") as file:
         file.seek(1_000_000)
         file.write(b"changed")
-    caught_up(two_sites)
-    until(lambda: standing(two_sites).current, "it is current", n1)
-    assert dict(two_sites.store.copies.members) == {"n1": n1.state.life}
+    wait_caught_up(two_sites)
+    wait_until(lambda: remote_status(two_sites).current, "it is current", n1)
+    assert dict(two_sites.store.replica_set.members) == {"n1": n1.state.life}
 
 
-def test_while_the_line_is_cut_nothing_waits_and_what_changed_comes_later(two_sites: Stage) -> None:
+def test_writes_do_not_block_during_a_wan_outage_and_are_replicated_later(two_sites: Environment) -> None:
     n1, dr1 = two_sites.nodes
-    caught_up(two_sites)
-    before = tree(dr1.path)
-    dr1.cable.pull()
+    wait_caught_up(two_sites)
+    before = snapshot_tree(dr1.path)
+    dr1.proxy.unplug()
     for number in range(200):
         (n1.path / f"file{number}").write_bytes(b"x" * 5000)
     (n1.path / "before").unlink()
-    assert tree(dr1.path) == before
-    dr1.cable.plug()
-    caught_up(two_sites)
+    assert snapshot_tree(dr1.path) == before
+    dr1.proxy.plug_in()
+    wait_caught_up(two_sites)
 
 
-def test_the_copy_at_the_other_site_takes_over_and_the_first_one_follows_it(two_sites: Stage) -> None:
+def test_remote_replica_takes_over_and_the_former_primary_follows_it(two_sites: Environment) -> None:
     n1, dr1 = two_sites.nodes
-    caught_up(two_sites)
-    dr1.cable.pull()
+    wait_caught_up(two_sites)
+    dr1.proxy.unplug()
     (n1.path / "alone").write_bytes(b"nobody else has this")
     n1.kill()
-    two_sites.store.copies = two_sites.store.copies.forcing("n2", ahead=SITE)
-    dr1.write()
+    two_sites.store.replica_set = two_sites.store.replica_set.force_primary("n2", generation_step=SITE_GENERATION_STEP)
+    dr1.promote()
     (dr1.path / "there").write_bytes(b"written at the other site")
-    dr1.cable.plug()
+    dr1.proxy.plug_in()
     n1.start()
-    until(lambda: (n1.path / "there").exists(), "n1 follows", n1, dr1)
+    wait_until(lambda: (n1.path / "there").exists(), "n1 follows", n1, dr1)
     assert not (n1.path / "alone").exists()
-    until(lambda: "FilesSetAside" in {event.kind for event in n1.events}, "what n1 had alone is kept", n1, dr1)
+    wait_until(lambda: "FilesSetAside" in {event.kind for event in n1.events}, "what n1 had alone is kept", n1, dr1)

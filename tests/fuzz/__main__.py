@@ -19,66 +19,69 @@ from pathlib import Path
 from hypothesis import HealthCheck, given, seed, settings
 
 from tests.fuzz import scratch
-from tests.fuzz.edits import edited, garbage
+from tests.fuzz.edits import mutated, random_bytes
 from tests.fuzz.targets import TARGETS
 
-OUT = Path("out/fuzz")
-SLOWEST = 5
+OUTPUT_DIR = Path("out/fuzz")
+INPUT_TIMEOUT_SECONDS = 5
 """Seconds that one input may take, where nothing else runs."""
-MEMORY = 1024
+MEMORY_LIMIT_MIB = 1024
 """MiB that the whole process may use."""
-LONGEST = 8192
+MAX_INPUT_BYTES = 8192
 """Bytes of the longest input tried."""
 
 
-def fuzz(name: str, seconds: int, slowest: int) -> bool:
+def fuzz_with_atheris(name: str, seconds: int, input_timeout: int) -> bool:
     """Run one target; False when it has found something."""
-    began = _processor(resource.RUSAGE_CHILDREN)
-    corpus = OUT / name
+    cpu_start = _cpu_seconds(resource.RUSAGE_CHILDREN)
+    corpus = OUTPUT_DIR / name
     corpus.mkdir(parents=True, exist_ok=True)
     for serial, sample in enumerate(TARGETS[name].seeds()):
         (corpus / f"seed-{serial}").write_bytes(sample)
     argv = [
         sys.executable, "-m", "tests.fuzz.one", name, str(corpus), f"-max_total_time={seconds}",
-        f"-timeout={slowest}", f"-rss_limit_mb={MEMORY}", f"-max_len={LONGEST}",
-        f"-artifact_prefix={OUT}/{name}-", "-verbosity=1", "-print_final_stats=1",
+        f"-timeout={input_timeout}", f"-rss_limit_mb={MEMORY_LIMIT_MIB}", f"-max_len={MAX_INPUT_BYTES}",
+        f"-artifact_prefix={OUTPUT_DIR}/{name}-", "-verbosity=1", "-print_final_stats=1",
     ]  # fmt: skip
-    log = OUT / f"{name}.log"
-    with log.open("w") as said:
-        status = subprocess.run(argv, stdout=said, stderr=said, check=False).returncode
+    log = OUTPUT_DIR / f"{name}.log"
+    with log.open("w") as log_file:
+        status = subprocess.run(argv, stdout=log_file, stderr=log_file, check=False).returncode
     lines = log.read_text(errors="replace").splitlines()
     stats = {k.strip(): v.strip() for k, _, v in (line.removeprefix("stat::").partition(":") for line in lines)}
     runs, memory = stats.get("number_of_executed_units", "?"), stats.get("peak_rss_mb", "?")
-    used = _processor(resource.RUSAGE_CHILDREN) - began
-    found = "found something" if status else "nothing found"
-    print(f"{name}: {runs} inputs in {seconds} s ({used:.0f} s of processor), {memory} MiB, {found}", flush=True)
+    cpu_used = _cpu_seconds(resource.RUSAGE_CHILDREN) - cpu_start
+    summary = "found something" if status else "nothing found"
+    print(f"{name}: {runs} inputs in {seconds} s ({cpu_used:.0f} s of processor), {memory} MiB, {summary}", flush=True)
     if status:
         print("\n".join(lines[-40:]))
     return status == 0
 
 
-def by_hypothesis(name: str, seconds: int, slowest: int) -> bool:
+def fuzz_with_hypothesis(name: str, seconds: int, input_timeout: int) -> bool:
     """The same target with random inputs of Hypothesis, another seed each time; a finding is raised."""
-    end, tried, target = time.monotonic() + seconds, 0, TARGETS[name]
-    began = _processor(resource.RUSAGE_SELF)
+    deadline, input_count, target = time.monotonic() + seconds, 0, TARGETS[name]
+    cpu_start = _cpu_seconds(resource.RUSAGE_SELF)
 
-    @settings(max_examples=500, deadline=1000 * slowest, database=None, suppress_health_check=list(HealthCheck))
-    @given(edited(target.seeds()) | garbage)
-    def inputs(data: bytes) -> None:
-        nonlocal tried
-        tried += 1
+    @settings(max_examples=500, deadline=1000 * input_timeout, database=None, suppress_health_check=list(HealthCheck))
+    @given(mutated(target.seeds()) | random_bytes)
+    def run_input(data: bytes) -> None:
+        nonlocal input_count
+        input_count += 1
         target.run(data)
 
-    while time.monotonic() < end:
-        seed(secrets.randbits(64))(inputs)()
-    used = _processor(resource.RUSAGE_SELF) - began
-    print(f"{name}: {tried} inputs of Hypothesis in {seconds} s ({used:.0f} s of processor), nothing found", flush=True)
+    while time.monotonic() < deadline:
+        seed(secrets.randbits(64))(run_input)()
+    cpu_used = _cpu_seconds(resource.RUSAGE_SELF) - cpu_start
+    print(
+        f"{name}: {input_count} inputs of Hypothesis in {seconds} s ({cpu_used:.0f} s of processor), nothing found",
+        flush=True,
+    )
     return True
 
 
-def _processor(who: int) -> float:
+def _cpu_seconds(scope: int) -> float:
     """Seconds of processor time so far: what counts on a busy machine."""
-    usage = resource.getrusage(who)
+    usage = resource.getrusage(scope)
     return usage.ru_utime + usage.ru_stime
 
 
@@ -87,16 +90,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=60, help="for each target")
     parser.add_argument("--hypothesis", action="store_true", help="not guided by coverage: inputs of Hypothesis")
-    parser.add_argument("--slowest", type=int, default=SLOWEST, help="seconds for one input; more on a busy machine")
+    parser.add_argument(
+        "--slowest", type=int, default=INPUT_TIMEOUT_SECONDS, help="seconds for one input; more on a busy machine"
+    )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help=", ".join(TARGETS))
     options = parser.parse_args()
     unknown = set(options.targets) - set(TARGETS)
     if unknown:
         parser.error(f"no target {', '.join(sorted(unknown))}; there are {', '.join(TARGETS)}")
-    kind = by_hypothesis if options.hypothesis else fuzz
+    fuzzer = fuzz_with_hypothesis if options.hypothesis else fuzz_with_atheris
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # also then nothing is left
-    with scratch.folder():
-        results = [kind(name, options.seconds, options.slowest) for name in options.targets or TARGETS]
+    with scratch.directory():
+        results = [fuzzer(name, options.seconds, options.slowest) for name in options.targets or TARGETS]
     sys.exit(0 if all(results) else 1)
 
 

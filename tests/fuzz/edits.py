@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 
 @st.composite
-def edited(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
+def mutated(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
     """One of the seeds with one to four edits."""
     data = draw(st.sampled_from(seeds))
     for _ in range(draw(st.integers(1, 4))):
@@ -17,4 +17,4 @@ def edited(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
     return data
 
 
-garbage = st.binary(max_size=200)
+random_bytes = st.binary(max_size=200)

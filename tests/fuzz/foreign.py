@@ -17,25 +17,25 @@ from hasys.api.schema.errors import Denied, decode_faults
 from hasys.cli import commandfiles
 from hasys.cli.seed import parse_member
 from hasys.guard import arbiter, notes
-from hasys.guard.client import notes_of
-from hasys.guard.journal import Note
-from hasys.guard.parts import Notebook
+from hasys.guard.client import parse_fence_reports
+from hasys.guard.journal import FenceReport
+from hasys.guard.parts import CrashLogFile
 from hasys.importing import hasys_v5, keepalived
-from hasys.lease.ballots import Ballots, Block, Claim, Look
+from hasys.lease.ballots import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.wire import parse_secret
 from hasys.model import drbd, mounts
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.plainhttp import REQUEST
-from hasys.reconciler.witnessing import event_of
+from hasys.plainhttp import MAX_REQUEST_BYTES
+from hasys.reconciler.witnessing import note_to_event
 from hasys.resources import fence_agent
-from hasys.telemetry.endpoint import Endpoint
+from hasys.telemetry.endpoint import MetricsEndpoint
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.fuzz import samples, scratch
-from tests.unit.guard.fakes import Bench, FakeDisk
+from tests.unit.guard.fakes import FakeFileWriter, GuardHarness
 
 _T = TypeVar("_T")
-SEAT = arbiter.Seat(Path("/dev/sdx"), "c1", "n1", "n2")
+ARBITER_SLOT = arbiter.ArbiterSlot(Path("/dev/sdx"), "c1", "n1", "n2")
 
 
 # ---------------------------------------------------------------- the disk that decides between two nodes
@@ -45,104 +45,106 @@ def arbiter_area(data: bytes) -> None:
     area = data[1:]
     if data[:1] != b"\0":
         area = struct.pack(">8sII", b"hasysarb", len(area), zlib.crc32(area)) + area
-    with suppress(arbiter.Torn, Refused):
-        block = arbiter.decode(SEAT, area[: arbiter.AREA].ljust(arbiter.AREA, b"\0"))
+    with suppress(arbiter.TornWrite, Refused):
+        block = arbiter.decode(ARBITER_SLOT, area[: arbiter.AREA_BYTES].ljust(arbiter.AREA_BYTES, b"\0"))
         if block is None:
             return
         with suppress(Refused):  # written with more blanks than it came with, it may not fit
-            assert arbiter.decode(SEAT, arbiter.encode("c1", block).ljust(arbiter.AREA, b"\0")) == block
-        ballots = Ballots("n1", 1.0)
-        ballots.looked(Look(None, 0.0, None, block), 0.0)
-        for began in (1.0, 3.0):
-            ballots.claim("web")
-            written = ballots.write()
+            assert arbiter.decode(ARBITER_SLOT, arbiter.encode("c1", block).ljust(arbiter.AREA_BYTES, b"\0")) == block
+        claim_table = ClaimTable("n1", 1.0)
+        claim_table.on_round(DiskRound(None, 0.0, None, block), 0.0)
+        for started in (1.0, 3.0):
+            claim_table.claim("web")
+            written = claim_table.next_block()
             assert written is not None
             arbiter.encode("c1", written)
-            ballots.looked(Look(written, began, written, block), began)
+            claim_table.on_round(DiskRound(written, started, written, block), started)
 
 
 def arbiter_seeds() -> list[bytes]:
-    block = Block("n2", 7, 3, 2.5, {"web": Claim(3, owned=True), "db": Claim(2)})
+    block = ClaimBlock("n2", 7, 3, 2.5, {"web": LockClaim(3, owned=True), "db": LockClaim(2)})
     area = arbiter.encode("c1", block)
     return [b"\1" + area[16:], b"\0" + area, b"\0"]
 
 
 # ---------------------------------------------------------------- what the guard of an earlier boot left
-def guard_notes(data: bytes) -> None:
+def guard_crash_log(data: bytes) -> None:
     """Whatever is written there, the guard of this boot starts, and what it has to say can be told and kept."""
     path = scratch.path("notes.json")
     path.write_bytes(data)
-    disk = FakeDisk()
-    bench = Bench(notes=Notebook(disk, "second", notes.read(path)))
+    disk = FakeFileWriter()
+    bench = GuardHarness(crash_log_file=CrashLogFile(disk, "second", notes.read(path)))
     bench.guard.start()
-    told = json.loads(json.dumps(bench.reports(Note), allow_nan=False))
-    assert len(json.dumps(told)) < LONGEST_TOLD
-    for note in notes_of({"notes": told}):
-        event_of(note, "n1").SerializeToString()
+    reports = json.loads(json.dumps(bench.reports(FenceReport), allow_nan=False))
+    assert len(json.dumps(reports)) < MAX_REPORTS_CHARS
+    for report in parse_fence_reports({"notes": reports}):
+        note_to_event(report, "n1").SerializeToString()
     json.dumps(disk.content, allow_nan=False)
-    bench.guard.told(Note, 2**63 - 1)
-    assert not bench.reports(Note)
+    bench.guard.acknowledge_reports(FenceReport, 2**63 - 1)
+    assert not bench.reports(FenceReport)
 
 
-LONGEST_TOLD = 2 * 1024 * 1024
+MAX_REPORTS_CHARS = 2 * 1024 * 1024
 """Characters: half of the guard's longest answer, which has more to say than this."""
 
 
 # ---------------------------------------------------------------- other products
-def imported(data: bytes) -> None:
+def imported_config(data: bytes) -> None:
     """Strange settings are named, never refused; what is made of the others is a manifest or is refused as one."""
     text = data[1:].decode("utf-8", "replace")
     if data[:1] == b"k":
-        made = keepalived.translate(text, ["n1=100", "n2"])
+        translation = keepalived.translate(text, ["n1=100", "n2"])
     else:
-        made = hasys_v5.translate(text, hasys_v5.Wanted("web", ["n1", "n2"], "demo", "/dev/sdb1", "/srv"))
-    written = made.manifest("f.conf")
-    if not made.objects:
-        assert all(line.startswith("#") for line in written.splitlines()), written
+        translation = hasys_v5.translate(text, hasys_v5.ImportOptions("web", ["n1", "n2"], "demo", "/dev/sdb1", "/srv"))
+    rendered = translation.render_manifest("f.conf")
+    if not translation.objects:
+        assert all(line.startswith("#") for line in rendered.splitlines()), rendered
     with suppress(Refused):
-        assert len(manifest.load([("made", written)]).objects) == len(made.objects)
+        assert len(manifest.load([("made", rendered)]).objects) == len(translation.objects)
 
 
 # ---------------------------------------------------------------- DRBD
 def drbd_status(data: bytes) -> None:
     """Both ways in which it tells of a volume; what is understood can be judged and told."""
     text = data.decode("utf-8", "replace")
-    with suppress(drbd.Unreadable):
+    with suppress(drbd.StatusParseError):
         drbd.major_version(text)
-    with suppress(drbd.Unreadable):
-        _told(drbd.from_proc(text, 0, 65536))
-    with suppress(drbd.Unreadable):
-        _told(drbd.from_json(text, "r0", 0))
+    with suppress(drbd.StatusParseError):
+        _check_volume(drbd.from_proc(text, 0, 65536))
+    with suppress(drbd.StatusParseError):
+        _check_volume(drbd.from_json(text, "r0", 0))
 
 
-def _told(volume: drbd.Volume | None) -> None:
+def _check_volume(volume: drbd.Volume | None) -> None:
     if volume is not None:
-        assert 0.0 <= volume.in_sync <= 100.0
-        told = f"{volume.refusal()}{volume.trouble()}"
-        assert told.isprintable()
-        assert len(told) < 500 * (1 + len(volume.peers))
+        assert 0.0 <= volume.percent_in_sync <= 100.0
+        messages = f"{volume.start_blocker()}{volume.replication_problems()}"
+        assert messages.isprintable()
+        assert len(messages) < 500 * (1 + len(volume.peers))
 
 
 # ---------------------------------------------------------------- the small ones
-def small(data: bytes) -> None:
+def small_decoders(data: bytes) -> None:
     """The decoders of a few lines each; the first byte names one."""
-    _SMALL[data[0] % len(_SMALL)](data[1:]) if data else None
+    _SMALL_DECODERS[data[0] % len(_SMALL_DECODERS)](data[1:]) if data else None
 
 
-def _page_request(data: bytes) -> None:
+def _metrics_request(data: bytes) -> None:
     """What anybody sends to the port of the metrics."""
-    reader = asyncio.StreamReader(REQUEST, loop=cast(Any, _NoLoop()))
+    reader = asyncio.StreamReader(MAX_REQUEST_BYTES, loop=cast(Any, _NoLoop()))
     reader.feed_data(data)
     reader.feed_eof()
-    answer = _at_once(Endpoint(_page, "", 0)._answer(reader))
-    assert answer.startswith(b"HTTP/1.1 ")
+    response = _run_without_waiting(MetricsEndpoint(_metrics_page, "", 0)._handle_request(reader))
+    assert response.startswith(b"HTTP/1.1 ")
 
 
 def _caller(data: bytes) -> None:
     """A certificate's subject, and the caller that a store says to pass on."""
     subject, _, forwarded = data.partition(b"\n")
     with suppress(Denied):
-        Authenticator("c1", {"n1": True, "o": False}).caller(subject, forwarded.decode("utf-8", "replace") or None)
+        Authenticator("c1", {"n1": True, "o": False}).authenticate(
+            subject, forwarded.decode("utf-8", "replace") or None
+        )
 
 
 def _faults(data: bytes) -> None:
@@ -156,8 +158,8 @@ def _command_file(data: bytes) -> None:
     path.write_bytes(data)
     status = api_pb2.StatusResponse()
     status.groups.add(name="web", mode="Mirror", active="n1", nodes={"n1": "Active", "n2": "Standby"})
-    for name, groups in commandfiles.taken(path.parent):
-        for spec in commandfiles.operations(name, groups, "n1", status):
+    for name, groups in commandfiles.consume_command_files(path.parent):
+        for spec in commandfiles.build_operations(name, groups, "n1", status):
             spec.SerializeToString()
     assert not path.exists()
 
@@ -166,8 +168,8 @@ def _secrets(data: bytes) -> None:
     """The lines that a fence agent gets beside its options; and the key of leases."""
     path = scratch.path("a.secret")
     path.write_bytes(data)
-    with suppress(fence_agent.Failed):
-        fence_agent.secrets(path)
+    with suppress(fence_agent.FenceFailed):
+        fence_agent.read_secrets(path)
     with suppress(Refused):
         parse_secret(data)
 
@@ -180,11 +182,11 @@ def _member(data: bytes) -> None:
 
 def _mounts(data: bytes) -> None:
     """Names of mount points are those of whoever mounts."""
-    found = mounts.parse(data.decode("utf-8", "surrogateescape"))
-    mounts.below(found, "/srv")
+    table = mounts.parse_mountinfo(data.decode("utf-8", "surrogateescape"))
+    mounts.mounts_under(table, "/srv")
 
 
-_SMALL = (_page_request, _caller, _faults, _command_file, _secrets, _member, _mounts)
+_SMALL_DECODERS = (_metrics_request, _caller, _faults, _command_file, _secrets, _member, _mounts)
 
 
 def small_seeds() -> list[bytes]:
@@ -209,17 +211,17 @@ class _NoLoop:
         return False
 
 
-async def _page() -> bytes:
+async def _metrics_page() -> bytes:
     return b"hasys_up 1\n"
 
 
-def _at_once(work: Coroutine[Any, Any, _T]) -> _T:
+def _run_without_waiting(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Its result; it must not wait: everything is there."""
     try:
-        work.send(None)
+        coroutine.send(None)
     except StopIteration as e:
         return cast(_T, e.value)
-    work.close()
+    coroutine.close()
     raise AssertionError("waits though nothing more can come")
 
 

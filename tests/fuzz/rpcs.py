@@ -8,71 +8,71 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.client.auth import ADMIN, NODE, PERSON, Caller
-from hasys.api.client.behalf import Person
-from hasys.api.server.calls import Call, Method, Writer, methods
-from hasys.api.server.gate import Gate
-from hasys.api.server.maintenance import Maintenance
+from hasys.api.client.auth import ADMIN, NODE, USER, Caller
+from hasys.api.client.behalf import UserIdentity
+from hasys.api.server.calls import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.gate import Authorizer
+from hasys.api.server.maintenance import MaintenanceService
 from hasys.api.server.operations import OperationsService
-from hasys.api.server.resources import Resources
-from hasys.api.server.streams import Streams
+from hasys.api.server.resources import ResourcesService
+from hasys.api.server.streams import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model import level
 from hasys.model.errors import HasysError
-from hasys.store.directory import Directory
-from hasys.store.figures import Figures
-from hasys.store.machine import Machine
-from hasys.store.neighbourhoods import Neighbourhoods
+from hasys.store.directory import MemberDirectory
+from hasys.store.figures import StoreMetrics
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.neighbourhoods import NodeWatches
 from hasys.store.raft.membership import Membership
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.memory import MemoryEngine
 
-CALLERS = (Caller(ADMIN, "bob"), Caller(NODE, "n1"), Caller(PERSON, "kim", person=Person("kim")))
-MOST_STEPS = 100
+CALLERS = (Caller(ADMIN, "bob"), Caller(NODE, "n1"), Caller(USER, "kim", user=UserIdentity("kim")))
+MAX_STEPS = 100
 """A call on an engine that answers at once ends after a few."""
 
 
-def calls(machine: Machine, config: NodeConfig) -> Callable[[bytes], None]:
+def make_target(machine: ClusterStateMachine, config: NodeConfig) -> Callable[[bytes], None]:
     """A target on this state: the first byte says who calls what, the request is behind it. The call is answered or
     refused, and the state after it can be kept and brought back."""
-    _let_in(machine)
-    kept = machine.snapshot()
+    _grant_editor_access(machine)
+    snapshot = machine.snapshot()
 
     def target(data: bytes) -> None:
-        machine = Machine()
-        machine.restore(1000, kept)
+        machine = ClusterStateMachine()
+        machine.restore(1000, snapshot)
         methods = _methods(machine, config)
-        which, caller = divmod(data[0] if data else 0, len(CALLERS))
-        method = methods[which % len(methods)]
+        method_index, caller = divmod(data[0] if data else 0, len(CALLERS))
+        method = methods[method_index % len(methods)]
         assert method.serve is not None
         with suppress(DecodeError, HasysError):
             request = method.request.FromString(data[1:])
-            _end(method.serve(request, Call(CALLERS[caller], 5.0))).SerializeToString()
-        again = Machine()
-        again.restore(1001, machine.snapshot())
-        assert again.snapshot() == machine.snapshot()
+            _run_to_completion(method.serve(request, CallContext(CALLERS[caller], 5.0))).SerializeToString()
+        restored = ClusterStateMachine()
+        restored.restore(1001, machine.snapshot())
+        assert restored.snapshot() == machine.snapshot()
 
     return target
 
 
-class _Engine(MemoryEngine):
+class _ImmediateEngine(MemoryEngine):
     """Members come and go at once."""
 
     def learners(self) -> frozenset[str]:
         return frozenset()
 
-    def living(self) -> frozenset[str]:
+    def live_voters(self) -> frozenset[str]:
         return frozenset(("n1", "n2"))
 
-    def vouch(self) -> tuple[str, ...]:
+    def confirm_no_takeover(self) -> tuple[str, ...]:
         return ()
 
-    def end(self) -> str:
+    def yield_to_site(self) -> str:
         return ""
 
-    def settled(self) -> bool:
+    def is_membership_committed(self) -> bool:
         return True
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
@@ -85,41 +85,43 @@ class _Engine(MemoryEngine):
         pass
 
 
-def _methods(machine: Machine, config: NodeConfig) -> list[Method]:
-    engine = _Engine(machine)
+def _methods(machine: ClusterStateMachine, config: NodeConfig) -> list[RpcMethod]:
+    engine = _ImmediateEngine(machine)
     engine._log.index = 1000
-    writer = Writer(engine, "n1")
-    resources = Resources(machine, WatchHub(machine), Neighbourhoods(machine), writer, Streams(), Figures(lambda: 1.0))
-    members = Maintenance(config, machine, engine, Directory(config, machine, engine), writer)
-    found = [
-        *methods(resources, "Resources"), *methods(OperationsService(machine, writer), "Operations"),
-        *methods(members, "Maintenance"),
+    writer = CommandWriter(engine, "n1")
+    resources = ResourcesService(
+        machine, WatchHub(machine), NodeWatches(machine), writer, StreamLimiter(), StoreMetrics(lambda: 1.0)
+    )
+    members = MaintenanceService(config, machine, engine, MemberDirectory(config, machine, engine), writer)
+    methods = [
+        *service_methods(resources, "Resources"), *service_methods(OperationsService(machine, writer), "Operations"),
+        *service_methods(members, "Maintenance"),
     ]  # fmt: skip
-    gate = Gate(machine, writer, lambda: False)
-    return [gate.guarded(method) for method in found if method.serve is not None]
+    authorizer = Authorizer(machine, writer, lambda: False)
+    return [authorizer.wrap(method) for method in methods if method.serve is not None]
 
 
-def _let_in(machine: Machine) -> None:
+def _grant_editor_access(machine: ClusterStateMachine) -> None:
     """Kim may edit one group."""
     access, cluster = pb.Object(), pb.Object()
     access.access.metadata.name = cluster.cluster.metadata.name = "demo"
     access.access.spec.person, access.access.spec.role = "kim", pb.Access.Editor
     access.access.spec.groups.append("web")
     cluster.cluster.status.level = level.LEVEL
-    wanted = [store_pb2.Mutation(put_spec=obj) for obj in (access, cluster)]
-    answer = machine.apply(machine.revision + 1, store_pb2.Command(id="in", mutations=wanted).SerializeToString())
-    assert store_pb2.Outcome.FromString(answer).done
+    mutations = [store_pb2.Mutation(put_spec=obj) for obj in (access, cluster)]
+    response = machine.apply(machine.revision + 1, store_pb2.Command(id="in", mutations=mutations).SerializeToString())
+    assert store_pb2.Outcome.FromString(response).done
 
 
-def _end(work: Any) -> Any:
+def _run_to_completion(coroutine: Any) -> Any:
     """Its result. It may give way to others, and must not wait."""
-    assert isinstance(work, Coroutine)
+    assert isinstance(coroutine, Coroutine)
     try:
-        for _ in range(MOST_STEPS):
-            work.send(None)
+        for _ in range(MAX_STEPS):
+            coroutine.send(None)
     except StopIteration as e:
         return e.value
-    work.close()
+    coroutine.close()
     raise AssertionError("waits though the engine answers at once")
 
 

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import json
 
-from hasys.lease.wire import Grant, Health, Hint, KeepAlive, Message, encode
+from hasys.lease.wire import Grant, GuardHealth, KeepAlive, LeaderHint, LeaseMessage, encode
 from hasys.model import arp
-from hasys.store.raft.links import frame
+from hasys.store.raft.links import encode_frame
 from hasys.store.raft.membership import pack_snapshot
 from hasys.v1 import raft_pb2 as pb
 from tests.memory import voters
 
-CLAIMS = [
-    arp.frame(2, b"\2\0\0\0\0\1", b"\n\0\0\x09", b"\n\0\0\x09"),
+LINK_PACKETS = [
+    arp.build_frame(2, b"\2\0\0\0\0\1", b"\n\0\0\x09", b"\n\0\0\x09"),
     b"\x88\0\0\0\x60\0\0\0" + b"\xfd" + bytes(15) + b"\2\1\2\0\0\0\0\1",
     b"\x45" + bytes(19) + b"\0\0\0\0\0\7\0\0" + bytes(16),
     b"\x81\0\0\0\0\7\0\0" + bytes(16),
 ]  # fmt: skip
 
-KEPT = [
+RUNTIME_FILES = [
     b'{"boot": "b", "reports": [], "groups": {"web": 3}, "pid": 7, "startTime": 8}',
     b'{"web": 3, "db": 4}',
 ]
@@ -63,7 +63,7 @@ NODE = {
 
 CLIENT_YAML = b'cluster: demo\nservers: ["10.0.0.1:7411", "[::1]:7411"]\ntls: {ca: a, certificate: b, key: c}\n'
 
-GUARD_LINES = [
+GUARD_REQUESTS = [
     json.dumps({"id": 1, **body}).encode()
     for body in (
         {"op": "hello", "pid": 7, "cgroup": "/sys/fs/cgroup/hasys.x/agent"},
@@ -85,7 +85,7 @@ GUARD_LINES = [
     )
 ]  # fmt: skip
 
-BOOKS = [
+GUARD_STATE_FILES = [
     json.dumps(
         {
             "plans": [{"group": "web", "epoch": 3, "version": 9, "entries": [], "leftovers": [], "permitted": True}],
@@ -95,7 +95,7 @@ BOOKS = [
     ).encode()
 ]  # fmt: skip
 
-NOTES = [
+CRASH_LOGS = [
     json.dumps(
         {
             "time": 1.5, "boot": "first", "held": {"web": 5}, "watchdog": "softdog",
@@ -149,18 +149,18 @@ HOST=`hostname`
 """
 
 
-def datagrams(key: bytes) -> list[bytes]:
+def lease_datagrams(key: bytes) -> list[bytes]:
     """One of each kind, without its MAC, behind the byte that asks for one."""
-    messages: list[Message] = [
-        KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), (("db", 2),), Health(armed=True)),
-        KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), bound=(("web", 3), ("db", 1))),
+    messages: list[LeaseMessage] = [
+        KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), (("db", 2),), GuardHealth(armed=True)),
+        KeepAlive("demo", "n1", "boot", 5, 99, (3, 4), 0.1, (("web", 3),), retained=(("web", 3), ("db", 1))),
         Grant("demo", "n2", 3, "n1", 5, 99, 12, 0.01, 1.0, (("web", 3, 9),), (("db", 4),)),
-        Hint("demo", "n1", 5, 99, "n2"),
+        LeaderHint("demo", "n1", 5, 99, "n2"),
     ]
     return [b"\1" + encode(message, key)[:-16] for message in messages]
 
 
-def stream() -> bytes:
+def raft_stream() -> bytes:
     """Frames as other members send them: a vote, entries, a snapshot, proposals, greetings."""
     entries = [pb.Entry(term=2, command=b"\0x")]
     state = pack_snapshot(voters("n1", "n2", "n3"), b"")
@@ -181,10 +181,10 @@ def stream() -> bytes:
         {"timeout_now": pb.TimeoutNow()},
     ]
     messages = [pb.Message(term=2, incarnation=7, voting=True, **body) for body in bodies]  # type: ignore[arg-type]
-    return b"".join(frame(message) for message in messages)
+    return b"".join(encode_frame(message) for message in messages)
 
 
-DRBD = [
+DRBD_STATUSES = [
     b"version: 8.4.11 (api:1/proto:86-101)\n 0: cs:SyncTarget ro:Secondary/Primary ds:Inconsistent/UpToDate C r-----\n"
     b"    ns:0 nr:9 dw:9 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:32768\n 1: cs:Unconfigured\n",
     b'[{"name": "r0", "role": "Primary", "devices": [{"volume": 0, "minor": 0, "disk-state": "UpToDate", "size": 99}],'

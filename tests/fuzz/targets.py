@@ -36,13 +36,13 @@ from hasys.model.timing import PROFILES
 from hasys.monitors import ping
 from hasys.processes import RoleLock
 from hasys.reconciler import lastknown
-from hasys.resources.records import Records
-from hasys.store.machine import Machine
+from hasys.resources.records import RuntimeRecords
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.raft import frames, journal
-from hasys.store.raft.core import Core
-from hasys.store.raft.links import BadPeer, FrameReader, Receiver, ReceiverOwner, frame
-from hasys.store.raft.log import SafetyViolated
-from hasys.store.restore import Backup, advanced, read_backup, write_backup
+from hasys.store.raft.core import RaftCore
+from hasys.store.raft.links import FrameReader, PeerRejected, Receiver, ReceiverOwner, encode_frame
+from hasys.store.raft.log import SafetyViolation
+from hasys.store.restore import Backup, decode_backup, encode_backup, prepare_state
 from hasys.v1 import api_pb2, raft_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.fuzz import foreign, rpcs, samples, scratch
@@ -54,7 +54,7 @@ SALT = b"saltsalt"
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class FuzzTarget:
     """``run`` tries one input; ``seeds`` are valid ones to begin with."""
 
     run: Callable[[bytes], None]
@@ -65,15 +65,15 @@ class Target:
 def raft_frames(data: bytes) -> None:
     """A stream that arrives in two parts, cut at a place that the first byte names: a greeting, then messages."""
     cut = data[0] if data else 0
-    owner = _Greeted()
+    owner = _CountingOwner()
     receiver = Receiver(owner)
-    receiver.connection_made(_Connected())
+    receiver.connection_made(_NodeTransport())
     for part in (data[1 : 1 + cut], data[1 + cut :]):
         receiver.data_received(part)
     assert owner.messages == 0 or owner.greetings == 1
 
 
-class _Greeted(ReceiverOwner):
+class _CountingOwner(ReceiverOwner):
     """Takes everybody."""
 
     def __init__(self) -> None:
@@ -82,21 +82,21 @@ class _Greeted(ReceiverOwner):
     def check_member(self, name: str) -> None:
         pass
 
-    def greeted(self, receiver: Receiver, hello: raft_pb2.Hello) -> int:
+    def on_hello(self, receiver: Receiver, hello: raft_pb2.Hello) -> int:
         self.greetings += 1
         return 0
 
-    def message(self, peer: str, message: raft_pb2.Message, network: int) -> None:
+    def on_message(self, peer: str, message: raft_pb2.Message, network: int) -> None:
         self.messages += 1
 
-    def gone(self, receiver: Receiver) -> None:
+    def on_closed(self, receiver: Receiver) -> None:
         pass
 
-    def refused(self, transport: asyncio.BaseTransport | None, why: Exception) -> None:
+    def on_refused(self, transport: asyncio.BaseTransport | None, error: Exception) -> None:
         pass
 
 
-class _Connected(asyncio.Transport):
+class _NodeTransport(asyncio.Transport):
     """The connection of a node, by its certificate."""
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
@@ -111,13 +111,13 @@ def raft_messages(data: bytes) -> None:
     """Whatever other members say, this one goes on, or ends because two of them contradict each other. The stream is
     frames, from n2 and n3 in turn; the disk is fast."""
     disk = SimulatedDisk()
-    core = Core(
+    core = RaftCore(
         "n1", voters("n1", "n2", "n3"), timing=PROFILES["default"], opened=journal.open_journal(disk),
-        machine=Machine(), now=1.0,
+        machine=ClusterStateMachine(), now=1.0,
     )  # fmt: skip
     now = 1.0
-    with suppress(SafetyViolated):
-        for serial, message in enumerate(_messages(data[:20_000])):
+    with suppress(SafetyViolation):
+        for serial, message in enumerate(_decode_messages(data[:20_000])):
             now += 0.05
             core.receive(now, f"n{2 + serial % 2}", message)
             core.advance(now)
@@ -125,49 +125,49 @@ def raft_messages(data: bytes) -> None:
             job = core.take_job(now)
             if job is not None:
                 job.run()
-                core.persisted(now, job)
+                core.on_persisted(now, job)
 
 
-def _messages(data: bytes) -> list[raft_pb2.Message]:
+def _decode_messages(data: bytes) -> list[raft_pb2.Message]:
     """Those in front of the first one that cannot be read."""
-    found: list[raft_pb2.Message] = []
-    with suppress(BadPeer, DecodeError):
-        found.extend(raft_pb2.Message.FromString(body) for body in FrameReader().feed(data))
-    return found
+    messages: list[raft_pb2.Message] = []
+    with suppress(PeerRejected, DecodeError):
+        messages.extend(raft_pb2.Message.FromString(body) for body in FrameReader().feed(data))
+    return messages
 
 
 def journal_file(data: bytes) -> None:
     """As a file; or as the content of a batch with the right checksum, and a mark that belongs to it."""
-    content, marks = data[1:], frames.fresh_marks(SALT)
+    content, markers = data[1:], frames.new_marker_file(SALT)
     if data[:1] != b"\0":
-        content = frames.journal_header(SALT) + frames.batch(SALT, 1, data[1:])
+        content = frames.encode_header(SALT) + frames.encode_batch(SALT, 1, data[1:])
     disk = SimulatedDisk()
-    disk.create(journal.JOURNAL, content)
-    disk.create(journal.MARKS, marks)
+    disk.create(journal.JOURNAL_FILE, content)
+    disk.create(journal.MARKERS_FILE, markers)
     opened = journal.open_journal(disk)
-    assert opened.lost or opened.started
+    assert opened.loss_reason or opened.existed
     while (job := opened.journal.take_job()) is not None:
         job.run()
-        opened.journal.done(job)
-    again = journal.open_journal(disk)
-    assert not again.lost, again.lost
-    assert again.journal.items == opened.journal.items
+        opened.journal.complete_job(job)
+    reopened = journal.open_journal(disk)
+    assert not reopened.loss_reason, reopened.loss_reason
+    assert reopened.journal.items == opened.journal.items
 
 
 def snapshot_file(data: bytes) -> None:
     """As a file; or as the state in a file with the right checksum."""
-    with suppress(frames.Corrupt):
-        frames.read_snapshot(data)
-    machine = Machine()
+    with suppress(frames.CorruptData):
+        frames.decode_snapshot(data)
+    machine = ClusterStateMachine()
     with suppress(ValueError):
         machine.restore(7, data)
-        kept = machine.snapshot()
-        machine.restore(7, kept)
-        assert machine.snapshot() == kept
+        snapshot = machine.snapshot()
+        machine.restore(7, snapshot)
+        assert machine.snapshot() == snapshot
 
 
 # ---------------------------------------------------------------- leases, guard
-def probe(data: bytes) -> None:
+def probe_datagram(data: bytes) -> None:
     """As it comes; or with the MAC of a member."""
     datagram = data[1:]
     if data[:1] != b"\0":
@@ -178,9 +178,12 @@ def probe(data: bytes) -> None:
 
 
 def _probe_seeds() -> list[bytes]:
-    way = probing.Way("w", 1, large=True)
-    messages = (probing.Question("n1", 7, way, frozenset({way})), probing.Echo("n1", 7, way))
-    return [b"1" + probing.encode(one, "demo", KEY)[: -wire.MAC_LENGTH] for one in messages]
+    network_path = probing.NetworkPath("w", 1, large=True)
+    messages = (
+        probing.ProbeRequest("n1", 7, network_path, frozenset({network_path})),
+        probing.ProbeReply("n1", 7, network_path),
+    )
+    return [b"1" + probing.encode(message, "demo", KEY)[: -wire.MAC_LENGTH] for message in messages]
 
 
 def lease_datagram(data: bytes) -> None:
@@ -190,35 +193,35 @@ def lease_datagram(data: bytes) -> None:
         datagram += hmac.digest(KEY, datagram, "sha256")[: wire.MAC_LENGTH]
     with suppress(wire.DatagramRefused):
         message = wire.decode(datagram, "demo", lambda node: KEY if node == "n1" else None)
-        again = wire.decode(wire.encode(message, KEY), "demo", lambda node: KEY)
+        decoded = wire.decode(wire.encode(message, KEY), "demo", lambda node: KEY)
         # durations may be a microsecond off, to the safe side
-        assert (type(again), again.node, again.seq, again.nonce) == (
+        assert (type(decoded), decoded.node, decoded.seq, decoded.nonce) == (
             type(message), message.node, message.seq, message.nonce,
         )  # fmt: skip
 
 
-def guard_line(data: bytes) -> None:
+def guard_request(data: bytes) -> None:
     """A request of the agent; what is accepted reads the same when it is written again."""
     with suppress(fields.BadMessage):
         number, request = protocol.parse_request(data)
-        written = fields.encode({"id": number, **protocol.request_to_json(request)})
-        assert protocol.parse_request(written) == (number, request)
+        encoded = fields.encode({"id": number, **protocol.request_to_json(request)})
+        assert protocol.parse_request(encoded) == (number, request)
 
 
-def guard_book(data: bytes) -> None:
+def guard_state_file(data: bytes) -> None:
     """The file in which the guard keeps what it must undo."""
-    with suppress(guard_plan.Damaged):
-        _scratch("plan.json").write_bytes(data)
-        guard_plan.PlanFile(_scratch("plan.json").parent).load()
+    with suppress(guard_plan.StateFileCorrupt):
+        _scratch_path("plan.json").write_bytes(data)
+        guard_plan.StateFile(_scratch_path("plan.json").parent).load()
 
 
-def claims(data: bytes) -> None:
+def link_packets(data: bytes) -> None:
     """What anybody on the link sends: ARP, neighbour advertisements, answers to pings."""
-    for told in (arp.read(data), neighbours.advertised(data)):
-        if told is not None:
-            ipaddress.ip_address(told.address)
+    for claim in (arp.parse_claim(data), neighbours.parse_advertisement(data)):
+        if claim is not None:
+            ipaddress.ip_address(claim.address)
     for version in (4, 6):
-        ping.answers(data, version, 7)
+        ping.is_echo_reply(data, version, 7)
 
 
 # ---------------------------------------------------------------- manifests, requests
@@ -226,18 +229,18 @@ def manifests(data: bytes) -> None:
     """What users write; what is accepted can be printed and read again."""
     text = data.decode("utf-8", "replace")
     try:
-        found = manifest.load([("f.yaml", text)]).objects
+        objects = manifest.load([("f.yaml", text)]).objects
     except Refused:
         return
-    for obj in found:
+    for obj in objects:
         rules.fill_defaults(obj)  # they are printed
-    printed = "---\n".join(manifest.to_yaml(obj) for obj in found)
-    assert manifest.load([("g.yaml", printed)]).objects == found, printed
+    printed = "---\n".join(manifest.to_yaml(obj) for obj in objects)
+    assert manifest.load([("g.yaml", printed)]).objects == objects, printed
 
 
-def request(data: bytes) -> None:
+def apply_or_report(data: bytes) -> None:
     """An Apply or a Report, and then the command that it becomes."""
-    machine = _machine()
+    machine = _new_machine()
     with suppress(DecodeError, TooLarge):
         if data[:1] == b"\0":
             report = api_pb2.ReportRequest.FromString(data[1:])
@@ -252,29 +255,29 @@ def request(data: bytes) -> None:
         machine.apply(1000, store_pb2.Command(id="x", mutations=mutations).SerializeToString())
 
 
-def calls(data: bytes) -> None:
+def rpc_call(data: bytes) -> None:
     """The same and the other calls, through their services."""
-    _calls()(data)
+    _rpc_target()(data)
 
 
 @cache
-def _calls() -> Callable[[bytes], None]:
-    return rpcs.calls(_machine(), _config())
+def _rpc_target() -> Callable[[bytes], None]:
+    return rpcs.make_target(_new_machine(), _config())
 
 
-def command(data: bytes) -> None:
+def log_command(data: bytes) -> None:
     """What stands in the log: applying it never raises, and the state can be kept and brought back."""
-    machine = _machine()
+    machine = _new_machine()
     machine.apply(1000, data)
-    copied = Machine()
-    copied.restore(1000, machine.snapshot())
-    assert copied.snapshot() == machine.snapshot()
+    restored = ClusterStateMachine()
+    restored.restore(1000, machine.snapshot())
+    assert restored.snapshot() == machine.snapshot()
 
 
 # ---------------------------------------------------------------- files
 def node_yaml(data: bytes) -> None:
     """Written by hasys, edited by people."""
-    path = _scratch("node.yaml")
+    path = _scratch_path("node.yaml")
     path.write_bytes(data)
     with suppress(ConfigRefused):
         config.load(path)
@@ -282,7 +285,7 @@ def node_yaml(data: bytes) -> None:
 
 def client_yaml(data: bytes) -> None:
     """The same."""
-    path = _scratch("client.yaml")
+    path = _scratch_path("client.yaml")
     path.write_bytes(data)
     with suppress(ConfigRefused):
         client.load_context(path)
@@ -291,79 +294,79 @@ def client_yaml(data: bytes) -> None:
 def backup_file(data: bytes) -> None:
     """As a file; or as the state in one with the right checksum. What is accepted a store can start with."""
     header = api_pb2.BackupHeader(cluster_id="c1", term=3)
-    raw = data[1:] if data[:1] == b"\0" else write_backup(Backup(header, data[1:]))
+    raw = data[1:] if data[:1] == b"\0" else encode_backup(Backup(header, data[1:]))
     with suppress(Refused):
-        backup = read_backup(raw)
-        state = advanced(backup, _config())
-        Machine().restore(state.index, state.SerializeToString())
+        backup = decode_backup(raw)
+        state = prepare_state(backup, _config())
+        ClusterStateMachine().restore(state.index, state.SerializeToString())
 
 
-def kept_files(data: bytes) -> None:
+def runtime_files(data: bytes) -> None:
     """What the processes of a node keep beside the log, each read as whichever it might be."""
-    path = _scratch("r/kept.json")
+    path = _scratch_path("r/kept.json")
     path.write_bytes(data)
     lastknown.read(path)
     notes.read(path)
     path.with_suffix(".pid").write_bytes(data)
-    RoleLock(path.parent, "kept").recorded()
-    Records(_scratch("r").parent).read("r", "kept")
+    RoleLock(path.parent, "kept").recorded_holder()
+    RuntimeRecords(_scratch_path("r").parent).read("r", "kept")
     with suppress(Refused):
         tokens.load(path)
 
 
 @cache
 def _config() -> config.NodeConfig:
-    _scratch("backup.yaml").write_text(yaml.safe_dump(samples.NODE))
-    return config.load(_scratch("backup.yaml"))
+    _scratch_path("backup.yaml").write_text(yaml.safe_dump(samples.NODE))
+    return config.load(_scratch_path("backup.yaml"))
 
 
-def _scratch(name: str) -> Path:
-    _prepare(scratch.path(""))
+def _scratch_path(name: str) -> Path:
+    _prepare_directory(scratch.path(""))
     return scratch.path(name)
 
 
 @cache
-def _prepare(folder: Path) -> None:
+def _prepare_directory(directory: Path) -> None:
     """Beside node.yaml lie files that nobody else may read; a target that runs beside this one made them, or we do.
     Once per folder: tests of another module may come in between, and then there is a new one."""
     for name in ("node.key", "node.secret"):
-        Path(folder, name).touch(mode=0o600)
-    Path(folder, "r").mkdir(exist_ok=True)
+        Path(directory, name).touch(mode=0o600)
+    Path(directory, "r").mkdir(exist_ok=True)
 
 
-def _machine() -> Machine:
+def _new_machine() -> ClusterStateMachine:
     """A small cluster to write to."""
-    machine = Machine()
-    machine.restore(0, _state())
+    machine = ClusterStateMachine()
+    machine.restore(0, _initial_snapshot())
     return machine
 
 
 @cache
-def _state() -> bytes:
-    machine = Machine()
-    objects = _objects()
+def _initial_snapshot() -> bytes:
+    machine = ClusterStateMachine()
+    objects = _sample_objects()
     nodes = [pb.Object(node=pb.Node(metadata=pb.Metadata(name=name))) for name in ("n1", "n2")]
     for serial, obj in enumerate([*nodes, *objects], 1):
-        one = store_pb2.Command(id=str(serial), mutations=[store_pb2.Mutation(put_spec=obj)])
-        machine.apply(serial, one.SerializeToString())
+        put = store_pb2.Command(id=str(serial), mutations=[store_pb2.Mutation(put_spec=obj)])
+        machine.apply(serial, put.SerializeToString())
     return machine.snapshot()
 
 
 # ---------------------------------------------------------------- seeds
-def _objects() -> list[pb.Object]:
+def _sample_objects() -> list[pb.Object]:
     return list(manifest.load([("f", samples.MANIFEST)]).objects)
 
 
 def _command_seeds() -> list[bytes]:
-    objects = _objects()
+    objects = _sample_objects()
     mutations = [store_pb2.Mutation(put_spec=obj) for obj in objects]
     mutations.append(store_pb2.Mutation(delete=pb.Key(kind="Group", name="web")))
     mutations.append(store_pb2.Mutation(record=pb.Event(reason="Started", message="x")))
-    return [store_pb2.Command(id="a", mutations=[one]).SerializeToString() for one in mutations]
+    return [store_pb2.Command(id="a", mutations=[mutation]).SerializeToString() for mutation in mutations]
 
 
 def _request_seeds() -> list[bytes]:
-    objects = _objects()
+    objects = _sample_objects()
     status = api_pb2.StatusReport(
         key=pb.Key(kind="Delay", group="web", name="pause"), status=pb.ResourceStatus(state="Running", epoch=1)
     )
@@ -382,11 +385,11 @@ def _journal_seeds() -> list[bytes]:
         raft_pb2.Record(truncate=2),
     ]
     payload = raft_pb2.Batch(records=records).SerializeToString()
-    return [b"\1" + payload, b"\0" + frames.journal_header(SALT) + frames.batch(SALT, 1, payload)]
+    return [b"\1" + payload, b"\0" + frames.encode_header(SALT) + frames.encode_batch(SALT, 1, payload)]
 
 
 def _snapshot_seeds() -> list[bytes]:
-    return [_state(), frames.snapshot_file(frames.SnapshotFile(5, 1, b"state"))]
+    return [_initial_snapshot(), frames.encode_snapshot(frames.SnapshotFile(5, 1, b"state"))]
 
 
 def _node_yaml_seeds() -> list[bytes]:
@@ -395,36 +398,38 @@ def _node_yaml_seeds() -> list[bytes]:
 
 def _backup_seeds() -> list[bytes]:
     header = api_pb2.BackupHeader(cluster="demo", cluster_id="c1", term=3)
-    return [b"\1" + _state(), b"\0" + write_backup(Backup(header, _state()))]
+    return [b"\1" + _initial_snapshot(), b"\0" + encode_backup(Backup(header, _initial_snapshot()))]
 
 
-def _last_known() -> bytes:
-    objects = _objects()
+def _last_known_seed() -> bytes:
+    objects = _sample_objects()
     return bytes(api_pb2.ListResponse(objects=objects).SerializeToString())
 
 
 TARGETS = {
-    "frames": Target(raft_frames, lambda: [b"\3" + frame(raft_pb2.Hello(protocol=1, name="n2")) + samples.stream()]),
-    "raft": Target(raft_messages, lambda: [samples.stream()]),
-    "journal": Target(journal_file, _journal_seeds),
-    "snapshot": Target(snapshot_file, _snapshot_seeds),
-    "probe": Target(probe, _probe_seeds),
-    "lease": Target(lease_datagram, lambda: samples.datagrams(KEY)),
-    "guard": Target(guard_line, lambda: samples.GUARD_LINES),
-    "book": Target(guard_book, lambda: samples.BOOKS),
-    "manifest": Target(manifests, lambda: [samples.MANIFEST.encode()]),
-    "request": Target(request, _request_seeds),
-    "rpc": Target(calls, lambda: rpcs.seeds(_objects())),
-    "command": Target(command, _command_seeds),
-    "node-yaml": Target(node_yaml, _node_yaml_seeds),
-    "client-yaml": Target(client_yaml, lambda: [samples.CLIENT_YAML]),
-    "claims": Target(claims, lambda: samples.CLAIMS),
-    "backup": Target(backup_file, _backup_seeds),
-    "kept": Target(kept_files, lambda: [_last_known(), *samples.KEPT]),
-    "notes": Target(foreign.guard_notes, lambda: samples.NOTES),
-    "arbiter": Target(foreign.arbiter_area, foreign.arbiter_seeds),
-    "import": Target(foreign.imported, foreign.imported_seeds),
-    "drbd": Target(foreign.drbd_status, lambda: samples.DRBD),
-    "small": Target(foreign.small, foreign.small_seeds),
+    "frames": FuzzTarget(
+        raft_frames, lambda: [b"\3" + encode_frame(raft_pb2.Hello(protocol=1, name="n2")) + samples.raft_stream()]
+    ),
+    "raft": FuzzTarget(raft_messages, lambda: [samples.raft_stream()]),
+    "journal": FuzzTarget(journal_file, _journal_seeds),
+    "snapshot": FuzzTarget(snapshot_file, _snapshot_seeds),
+    "probe": FuzzTarget(probe_datagram, _probe_seeds),
+    "lease": FuzzTarget(lease_datagram, lambda: samples.lease_datagrams(KEY)),
+    "guard": FuzzTarget(guard_request, lambda: samples.GUARD_REQUESTS),
+    "book": FuzzTarget(guard_state_file, lambda: samples.GUARD_STATE_FILES),
+    "manifest": FuzzTarget(manifests, lambda: [samples.MANIFEST.encode()]),
+    "request": FuzzTarget(apply_or_report, _request_seeds),
+    "rpc": FuzzTarget(rpc_call, lambda: rpcs.seeds(_sample_objects())),
+    "command": FuzzTarget(log_command, _command_seeds),
+    "node-yaml": FuzzTarget(node_yaml, _node_yaml_seeds),
+    "client-yaml": FuzzTarget(client_yaml, lambda: [samples.CLIENT_YAML]),
+    "claims": FuzzTarget(link_packets, lambda: samples.LINK_PACKETS),
+    "backup": FuzzTarget(backup_file, _backup_seeds),
+    "kept": FuzzTarget(runtime_files, lambda: [_last_known_seed(), *samples.RUNTIME_FILES]),
+    "notes": FuzzTarget(foreign.guard_crash_log, lambda: samples.CRASH_LOGS),
+    "arbiter": FuzzTarget(foreign.arbiter_area, foreign.arbiter_seeds),
+    "import": FuzzTarget(foreign.imported_config, foreign.imported_seeds),
+    "drbd": FuzzTarget(foreign.drbd_status, lambda: samples.DRBD_STATUSES),
+    "small": FuzzTarget(foreign.small_decoders, foreign.small_seeds),
 }
 """By the name that ``make fuzz`` takes."""

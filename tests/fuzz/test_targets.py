@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz import scratch
-from tests.fuzz.edits import edited, garbage
+from tests.fuzz.edits import mutated, random_bytes
 from tests.fuzz.targets import TARGETS
 
 REGRESSIONS = Path(__file__).parent / "regressions"
@@ -18,16 +18,16 @@ REGRESSIONS = Path(__file__).parent / "regressions"
 
 
 @pytest.fixture(scope="module", autouse=True)
-def files() -> Iterator[None]:
-    with scratch.folder():
+def scratch_directory() -> Iterator[None]:
+    with scratch.directory():
         yield
 
 
-names = pytest.mark.parametrize("name", list(TARGETS))
+each_target = pytest.mark.parametrize("name", list(TARGETS))
 
 
-@names
-def test_valid_inputs_and_what_was_found_before_pass(name: str) -> None:
+@each_target
+def test_seeds_and_regression_inputs_pass(name: str) -> None:
     target = TARGETS[name]
     inputs = target.seeds()
     inputs += [file.read_bytes() for file in sorted((REGRESSIONS / name).glob("*"))]
@@ -36,33 +36,33 @@ def test_valid_inputs_and_what_was_found_before_pass(name: str) -> None:
         target.run(data)
 
 
-@names
+@each_target
 @given(edits=st.data())
 @settings(max_examples=60, deadline=None)
-def test_edited_inputs_are_accepted_or_refused_as_documented(name: str, edits: st.DataObject) -> None:
+def test_mutated_inputs_are_accepted_or_rejected_as_documented(name: str, edits: st.DataObject) -> None:
     target = TARGETS[name]
-    target.run(edits.draw(edited(target.seeds())))
+    target.run(edits.draw(mutated(target.seeds())))
 
 
-@names
-@given(data=garbage)
+@each_target
+@given(data=random_bytes)
 @settings(max_examples=40, deadline=None)
-def test_garbage_is_refused_as_documented(name: str, data: bytes) -> None:
+def test_random_bytes_are_rejected_as_documented(name: str, data: bytes) -> None:
     TARGETS[name].run(data)
 
 
-def test_what_a_run_wrote_is_gone_with_it() -> None:
-    with scratch.folder():
-        made = scratch.path("plan.json")
-        made.touch()
-    assert not made.parent.exists()
+def test_scratch_files_are_removed_after_run() -> None:
+    with scratch.directory():
+        file = scratch.path("plan.json")
+        file.touch()
+    assert not file.parent.exists()
 
 
-def test_each_folder_has_what_the_targets_need() -> None:
+def test_each_scratch_directory_is_prepared_for_targets() -> None:
     for _ in range(2):
-        with scratch.folder():
+        with scratch.directory():
             TARGETS["kept"].run(b"{}")
 
 
-def test_every_regression_belongs_to_a_target() -> None:
-    assert {folder.name for folder in REGRESSIONS.iterdir() if folder.is_dir()} <= set(TARGETS)
+def test_every_regression_directory_belongs_to_target() -> None:
+    assert {entry.name for entry in REGRESSIONS.iterdir() if entry.is_dir()} <= set(TARGETS)

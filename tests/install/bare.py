@@ -13,7 +13,7 @@ from hasys.lab.shell import LabError, until
 from tests.lab.watched import Lab
 
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_BOOT = f"""
+_BOOT_SCRIPT = f"""
 set -e
 root=$1 disk=$2 shared=$3
 mkdir -p "$disk/root" "$disk/work"
@@ -46,46 +46,46 @@ exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """PID 1 of a machine. Arguments: the root that all share, the machine's own disk, and the device that is its /dev/sdb,
 if any. The settings of the one kernel below all machines are not theirs to change, its network's are."""
 
-SHELL = ("env", "-i", "HOME=/root", "USER=root", "LANG=C.UTF-8", "TERM=xterm", PATH, "bash", "-c")
-ENTER = "\n" * 20
+ROOT_SHELL = ("env", "-i", "HOME=/root", "USER=root", "LANG=C.UTF-8", "TERM=xterm", PATH, "bash", "-c")
+DEFAULT_ANSWERS = "\n" * 20
 """Whoever types takes what each question proposes."""
-BOOTS = 60.0
+BOOT_TIMEOUT_SECONDS = 60.0
 """Seconds; far above what it takes."""
-LONGEST = 600.0
+COMMAND_TIMEOUT_SECONDS = 600.0
 """Seconds for what somebody types: installing on a busy computer."""
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class CommandResult:
     """What came of a line that somebody typed."""
 
     status: int
-    said: str
+    output: str
 
 
-class Bare:
+class BareMachine:
     """One machine that a new user has before them."""
 
-    def __init__(self, lab: Lab, name: str, host: int, root: Path | str, address: str, shared: str = "") -> None:
+    def __init__(self, lab: Lab, name: str, host: int, root: Path | str, address: str, shared_device: str = "") -> None:
         """``root``: what it finds on its disk; several layers with a colon in between. ``address``: what its installer
-        was told, with the prefix. ``shared``: the device that is its /dev/sdb."""
+        was told, with the prefix. ``shared_device``: the device that is its /dev/sdb."""
         self.lab, self.name = lab, name
         self.disk = lab.record.data / name
-        self._write("etc/hostname", f"{name}\n")
-        self._write("etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {name}\n")
+        self._write_file("etc/hostname", f"{name}\n")
+        self._write_file("etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {name}\n")
         interface = f"auto lo\niface lo inet loopback\n\nauto eth0\niface eth0 inet static\n  address {address}\n"
-        self._write("etc/network/interfaces", interface)
-        boot = ("sh", "-c", _BOOT, "boot", str(root), str(self.disk), shared)
+        self._write_file("etc/network/interfaces", interface)
+        boot = ("sh", "-c", _BOOT_SCRIPT, "boot", str(root), str(self.disk), shared_device)
         self.machine = lab.machine(name, host, boot, pid1=True)
-        self._shared = shared
-        self._seen()
+        self._shared_device = shared_device
+        self._register_device()
 
-    def _seen(self) -> None:
+    def _register_device(self) -> None:
         """Tell who looks that no two use it (hasys/lab/holders.py); at a boot the lab must not put it in its place."""
-        if self._shared:
-            self.machine.devices["/dev/sdb"] = self._shared
+        if self._shared_device:
+            self.machine.devices["/dev/sdb"] = self._shared_device
 
-    def _write(self, file: str, text: str) -> None:
+    def _write_file(self, file: str, text: str) -> None:
         path = self.disk / "files" / file
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
@@ -93,23 +93,27 @@ class Bare:
     def wait_booted(self) -> None:
         """Until a person could log in."""
         try:
-            until(self._up, BOOTS, f"{self.name} to boot", every=0.2)
+            until(self._is_booted, BOOT_TIMEOUT_SECONDS, f"{self.name} to boot", every=0.2)
         except TimeoutError as e:
             raise TimeoutError(f"{e}:\n{self.machine.tail()}") from None
 
-    def _up(self) -> bool:
+    def _is_booted(self) -> bool:
         try:
-            return self.type("systemctl is-system-running", check=False).said.strip() in ("running", "degraded")
+            return self.run("systemctl is-system-running", check=False).output.strip() in ("running", "degraded")
         except LabError:
             return False
 
-    def type(self, line: str, *, check: bool = True) -> Typed:
+    def run(self, command: str, *, check: bool = True) -> CommandResult:
         """Type a line at the prompt of root, and Enter at its questions. Raises :class:`AssertionError` if it fails."""
-        told = self.machine.run(*SHELL, f'cd; ({line}) 2>&1; echo "\n$?"', feed=ENTER, timeout=LONGEST)
-        said, _, status = told.removesuffix("\n").rpartition("\n")
-        done = Typed(int(status), said.removesuffix("\n"))
-        assert not check or done.status == 0, f"{self.name}# {line}\n{done.said}\n(exit status {done.status})"
-        return done
+        transcript = self.machine.run(
+            *ROOT_SHELL, f'cd; ({command}) 2>&1; echo "\n$?"', feed=DEFAULT_ANSWERS, timeout=COMMAND_TIMEOUT_SECONDS
+        )
+        output, _, status = transcript.removesuffix("\n").rpartition("\n")
+        result = CommandResult(int(status), output.removesuffix("\n"))
+        assert not check or result.status == 0, (
+            f"{self.name}# {command}\n{result.output}\n(exit status {result.status})"
+        )
+        return result
 
     def power_off(self) -> None:
         """Pull the plug."""
@@ -119,5 +123,5 @@ class Bare:
         """Boot again from the same disk."""
         self.machine.devices.clear()
         self.lab.power_on(self.name)
-        self._seen()
+        self._register_device()
         self.wait_booted()

@@ -26,25 +26,25 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 @pytest.fixture(scope="session")
 def packages() -> Sequence[Path]:
     """What ``make packages`` built."""
-    folder = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
-    found = sorted(folder.glob("*.deb"))
-    if not found:
-        pytest.skip(f"no package in {folder}: make packages")
-    return found
+    directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
+    debs = sorted(directory.glob("*.deb"))
+    if not debs:
+        pytest.skip(f"no package in {directory}: make packages")
+    return debs
 
 
 @pytest.fixture(scope="session")
-def newer(packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory) -> Path:
+def newer_package(packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The same package with a higher version."""
-    folder = tmp_path_factory.mktemp("newer")
-    subprocess.run(["dpkg-deb", "--raw-extract", str(packages[0]), str(folder / "tree")], check=True)
-    control = folder / "tree/DEBIAN/control"
+    directory = tmp_path_factory.mktemp("newer")
+    subprocess.run(["dpkg-deb", "--raw-extract", str(packages[0]), str(directory / "tree")], check=True)
+    control = directory / "tree/DEBIAN/control"
     control.write_text(re.sub(r"^(Version: .*)$", r"\1+next", control.read_text("utf-8"), flags=re.MULTILINE), "utf-8")
-    subprocess.run(["dpkg-deb", "-Zgzip", "-z1", "--build", str(folder / "tree"), str(folder)], check=True)
-    return next(folder.glob("*.deb"))
+    subprocess.run(["dpkg-deb", "-Zgzip", "-z1", "--build", str(directory / "tree"), str(directory)], check=True)
+    return next(directory.glob("*.deb"))
 
 
 @pytest.fixture(scope="module")
-def root(suite: str, packages: Sequence[Path]) -> Path:
+def rootfs(suite: str, packages: Sequence[Path]) -> Path:
     """What a bare machine of that release has on its disk."""
-    return roots.root(suite, packages)
+    return roots.ensure_rootfs(suite, packages)

@@ -8,14 +8,14 @@ import sys
 from pathlib import Path
 
 from tests.install import roots
-from tests.install.bare import Bare
+from tests.install.bare import BareMachine
 from tests.install.typed import ROOT
 from tests.lab.stage import lab_or_skip
 
 COMMIT = "9096a1b"
 SUITE = "bookworm"
 """It needs Python 3.11."""
-_SETUP = (
+_SETUP_COMMANDS = (
     "apt install git make python3.11-venv",
     "git clone -q -b old /srv/hasys.git hasys",
     "printf '[global]\\nno-index = true\\nfind-links = /srv/wheels\\n' >/etc/pip.conf",
@@ -25,48 +25,48 @@ _SETUP = (
 )
 
 
-def layer(root: Path) -> Path:
+def build_layer(root: Path) -> Path:
     """What lies above the root where all of that was typed; made once."""
-    made = root.with_name(f"clone-{COMMIT}-{root.name}")
-    if made.is_dir():
-        return made
+    layer_dir = root.with_name(f"clone-{COMMIT}-{root.name}")
+    if layer_dir.is_dir():
+        return layer_dir
     with lab_or_skip() as lab:
-        machine = Bare(lab, "n1", 1, root, "192.0.2.11/24")
+        machine = BareMachine(lab, "n1", 1, root, "192.0.2.11/24")
         machine.wait_booted()
-        there = machine.machine.root / "srv"
-        _repository(lab.record.data / "hasys.git")
-        shutil.copytree(lab.record.data / "hasys.git", there / "hasys.git")
-        shutil.copytree(_wheels(), there / "wheels")
-        for line in _SETUP:
-            machine.type(line)
-        machine.type("sync")
+        srv = machine.machine.root / "srv"
+        _create_repository(lab.record.data / "hasys.git")
+        shutil.copytree(lab.record.data / "hasys.git", srv / "hasys.git")
+        shutil.copytree(_download_wheels(), srv / "wheels")
+        for command in _SETUP_COMMANDS:
+            machine.run(command)
+        machine.run("sync")
         machine.power_off()
-        for earlier in made.parent.glob("clone-*"):  # above a root that is gone
-            shutil.rmtree(earlier)
-        shutil.move(machine.disk / "files", made)
-    return made
+        for stale in layer_dir.parent.glob("clone-*"):  # above a root that is gone
+            shutil.rmtree(stale)
+        shutil.move(machine.disk / "files", layer_dir)
+    return layer_dir
 
 
-def _repository(folder: Path) -> None:
+def _create_repository(directory: Path) -> None:
     """With that commit alone, as the branch ``old``."""
-    subprocess.run(["git", "init", "-q", "--bare", str(folder)], check=True)
+    subprocess.run(["git", "init", "-q", "--bare", str(directory)], check=True)
     commit = subprocess.run(["git", "-C", str(ROOT), "rev-parse", COMMIT], check=True, capture_output=True, text=True)
-    push = ["git", "-C", str(ROOT), "push", "-q", str(folder), f"{commit.stdout.strip()}:refs/heads/old"]
+    push = ["git", "-C", str(ROOT), "push", "-q", str(directory), f"{commit.stdout.strip()}:refs/heads/old"]
     subprocess.run(push, check=True)
 
 
-def _wheels() -> Path:
+def _download_wheels() -> Path:
     """What its lock names, for the Python that runs this: the same as there."""
-    folder = roots.CACHE / f"wheels-{COMMIT}"
-    if not folder.is_dir():
-        half = folder.with_suffix(".half")
-        half.mkdir(parents=True, exist_ok=True)
+    directory = roots.CACHE_DIR / f"wheels-{COMMIT}"
+    if not directory.is_dir():
+        partial = directory.with_suffix(".half")
+        partial.mkdir(parents=True, exist_ok=True)
         lock = subprocess.run(
             ["git", "-C", str(ROOT), "show", f"{COMMIT}:requirements.lock"], check=True, capture_output=True
         )
-        (half / "lock").write_bytes(lock.stdout)
-        pip = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", str(half)]
-        subprocess.run([*pip, "--require-hashes", "-r", str(half / "lock")], check=True)
+        (partial / "lock").write_bytes(lock.stdout)
+        pip = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", str(partial)]
+        subprocess.run([*pip, "--require-hashes", "-r", str(partial / "lock")], check=True)
         subprocess.run([*pip, "pip"], check=True)
-        half.rename(folder)
-    return folder
+        partial.rename(directory)
+    return directory

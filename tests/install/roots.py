@@ -14,21 +14,21 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-OFFERED = {
+MIRRORED_PACKAGES = {
     "bookworm": (
         "postgresql", "git", "make", "python3.11-venv", "iputils-arping", "procps", "nginx-light", "keepalived",
     ),
     "trixie": ("postgresql",),
 }  # fmt: skip
 """What pages tell their readers to install besides hasys, and what it took before there were packages."""
-SUITES = tuple(OFFERED)
-CACHE = Path(os.environ.get("HASYS_ROOTS", "/var/cache/hasys-roots"))
-MIRROR = "/srv/debian"
+SUITES = tuple(MIRRORED_PACKAGES)
+CACHE_DIR = Path(os.environ.get("HASYS_ROOTS", "/var/cache/hasys-roots"))
+MIRROR_DIR = "/srv/debian"
 """The folder with packages, in the root."""
-INSTALLED = "dbus,ca-certificates,bash-completion"
+BASE_PACKAGES = "dbus,ca-certificates,bash-completion"
 """What the installer adds to the packages of priority "important" wherever it makes a server."""
 
-_FILL = """set -e
+_FILL_MIRROR_SCRIPT = """set -e
 root=$1; shift
 export APT_CONFIG=$MMDEBSTRAP_APT_CONFIG
 apt-get -y -qq --download-only install "$@"
@@ -43,37 +43,42 @@ env -u APT_CONFIG chroot "$root" apt-get update -qq
 """After the packages of the system: what users will ask for, with all that it needs, goes to the mirror."""
 
 
-def root(suite: str, packages: Sequence[Path]) -> Path:
+def ensure_rootfs(suite: str, packages: Sequence[Path]) -> Path:
     """The root file system of a release, to be used read-only: apt can install there what these packages need, and what
     is offered; recommended ones come along."""
-    offered = [*map(str, packages), *OFFERED[suite]]
-    told = [suite, INSTALLED, _FILL, *(_needs(Path(p)) if p.endswith(".deb") else p for p in sorted(offered))]
-    made = CACHE / f"{suite}-{hashlib.sha256(repr(told).encode()).hexdigest()[:12]}"
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / "lock").open("w") as lock:
+    mirrored = [*map(str, packages), *MIRRORED_PACKAGES[suite]]
+    cache_key = [
+        suite,
+        BASE_PACKAGES,
+        _FILL_MIRROR_SCRIPT,
+        *(_dependencies(Path(p)) if p.endswith(".deb") else p for p in sorted(mirrored)),
+    ]
+    rootfs_dir = CACHE_DIR / f"{suite}-{hashlib.sha256(repr(cache_key).encode()).hexdigest()[:12]}"
+    CACHE_DIR.mkdir(parents=True, exist_ok=True)
+    with (CACHE_DIR / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not made.is_dir():
-            for old in CACHE.glob(f"{suite}-*"):
+        if not rootfs_dir.is_dir():
+            for old in CACHE_DIR.glob(f"{suite}-*"):
                 shutil.rmtree(old)
-            _make(suite, offered, made)
-    return made
+            _build(suite, mirrored, rootfs_dir)
+    return rootfs_dir
 
 
-def _make(suite: str, offered: Sequence[str], made: Path) -> None:
-    half = made.with_name(f"half-{made.name}")
-    shutil.rmtree(half, ignore_errors=True)
-    script = CACHE / "fill"
-    script.write_text(_FILL)
-    words = " ".join(f"'{word}'" for word in offered)
+def _build(suite: str, mirrored: Sequence[str], target: Path) -> None:
+    partial = target.with_name(f"half-{target.name}")
+    shutil.rmtree(partial, ignore_errors=True)
+    script = CACHE_DIR / "fill"
+    script.write_text(_FILL_MIRROR_SCRIPT)
+    quoted = " ".join(f"'{package}'" for package in mirrored)
     subprocess.run(
-        ["mmdebstrap", "--quiet", "--skip=cleanup/apt/lists", "--variant=important", f"--include={INSTALLED}",
-         f"--customize-hook=MIRROR={MIRROR} sh {script} \"$1\" {words}", suite, str(half)],
+        ["mmdebstrap", "--quiet", "--skip=cleanup/apt/lists", "--variant=important", f"--include={BASE_PACKAGES}",
+         f"--customize-hook=MIRROR={MIRROR_DIR} sh {script} \"$1\" {quoted}", suite, str(partial)],
         check=True, stdin=subprocess.DEVNULL,
     )  # fmt: skip
-    half.rename(made)
+    partial.rename(target)
 
 
-def _needs(package: Path) -> str:
+def _dependencies(package: Path) -> str:
     """What a package wants beside it: a rebuilt one wants the same, and the root is used again."""
     fields = ["Depends", "Pre-Depends", "Recommends"]
     return subprocess.run(["dpkg-deb", "-f", package, *fields], check=True, capture_output=True, text=True).stdout

@@ -12,92 +12,100 @@ import pytest
 
 from hasys.lab.instruments import Probe
 from tests.install import typed, yard
-from tests.install.bare import SHELL
-from tests.install.traces import traces
-from tests.install.yard import SERVERS, Yard
+from tests.install.bare import ROOT_SHELL
+from tests.install.traces import capture_state
+from tests.install.yard import SERVERS, MachineSet
 from tests.lab import booted
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
-MOST_COMMANDS = 8
-MOST_SECONDS = 300.0
+MAX_COMMANDS = 8
+MAX_SECONDS = 300.0
 ADDRESS, PORT = "192.0.2.100", 8080
 """Of examples/web.yaml."""
 
 
 @dataclass
-class Stage:
+class QuickStart:
     """Three machines that were bare."""
 
-    yard: Yard
-    before: Mapping[str, set[str]]
+    machine_set: MachineSet
+    initial_state: Mapping[str, set[str]]
     """How each was when nobody had typed anything."""
     seconds: float
     """That the commands took."""
-    page: Probe
+    http_probe: Probe
 
 
 @pytest.fixture(scope="module")
-def stage(root: Path, packages: Sequence[Path]) -> Iterator[Stage]:
-    with yard.made(root, packages) as made:
-        before = {name: traces(machine) for name, machine in made.machines.items()}
-        began = time.monotonic()
-        made.type(typed.lines_of("README.md"))
-        yield Stage(made, before, time.monotonic() - began, made.lab.http_probe(ADDRESS, PORT))
+def quick_start(rootfs: Path, packages: Sequence[Path]) -> Iterator[QuickStart]:
+    with yard.boot_machines(rootfs, packages) as machine_set:
+        initial_state = {name: capture_state(machine) for name, machine in machine_set.machines.items()}
+        start = time.monotonic()
+        machine_set.run_commands(typed.read_commands("README.md"))
+        yield QuickStart(
+            machine_set, initial_state, time.monotonic() - start, machine_set.lab.http_probe(ADDRESS, PORT)
+        )
 
 
-def test_three_bare_machines_serve_a_page_after_eight_commands_and_five_minutes(stage: Stage) -> None:
-    stage.page.wait_answer(5)
-    print(f"{len(stage.yard.said)} commands, {stage.seconds:.0f} s")
-    assert len(stage.yard.said) <= MOST_COMMANDS
-    assert stage.seconds <= MOST_SECONDS
+def test_bare_machines_serve_a_page_within_eight_commands_and_five_minutes(quick_start: QuickStart) -> None:
+    quick_start.http_probe.wait_answer(5)
+    print(f"{len(quick_start.machine_set.outputs)} commands, {quick_start.seconds:.0f} s")
+    assert len(quick_start.machine_set.outputs) <= MAX_COMMANDS
+    assert quick_start.seconds <= MAX_SECONDS
 
 
-def test_the_page_is_back_within_the_bound_when_its_server_loses_power(stage: Stage) -> None:
-    group = stage.yard.settled("web")
-    active = stage.yard.machines[group["active"]]
+def test_page_is_back_within_the_failover_bound_after_a_power_loss(quick_start: QuickStart) -> None:
+    group = quick_start.machine_set.wait_settled("web")
+    active = quick_start.machine_set.machines[group["active"]]
     bound = float(group["failoverBound"].removesuffix("s"))
-    struck = time.monotonic()
+    fault_time = time.monotonic()
     active.power_off()
-    stage.page.wait_answer(30)
-    felt = stage.page.outage(struck).felt
-    print(f"away for {felt:.2f} s; the bound is {bound} s")
-    assert felt <= bound
+    quick_start.http_probe.wait_answer(30)
+    downtime = quick_start.http_probe.outage(fault_time).felt
+    print(f"away for {downtime:.2f} s; the bound is {bound} s")
+    assert downtime <= bound
     active.power_on()
-    stage.yard.settled("web")
+    quick_start.machine_set.wait_settled("web")
 
 
-def test_a_newer_package_replaces_what_runs_on_every_machine_and_no_packet_is_lost(stage: Stage, newer: Path) -> None:
-    active = stage.yard.settled("web")["active"]
-    booted.lengthen_lease(stage.yard.machines["n1"].machine, "shop", *SHELL[:-2], "hasys")
-    changed = "/etc/systemd/system/hasys-shop-n2-agent.service.d"  # as by 'systemctl edit'; it goes with the rest below
-    stage.yard.machines["n2"].type(f"mkdir {changed} && printf '[Service]\\nNice=1\\n' >{changed}/override.conf")
-    probe = stage.yard.lab.probe(ADDRESS)
+def test_package_upgrade_replaces_all_processes_without_packet_loss(
+    quick_start: QuickStart, newer_package: Path
+) -> None:
+    active = quick_start.machine_set.wait_settled("web")["active"]
+    booted.lengthen_lease(quick_start.machine_set.machines["n1"].machine, "shop", *ROOT_SHELL[:-2], "hasys")
+    drop_in_dir = (
+        "/etc/systemd/system/hasys-shop-n2-agent.service.d"  # as by 'systemctl edit'; it goes with the rest below
+    )
+    quick_start.machine_set.machines["n2"].run(
+        f"mkdir {drop_in_dir} && printf '[Service]\\nNice=1\\n' >{drop_in_dir}/override.conf"
+    )
+    probe = quick_start.machine_set.lab.probe(ADDRESS)
     probe.wait_answer(5)
-    began = time.monotonic()
-    for machine in stage.yard.machines.values():
-        shutil.copy(newer, machine.machine.root / "root")
+    start = time.monotonic()
+    for machine in quick_start.machine_set.machines.values():
+        shutil.copy(newer_package, machine.machine.root / "root")
         before = {*machine.machine.processes("hasys")}
-        installed = machine.type(f"apt install ./{newer.name}")
-        now = {*machine.machine.processes("hasys")}
-        assert now, "it runs"
-        assert not now & before, f"processes of the older version remain:\n{installed.said}"
-    assert stage.yard.settled("web")["active"] == active
-    assert "Nice=1" in stage.yard.machines["n2"].type("systemctl show -p Nice hasys-shop-n2-agent").said
-    seen = probe.outage(began, time.monotonic() - 1)  # what is under way is not lost
-    assert seen.asked
-    assert seen.lost == 0, f"{seen.lost} of {seen.asked} questions were lost"
+        installed = machine.run(f"apt install ./{newer_package.name}")
+        after = {*machine.machine.processes("hasys")}
+        assert after, "it runs"
+        assert not after & before, f"processes of the older version remain:\n{installed.output}"
+    assert quick_start.machine_set.wait_settled("web")["active"] == active
+    assert "Nice=1" in quick_start.machine_set.machines["n2"].run("systemctl show -p Nice hasys-shop-n2-agent").output
+    outage = probe.outage(start, time.monotonic() - 1)  # what is under way is not lost
+    assert outage.asked
+    assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
 
 
-def test_what_is_removed_leaves_nothing_behind_and_what_stays_loses_no_packet(stage: Stage) -> None:
-    active = stage.yard.settled("web")["active"]
-    probe = stage.yard.lab.probe(ADDRESS)
+def test_purge_leaves_nothing_behind_and_remaining_nodes_lose_no_packet(quick_start: QuickStart) -> None:
+    active = quick_start.machine_set.wait_settled("web")["active"]
+    probe = quick_start.machine_set.lab.probe(ADDRESS)
     probe.wait_answer(5)
-    for name in sorted(stage.yard.machines, key=lambda name: (name == active, name)):
-        began = time.monotonic()
-        stage.yard.machines[name].type("apt purge --autoremove -y 'hasys*'")
+    for name in sorted(quick_start.machine_set.machines, key=lambda name: (name == active, name)):
+        start = time.monotonic()
+        quick_start.machine_set.machines[name].run("apt purge --autoremove -y 'hasys*'")
         if name in SERVERS and name != active:  # the witness is still there: a majority
-            seen = probe.outage(began, time.monotonic() - 1)
-            assert seen.asked
-            assert seen.lost == 0, f"{seen.lost} of {seen.asked} questions were lost"
-        assert traces(stage.yard.machines[name]) ^ stage.before[name] == set(), name
+            outage = probe.outage(start, time.monotonic() - 1)
+            assert outage.asked
+            assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
+        assert capture_state(quick_start.machine_set.machines[name]) ^ quick_start.initial_state[name] == set(), name

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.lab.instruments import Probe
 from tests.install import old, roots, typed, yard
-from tests.install.yard import ADDRESSES, Yard
+from tests.install.yard import ADDRESSES, MachineSet
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -20,35 +20,37 @@ CONTEXT = "--context shop/client/client.yaml"
 
 
 @pytest.fixture(scope="module")
-def stage(packages: Sequence[Path]) -> Iterator[Yard]:
+def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
     """The three machines as the first page of that version made them."""
-    root = roots.root(old.SUITE, packages)
-    with yard.made(root, packages, above=old.layer(root)) as made:
-        n1 = made.machines["n1"]
+    root = roots.ensure_rootfs(old.SUITE, packages)
+    with yard.boot_machines(root, packages, layer=old.build_layer(root)) as machine_set:
+        n1 = machine_set.machines["n1"]
         members = [f"--node {name}={ADDRESSES[name].partition('/')[0]}" for name in ("n1", "n2")]
         witness = f"--witness w={ADDRESSES['w'].partition('/')[0]}"
-        n1.type(f"{HASYS} init --cluster shop {' '.join(members)} {witness} --out shop")
-        for name, machine in made.machines.items():
+        n1.run(f"{HASYS} init --cluster shop {' '.join(members)} {witness} --out shop")
+        for name, machine in machine_set.machines.items():
             if machine is not n1:
                 archive = n1.machine.run("sh", "-c", f"tar -C /root/hasys -c shop/{name} | base64")
                 machine.machine.run("sh", "-c", "base64 -d | tar -C /root/hasys -x", feed=archive)
-            machine.type(f"{HASYS} install --config shop/{name}/node.yaml --start")
-        made.answer("n1", f"{HASYS} {CONTEXT} apply -f examples/web.yaml --wait")  # that version refuses it at first
-        yield made
+            machine.run(f"{HASYS} install --config shop/{name}/node.yaml --start")
+        machine_set.run_until_success(
+            "n1", f"{HASYS} {CONTEXT} apply -f examples/web.yaml --wait"
+        )  # that version refuses it at first
+        yield machine_set
 
 
-def test_each_member_changes_to_the_package_and_no_packet_is_lost(stage: Yard) -> None:
+def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster: MachineSet) -> None:
     context = f"hasys {CONTEXT.replace('shop', 'hasys/shop')}"
-    probe: Probe = stage.lab.probe(ADDRESS)
+    probe: Probe = source_cluster.lab.probe(ADDRESS)
     probe.wait_answer(10)
-    began = time.monotonic()
+    start = time.monotonic()
     for name in ("w", "n2", "n1"):
-        for line in typed.lines_of("docs/upgrade.md"):  # they are those of n1
-            print(stage.machines[name].type(line.text.replace("n1", name)).said)
-        stage.machines[name].type("rm -r hasys/.venv")
-    seen = probe.outage(began, time.monotonic() - 1)
-    assert seen.asked
-    assert seen.lost == 0, f"{seen.lost} of {seen.asked} questions were lost"
-    for name, machine in stage.machines.items():
-        assert "hasys/.venv" not in machine.type("ps -eo args").said, name
-    assert "web-app" in stage.machines["n1"].type(f"{context} get all -o name").said
+        for line in typed.read_commands("docs/upgrade.md"):  # they are those of n1
+            print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
+        source_cluster.machines[name].run("rm -r hasys/.venv")
+    outage = probe.outage(start, time.monotonic() - 1)
+    assert outage.asked
+    assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
+    for name, machine in source_cluster.machines.items():
+        assert "hasys/.venv" not in machine.run("ps -eo args").output, name
+    assert "web-app" in source_cluster.machines["n1"].run(f"{context} get all -o name").output

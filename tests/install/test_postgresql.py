@@ -9,44 +9,46 @@ from pathlib import Path
 import pytest
 
 from tests.install import typed, yard
-from tests.install.yard import Yard
-from tests.lab.things import things_of
+from tests.install.yard import MachineSet
+from tests.lab.things import exclusive_resources_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
-MOST_COMMANDS = 5
+MAX_COMMANDS = 5
 PSQL = "psql -h 192.0.2.120 -U postgres -At -c"
 
 
 @pytest.fixture(scope="module")
-def stage(root: Path, packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def database_cluster(
+    rootfs: Path, packages: Sequence[Path], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[MachineSet]:
     """The machines of the first page, and a disk that both servers reach; then the lines of the page."""
-    with yard.made(root, packages, shared=tmp_path_factory.mktemp("disk") / "image") as made:
-        made.type(typed.lines_of("README.md"))
-        began = time.monotonic()
-        lines = typed.lines_of("docs/postgresql.md")
-        made.type(lines)
-        print(f"{len(lines)} commands, {time.monotonic() - began:.0f} s")
-        made.lab.holders.follow(things_of(made.machines["n1"].type("cat db.yaml").said))
-        yield made
+    with yard.boot_machines(rootfs, packages, shared_image=tmp_path_factory.mktemp("disk") / "image") as machine_set:
+        machine_set.run_commands(typed.read_commands("README.md"))
+        start = time.monotonic()
+        commands = typed.read_commands("docs/postgresql.md")
+        machine_set.run_commands(commands)
+        print(f"{len(commands)} commands, {time.monotonic() - start:.0f} s")
+        machine_set.lab.holders.track(exclusive_resources_of(machine_set.machines["n1"].run("cat db.yaml").output))
+        yield machine_set
 
 
-def test_five_commands_lead_to_a_database_that_answers_at_the_virtual_address(stage: Yard) -> None:
-    assert len(typed.lines_of("docs/postgresql.md")) <= MOST_COMMANDS
-    assert "PostgreSQL" in list(stage.said.values())[-1]
+def test_five_commands_create_a_database_that_answers_at_the_virtual_ip(database_cluster: MachineSet) -> None:
+    assert len(typed.read_commands("docs/postgresql.md")) <= MAX_COMMANDS
+    assert "PostgreSQL" in list(database_cluster.outputs.values())[-1]
 
 
-def test_what_was_confirmed_is_there_after_a_switchover_and_after_a_power_loss(stage: Yard) -> None:
-    n1, n2 = stage.machines["n1"], stage.machines["n2"]
-    n1.type(f"{PSQL} 'create table t (n int)' -c 'insert into t values (1)'")
-    if stage.settled("db")["active"] == "n1":
-        n1.type("hasys switchover db")
-    assert stage.settled("db")["active"] == "n2"
-    n1.type(f"{PSQL} 'insert into t values (2)'")
-    struck = time.monotonic()
+def test_acknowledged_rows_survive_a_switchover_and_a_power_loss(database_cluster: MachineSet) -> None:
+    n1, n2 = database_cluster.machines["n1"], database_cluster.machines["n2"]
+    n1.run(f"{PSQL} 'create table t (n int)' -c 'insert into t values (1)'")
+    if database_cluster.wait_settled("db")["active"] == "n1":
+        n1.run("hasys switchover db")
+    assert database_cluster.wait_settled("db")["active"] == "n2"
+    n1.run(f"{PSQL} 'insert into t values (2)'")
+    fault_time = time.monotonic()
     n2.power_off()
-    assert stage.answer("n1", f"{PSQL} 'select n from t order by n'").split() == ["1", "2"]
-    print(f"the database answers again after {time.monotonic() - struck:.1f} s")
+    assert database_cluster.run_until_success("n1", f"{PSQL} 'select n from t order by n'").split() == ["1", "2"]
+    print(f"the database answers again after {time.monotonic() - fault_time:.1f} s")
     n2.power_on()
-    stage.settled("db")
-    stage.lab.holders.assert_never_two()
+    database_cluster.wait_settled("db")
+    database_cluster.lab.holders.assert_never_two()

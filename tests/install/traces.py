@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from tests.install.bare import Bare
+from tests.install.bare import BareMachine
 
-_NOT_ITS_OWN = (
+_IGNORED_PATHS = (
     "/dev", "/proc", "/run/systemd", "/run/user", "/run/log", "/run/dpkg", "/srv", "/sys", "/root", "/tmp", "/var/tmp",
     "/var/backups", "/var/cache", "/var/lib/apt", "/var/lib/dpkg", "/var/lib/logrotate", "/var/lib/systemd", "/var/log",
     "/etc/ld.so.cache", "'*/python*'",
 )  # fmt: skip
 """Where the system itself writes, much of it at midnight, the homes of people, and Python: Debian keeps it when hasys
 goes, as long as another package could use it."""
-_OWNED = "cat /var/lib/dpkg/info/*.list | sed -E 's,^/(bin|sbin|lib|lib64)/,/usr&,' | sort -u"
+_LIST_PACKAGED_FILES = "cat /var/lib/dpkg/info/*.list | sed -E 's,^/(bin|sbin|lib|lib64)/,/usr&,' | sort -u"
 """What belongs to an installed package."""
-_QUESTIONS = {
+_STATE_COMMANDS = {
     "file": "find / \\( "
-    + " -o ".join(f"-path {folder}" for folder in _NOT_ITS_OWN)
-    + f" -o -name __pycache__ \\) -prune -o -print | sort | comm -23 - <({_OWNED})",
+    + " -o ".join(f"-path {directory}" for directory in _IGNORED_PATHS)
+    + f" -o -name __pycache__ \\) -prune -o -print | sort | comm -23 - <({_LIST_PACKAGED_FILES})",
     "setting": "find /etc -type f -not -name ld.so.cache -not -path '*python3*' | sort"
-    + f" | comm -23 - <({_OWNED}) | xargs -d '\\n' md5sum",
+    + f" | comm -23 - <({_LIST_PACKAGED_FILES}) | xargs -d '\\n' md5sum",
     "log or state": "find /var /run /tmp -name '*hasys*' -not -path '/var/lib/dpkg/*' -not -path '/var/cache/*'",
     "unit": "systemctl list-unit-files --no-legend --plain | cut -d' ' -f1,2; systemctl --failed --no-legend --plain",
     "loaded unit": "systemctl list-units --all --no-legend --plain 'hasys*'",
@@ -31,11 +31,11 @@ _QUESTIONS = {
 }
 
 
-def traces(machine: Bare) -> set[str]:
+def capture_state(machine: BareMachine) -> set[str]:
     """Everything that can be compared, one line each."""
     return {
         f"{kind}: {line}"
-        for kind, question in _QUESTIONS.items()
-        for line in machine.type(question).said.splitlines()
+        for kind, command in _STATE_COMMANDS.items()
+        for line in machine.run(command).output.splitlines()
         if line
     }

@@ -11,29 +11,29 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-_LINE = re.compile(r"^(\w+)# +(.+)$", re.MULTILINE)
-_BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_COMMAND_PATTERN = re.compile(r"^(\w+)# +(.+)$", re.MULTILINE)
+_BLOCK_PATTERN = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class DocCommand:
     """One command."""
 
     machine: str
     text: str
 
 
-def lines_of(page: str) -> list[Line]:
+def read_commands(page: str) -> list[DocCommand]:
     """What the first such block of a page of this repository has to type."""
-    found = _BLOCK.search((ROOT / page).read_text("utf-8"))
-    assert found, f"{page} has no block of console"
-    return [Line(*line) for line in _LINE.findall(found[1])]
+    block = _BLOCK_PATTERN.search((ROOT / page).read_text("utf-8"))
+    assert block, f"{page} has no block of console"
+    return [DocCommand(*line) for line in _COMMAND_PATTERN.findall(block[1])]
 
 
-def with_token(line: Line, said: str) -> str:
+def substitute_token(command: DocCommand, output: str) -> str:
     """The command with the token that was printed for its machine: ``on n2:  hasys join 192.0.2.11-...``."""
-    if "TOKEN" not in line.text:
-        return line.text
-    printed = re.search(rf"\b{line.machine}\b.*hasys join (\S+)", said)
-    assert printed, f"no token for {line.machine} in:\n{said}"
-    return line.text.replace("TOKEN", printed[1])
+    if "TOKEN" not in command.text:
+        return command.text
+    printed = re.search(rf"\b{command.machine}\b.*hasys join (\S+)", output)
+    assert printed, f"no token for {command.machine} in:\n{output}"
+    return command.text.replace("TOKEN", printed[1])

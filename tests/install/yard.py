@@ -13,92 +13,92 @@ from hasys.lab.cluster import group_of, is_ready, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import run, until
 from tests.install import typed
-from tests.install.bare import Bare, Typed
-from tests.install.typed import Line
+from tests.install.bare import BareMachine, CommandResult
+from tests.install.typed import DocCommand
 from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Lab
 
 ADDRESSES = {"n1": "192.0.2.11/24", "n2": "192.0.2.12/24", "w": "192.0.2.13/24"}
 SERVERS = ("n1", "n2")
-CLIENT = "192.0.2.200/24"
-DISK = 600 << 20
+CLIENT_ADDRESS = "192.0.2.200/24"
+SHARED_DISK_BYTES = 600 << 20
 """Bytes of the shared disk."""
-SETTLES = 90.0
+SETTLE_TIMEOUT_SECONDS = 90.0
 """Seconds; far above what it takes."""
 
 
 @dataclass
-class Yard:
+class MachineSet:
     """The machines, and what was typed on them."""
 
     lab: Lab
-    machines: Mapping[str, Bare]
-    said: dict[str, str] = field(default_factory=dict)
+    machines: Mapping[str, BareMachine]
+    outputs: dict[str, str] = field(default_factory=dict)
     """By command, in order: what it printed."""
 
-    def type(self, lines: Sequence[Line]) -> None:
+    def run_commands(self, commands: Sequence[DocCommand]) -> None:
         """One after the other, each to its end."""
-        for line in lines:
-            text = typed.with_token(line, "\n".join(self.said.values()))
-            done = self.machines[line.machine].type(text)
-            self.said[f"{line.machine}# {text}"] = done.said
-            print(f"{line.machine}# {text}\n{done.said}")
+        for command in commands:
+            text = typed.substitute_token(command, "\n".join(self.outputs.values()))
+            result = self.machines[command.machine].run(text)
+            self.outputs[f"{command.machine}# {text}"] = result.output
+            print(f"{command.machine}# {text}\n{result.output}")
 
     def status(self, name: str = "n1") -> Status:
         """``hasys status``, typed on one of the machines."""
-        found: Status = json.loads(self.machines[name].type("hasys status -o json").said)
-        return found
+        parsed: Status = json.loads(self.machines[name].run("hasys status -o json").output)
+        return parsed
 
-    def answer(self, name: str, line: str) -> str:
+    def run_until_success(self, name: str, command: str) -> str:
         """Type a line again and again until it succeeds; returns what it printed then."""
 
-        def ask() -> Typed | None:
-            done = self.machines[name].type(line, check=False)
-            return done if done.status == 0 else None
+        def attempt() -> CommandResult | None:
+            result = self.machines[name].run(command, check=False)
+            return result if result.status == 0 else None
 
-        return until(ask, SETTLES, f"{line} on {name}", every=0.2).said
+        return until(attempt, SETTLE_TIMEOUT_SECONDS, f"{command} on {name}", every=0.2).output
 
-    def settled(self, group: str, name: str = "n1") -> Status:
+    def wait_settled(self, group: str, name: str = "n1") -> Status:
         """Wait until every member is ready and the group could go elsewhere; returns the group's status."""
 
-        def look() -> Status | None:
+        def poll() -> Status | None:
             try:
                 status = self.status(name)
-                found = group_of(status, group)
+                group_status = group_of(status, group)
             except (AssertionError, KeyError):  # it boots
                 return None
-            return found if is_ready(status) and runs(status, group) and found["redundant"] else None
+            return group_status if is_ready(status) and runs(status, group) and group_status["redundant"] else None
 
-        return until(look, SETTLES, f"{group} to be redundant", every=0.5)
+        return until(poll, SETTLE_TIMEOUT_SECONDS, f"{group} to be redundant", every=0.5)
 
 
 @contextmanager
-def made(
-    root: Path, packages: Sequence[Path], *, shared: Path | None = None, above: Path | None = None
-) -> Iterator[Yard]:
-    """``packages`` lie in the home of root, as downloaded; ``shared``: the image of an empty disk that both servers
-    have as /dev/sdb; ``above``: a layer over the root."""
-    layers = f"{above}:{root}" if above else str(root)
-    with lab_or_skip() as lab, _disk(shared) as loops:
-        lab.client.run("ip", "addr", "add", CLIENT, "dev", "eth0")
-        machines = {}
+def boot_machines(
+    root: Path, packages: Sequence[Path], *, shared_image: Path | None = None, layer: Path | None = None
+) -> Iterator[MachineSet]:
+    """``packages`` lie in the home of root, as downloaded; ``shared_image``: the image of an empty disk that both servers
+    have as /dev/sdb; ``layer``: a layer over the root."""
+    layers = f"{layer}:{root}" if layer else str(root)
+    with lab_or_skip() as lab, _shared_disk(shared_image) as loops:
+        lab.client.run("ip", "addr", "add", CLIENT_ADDRESS, "dev", "eth0")
+        booted = {}
         for host, (name, address) in enumerate(ADDRESSES.items(), start=1):
-            machines[name] = Bare(lab, name, host, layers, address, loops.get(name, ""))
-        for machine in machines.values():
+            booted[name] = BareMachine(lab, name, host, layers, address, loops.get(name, ""))
+        for machine in booted.values():
             machine.wait_booted()
             for package in packages:
                 shutil.copy(package, machine.machine.root / "root")
-        yield Yard(lab, machines)
+        yield MachineSet(lab, booted)
 
 
 @contextmanager
-def _disk(image: Path | None) -> Iterator[Mapping[str, str]]:
+def _shared_disk(image: Path | None) -> Iterator[Mapping[str, str]]:
     """A loop device of its own for each server: the machines share a kernel, which would refuse what two would not."""
     loops: dict[str, str] = {}
     try:
         if image:
             with image.open("wb") as file:
-                file.truncate(DISK)
+                file.truncate(SHARED_DISK_BYTES)
             for name in SERVERS:
                 loops[name] = run("losetup", "--find", "--show", str(image)).strip()
         yield loops

@@ -14,16 +14,16 @@ _MS_REC, _MS_SLAVE = 0x4000, 0x80000
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def own_mounts() -> None:
+def unshare_mounts() -> None:
     """From now on; call it before the first thread starts. What the machine mounts and unmounts is still followed.
 
     Raises :class:`OSError`.
     """
-    for done in (_libc.unshare(_CLONE_NEWNS), _libc.mount(b"none", b"/", None, _MS_REC | _MS_SLAVE, None)):
-        if done:
+    for result in (_libc.unshare(_CLONE_NEWNS), _libc.mount(b"none", b"/", None, _MS_REC | _MS_SLAVE, None)):
+        if result:
             raise OSError(ctypes.get_errno(), "a mount table of its own")
 
 
-def table_of(pid: int | str) -> str:
+def mount_namespace_id(pid: int | str) -> str:
     """Processes with one answer see one table."""
     return os.readlink(f"/proc/{pid}/ns/mnt")

@@ -12,17 +12,17 @@ import anyio
 import anyio.lowlevel
 
 from hasys.resources import output
-from hasys.resources.application import application
-from hasys.resources.cgroup import Cgroup, base_of
-from hasys.resources.output import Outputs
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.records import Records
-from hasys.resources.service import Home
+from hasys.resources.application import create_application_driver
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2 as pb
 
-FAST = pb.Restart(retries=2)
-FAST.start_time.FromMilliseconds(50)
-FAST.backoff.FromMilliseconds(10)
+FAST_RESTART = pb.Restart(retries=2)
+FAST_RESTART.start_time.FromMilliseconds(50)
+FAST_RESTART.backoff.FromMilliseconds(10)
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -32,59 +32,61 @@ async def until(condition: Callable[[], bool]) -> None:
             await anyio.lowlevel.checkpoint()
 
 
-class Bench:
+class ApplicationHarness:
     """Where applications of one test live. Each :meth:`agent` is a new agent's view of the same application."""
 
-    def __init__(self, directory: Path, base: Cgroup) -> None:
+    def __init__(self, directory: Path, base_cgroup: Cgroup) -> None:
         self.directory = directory
-        self.base = base
+        self.base_cgroup = base_cgroup
 
-    def agent(self, spec: pb.ApplicationSpec, epoch: int = 1) -> Subject:
-        return Subject(self, spec, epoch)
+    def new_agent(self, spec: pb.ApplicationSpec, epoch: int = 1) -> ApplicationUnderTest:
+        return ApplicationUnderTest(self, spec, epoch)
 
-    def sh(self, script: str, **run: object) -> pb.ApplicationSpec:
+    def shell_spec(self, script: str, **run_fields: object) -> pb.ApplicationSpec:
         """A foreground program."""
-        return pb.ApplicationSpec(run=pb.Run(command=["sh", "-c", script], **run), restart=FAST)  # type: ignore[arg-type]
+        return pb.ApplicationSpec(run=pb.Run(command=["sh", "-c", script], **run_fields), restart=FAST_RESTART)  # type: ignore[arg-type]
 
 
-class Subject:
+class ApplicationUnderTest:
     """One application under test."""
 
-    def __init__(self, bench: Bench, spec: pb.ApplicationSpec, epoch: int) -> None:
-        self.place = Place("n1", "web", "app", epoch)
+    def __init__(self, harness: ApplicationHarness, spec: pb.ApplicationSpec, epoch: int) -> None:
+        self.instance = ResourceInstance("n1", "web", "app", epoch)
         self.events: list[str] = []
         self.states: list[str] = []
-        self.news = anyio.Event()
-        around = Surroundings(self.place, anyio.lowlevel.checkpoint, self._changed, self._record)
-        self.cgroup = Cgroup(bench.base.path / "groups" / "web" / "app")
-        self.records = Records(bench.directory / "resources")
-        self.outputs = Outputs(bench.directory / "output")
-        helpers = Cgroup(bench.base.path / "agent" / "web.app")
-        self.driver = application(around, spec, Home(self.place, self.cgroup, helpers, self.records, self.outputs))
+        self.changed = anyio.Event()
+        context = DriverContext(self.instance, anyio.lowlevel.checkpoint, self._on_change, self._record_event)
+        self.cgroup = Cgroup(harness.base_cgroup.path / "groups" / "web" / "app")
+        self.records = RuntimeRecords(harness.directory / "resources")
+        self.outputs = OutputFiles(harness.directory / "output")
+        helpers = Cgroup(harness.base_cgroup.path / "agent" / "web.app")
+        self.driver = create_application_driver(
+            context, spec, ServicePaths(self.instance, self.cgroup, helpers, self.records, self.outputs)
+        )
 
-    def _record(self, reason: str, cause: str) -> None:
+    def _record_event(self, reason: str, cause: str) -> None:
         self.events.append(f"{reason}: {cause}")
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         self.states.append(self.driver.condition.state.value)
-        news, self.news = self.news, anyio.Event()
-        news.set()
+        changed, self.changed = self.changed, anyio.Event()
+        changed.set()
 
-    async def reach(self, state: State, within: float = 5) -> None:
-        with anyio.fail_after(within):
+    async def wait_for_state(self, state: State, timeout: float = 5) -> None:
+        with anyio.fail_after(timeout):
             while self.driver.condition.state is not state:
-                await self.news.wait()
+                await self.changed.wait()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self.driver.run)
-            await self.reach(State.RUNNING)
+            await self.wait_for_state(State.RUNNING)
             yield
             tasks.cancel_scope.cancel()
 
-    def printed(self) -> str:
-        file = self.outputs.file("web", "app")
+    def output_file(self) -> str:
+        file = self.outputs.ensure_file("web", "app")
         self.outputs.drain(file)
         return output.tail(file)
 
@@ -95,14 +97,14 @@ class Subject:
         return int(record["pid"])
 
 
-def raise_bench(directory: Path) -> Iterator[Bench]:
+def create_harness(directory: Path) -> Iterator[ApplicationHarness]:
     """For a fixture: a bench that must be empty in the end."""
-    base = Cgroup(base_of(f"test-{os.getpid()}"))
+    base = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
     base.create()
-    yield Bench(directory, base)
+    yield ApplicationHarness(directory, base)
     base.kill()
     deadline = time.monotonic() + 5
-    while base.populated() and time.monotonic() < deadline:
+    while base.is_populated() and time.monotonic() < deadline:
         os.sched_yield()
     base.remove()
     assert not base.path.exists()

@@ -12,11 +12,11 @@ from hasys.lab.booted import DOWN, boot
 from hasys.lab.machine import Machine
 from tests.lab.watched import Cluster, Lab
 
-__all__ = ["DOWN", "bare", "boot", "lengthen_lease", "or_skip", "start", "wait_booted"]
+__all__ = ["DOWN", "bare", "boot", "lengthen_lease", "skip_without_systemd", "start", "wait_booted"]
 
 
 @contextmanager
-def or_skip() -> Iterator[None]:
+def skip_without_systemd() -> Iterator[None]:
     """Around what needs systemd in a namespace."""
     try:
         yield
@@ -26,19 +26,19 @@ def or_skip() -> Iterator[None]:
 
 def start(cluster: Cluster) -> None:
     """Switch every machine of a cluster on, and make its member a service there."""
-    with or_skip():
+    with skip_without_systemd():
         booted.start(cluster)
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
     """A machine on which hasys is installed and nothing else was done."""
-    with or_skip():
+    with skip_without_systemd():
         return booted.bare(lab, name, host, whole=whole)
 
 
 def wait_booted(machine: Machine) -> None:
     """Wait until systemd takes orders."""
-    with or_skip():
+    with skip_without_systemd():
         booted.wait_booted(machine)
 
 

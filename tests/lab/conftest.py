@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.apart import own_mounts
-from tests.lab.holders import Holders
-from tests.lab.stage import VIP, Act, Stage, lab_or_skip, raise_stage
+from tests.lab.apart import unshare_mounts
+from tests.lab.holders import HolderMonitor
+from tests.lab.stage import VIP, FailoverEnv, Scenario, create_failover_env, lab_or_skip
 from tests.lab.watched import Lab
 
 LONGEST_FIRST = (
@@ -24,13 +24,13 @@ LONGEST_FIRST = (
 
 def pytest_configure() -> None:
     if os.geteuid() == 0:
-        own_mounts()
+        unshare_mounts()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Files stay whole; only their order changes."""
-    place = {f"test_{name}": number for number, name in enumerate(LONGEST_FIRST)}
-    items.sort(key=lambda item: place.get(item.path.stem, len(place)))
+    rank = {f"test_{name}": number for number, name in enumerate(LONGEST_FIRST)}
+    items.sort(key=lambda item: rank.get(item.path.stem, len(rank)))
 
 
 @pytest.fixture
@@ -39,35 +39,35 @@ def two_may_run() -> None:
 
 
 @pytest.fixture(autouse=True)
-def never_two(request: pytest.FixtureRequest) -> Iterator[None]:
+def check_single_holder(request: pytest.FixtureRequest) -> Iterator[None]:
     """Around every other test, whatever its lab: no disk and no program of a group was on two nodes at once."""
     began = time.monotonic()
     yield
     if "two_may_run" not in request.fixturenames:
-        for holders in Holders.running:
-            holders.assert_never_two(began)
-    Holders.running[:] = [holders for holders in Holders.running if not holders.closed]
+        for monitor in HolderMonitor.running:
+            monitor.assert_never_two(began)
+    HolderMonitor.running[:] = [monitor for monitor in HolderMonitor.running if not monitor.closed]
 
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
     """An empty lab (switch, client, observer) of this test's own."""
-    with lab_or_skip() as made:
-        yield made
+    with lab_or_skip() as new_lab:
+        yield new_lab
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def env() -> Iterator[FailoverEnv]:
     """One hasys cluster for all failover tests: what a fault leaves behind is the next test's to cope with."""
-    yield from raise_stage()
+    yield from create_failover_env()
 
 
 @pytest.fixture
-def act(stage: Stage) -> Iterator[Act]:
+def scenario(env: FailoverEnv) -> Iterator[Scenario]:
     """A settled stage; when the test is over: never were there two holders of the address."""
-    active = stage.settle()
-    stage.wait_holder(active)
-    act = Act.begin(stage, active)
-    yield act
-    stage.watch.assert_never_two(act.since)
-    assert stage.watch.asked(VIP, act.since), "the watcher did not watch"
+    active = env.settle()
+    env.wait_holder(active)
+    current = Scenario.begin(env, active)
+    yield current
+    env.watch.assert_never_two(current.since)
+    assert env.watch.asked(VIP, current.since), "the watcher did not watch"

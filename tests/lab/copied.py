@@ -18,7 +18,7 @@ from tests.lab.watched import Cluster
 PATH = "/srv"
 """There on every Debian, and empty: each machine of a lab gets one of its own."""
 VIP = "10.77.0.100"
-WRITE = f"""
+SERVER_SCRIPT = f"""
 import os, socket, sys
 log = os.open("{PATH}/journal", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
 door = socket.create_server(("", 7000))
@@ -36,7 +36,7 @@ while True:
             talk.write(line)
 """
 """Answers a number when it stands in the journal."""
-ASK = """
+CLIENT_SCRIPT = """
 import socket, sys, time
 number = int(sys.argv[1])
 while True:
@@ -55,90 +55,94 @@ while True:
 
 
 @dataclass
-class Copied:
+class DirectoryWorkload:
     """It runs."""
 
     cluster: Cluster
-    said: Path
+    ack_log: Path
     """The numbers that were answered."""
     policy: str = ""
     """Of two nodes without a witness."""
 
-    def write(self, address: str = VIP) -> None:
+    def start_client(self, address: str = VIP) -> None:
         """A client begins, and does not stop."""
-        self.said.touch()
-        self.cluster.lab.client.spawn("sh", "-c", f"exec python3 -c '{ASK}' 0 {address} > {self.said}")
-        until(lambda: len(self.answered()) > 20, 20, "the client to be answered")
+        self.ack_log.touch()
+        self.cluster.lab.client.spawn("sh", "-c", f"exec python3 -c '{CLIENT_SCRIPT}' 0 {address} > {self.ack_log}")
+        until(lambda: len(self.acknowledged()) > 20, 20, "the client to be answered")
 
     def machine(self, name: str) -> Machine:
         return self.cluster.machine(name)
 
-    def below(self, name: str) -> Path:
+    def replica_path(self, name: str) -> Path:
         """The copy of a node, as it lies on its disk."""
         return self.machine(name).disk / "srv"
 
-    def copies(self) -> Mapping[str, str]:
+    def replica_states(self) -> Mapping[str, str]:
         """Node -> state of its copy."""
-        found = group_of(self.cluster.status(), "shop")["resources"]
-        views = next(one for one in found if one["kind"] == "ReplicatedDirectory").get("copies", ())
-        return {one["node"]: one["state"] for one in views}
+        resources = group_of(self.cluster.status(), "shop")["resources"]
+        replicas = next(entry for entry in resources if entry["kind"] == "ReplicatedDirectory").get("copies", ())
+        return {entry["node"]: entry["state"] for entry in replicas}
 
-    def wait_in_step(self, timeout: float = 40.0) -> str:
+    def wait_in_sync(self, timeout: float = 40.0) -> str:
         """Every copy has everything; returns the Active."""
         active = self.cluster.wait_running("shop", timeout=timeout)
         if self.policy != "safe":
             active = self.cluster.wait_redundant("shop", timeout)
-        until(lambda: sorted(self.copies().values()) == ["InStep", "Writing"], timeout, "both copies to be in step")
+        until(
+            lambda: sorted(self.replica_states().values()) == ["InStep", "Writing"],
+            timeout,
+            "both copies to be in step",
+        )
         return active
 
-    def answered(self) -> set[int]:
-        return {int(line) for line in self.said.read_text().split()}
+    def acknowledged(self) -> set[int]:
+        return {int(line) for line in self.ack_log.read_text().split()}
 
     def missing(self, node: str) -> set[int]:
         """What was answered and is not in the journal of that copy."""
-        known = self.answered()
-        return known - {int(line) for line in (self.below(node) / "journal").read_text().split()}
+        acknowledged = self.acknowledged()
+        return acknowledged - {int(line) for line in (self.replica_path(node) / "journal").read_text().split()}
 
 
-def manifest(address: str = VIP, **directory: Any) -> str:
+def manifest(address: str = VIP, **directory_spec: Any) -> str:
     """The group: directory, address, program."""
-    spec = {"path": PATH, **directory}
+    spec = {"path": PATH, **directory_spec}
     return (
         group_manifest("shop")
         + "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: data, group: shop}\n"
         + f"spec: {json.dumps(spec)}\n"
         + address_manifest(f"{address}/24", name="shop-ip", group="shop")
         + application_manifest(
-            ["python3", "-c", WRITE], name="shop-app", group="shop", extra={"after": ["data", "shop-ip"]}
+            ["python3", "-c", SERVER_SCRIPT], name="shop-app", group="shop", extra={"after": ["data", "shop-ip"]}
         )
     )
 
 
-def give_disks(cluster: Cluster) -> None:
+def mount_node_disks(cluster: Cluster) -> None:
     """Each node has a directory of its own at that path, also after its next start."""
     for name in cluster.nodes:
         machine = cluster.machine(name)
-        own = machine.disk / "srv"
-        (own / "local").mkdir(parents=True)
-        machine.devices[PATH] = str(own)
-        machine.run("mount", "--bind", str(own), PATH)
+        backing_dir = machine.disk / "srv"
+        (backing_dir / "local").mkdir(parents=True)
+        machine.devices[PATH] = str(backing_dir)
+        machine.run("mount", "--bind", str(backing_dir), PATH)
 
 
 @contextmanager
-def copied(
-    policy: str = "", *options: str, made: Callable[[Cluster], None] = lambda _: None, **directory: Any
-) -> Iterator[Copied]:
+def directory_workload(
+    policy: str = "", *options: str, before_start: Callable[[Cluster], None] = lambda _: None, **directory_spec: Any
+) -> Iterator[DirectoryWorkload]:
     """Both copies in step, and a client that writes. ``policy``: two nodes without a witness; ``options`` of ``hasys
-    init``; ``made``: what an operator does between that and the first start; ``directory``: more of its spec."""
+    init``; ``before_start``: what an operator does between that and the first start; ``directory_spec``: more of its spec."""
     with lab_or_skip() as lab:
-        told = ("--policy", policy, *options)
-        cluster = Cluster(lab, witness=None, profile="fast", options=told) if policy else Cluster(lab)
-        made(cluster)
+        init_options = ("--policy", policy, *options)
+        cluster = Cluster(lab, witness=None, profile="fast", options=init_options) if policy else Cluster(lab)
+        before_start(cluster)
         cluster.start()
-        give_disks(cluster)
+        mount_node_disks(cluster)
         cluster.wait_ready()
-        cluster.apply(manifest(exclude=["local"], **directory))
-        stage = Copied(cluster, lab.record.data / "answered", policy)
-        stage.wait_in_step()
-        stage.write()
-        yield stage
+        cluster.apply(manifest(exclude=["local"], **directory_spec))
+        workload = DirectoryWorkload(cluster, lab.record.data / "answered", policy)
+        workload.wait_in_sync()
+        workload.start_client()
+        yield workload

@@ -13,43 +13,45 @@ import threading
 import time
 from dataclasses import dataclass
 
-FIRST, COUNT = 100, 24
+FIRST_HOST, ADDRESS_COUNT = 100, 24
 """The client's addresses are 10.77.1.FIRST and those that follow."""
-LASTING = 12
+PERSISTENT_CLIENTS = 12
 """Clients that stay connected."""
-PERIOD = 0.1
+INTERVAL_SECONDS = 0.1
 """Seconds between two questions of one client."""
-PATIENCE = 8.0
+TIMEOUT_SECONDS = 8.0
 """Seconds after which a client gives up."""
 
-_SAYING = threading.Lock()
+_OUTPUT_LOCK = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class RequestResult:
     """What one client saw."""
 
     began: float
     ended: float
-    lasting: bool
+    persistent: bool
     node: str
 
     @classmethod
-    def read(cls, line: str) -> Answer:
-        began, ended, lasting, node = line.split()
-        return cls(float(began), float(ended), lasting == "lasting", "" if node == "-" else node)
+    def parse(cls, line: str) -> RequestResult:
+        began, ended, kind, node = line.split()
+        return cls(float(began), float(ended), kind == "lasting", "" if node == "-" else node)
 
 
-def _say(began: float, kind: str, node: str) -> None:
-    with _SAYING:
+def _print_result(began: float, kind: str, node: str) -> None:
+    with _OUTPUT_LOCK:
         print(f"{began:.4f} {time.monotonic():.4f} {kind} {node or '-'}", flush=True)
 
 
 def _connect(number: int, address: tuple[str, int]) -> socket.socket:
-    return socket.create_connection(address, PATIENCE, source_address=(f"10.77.1.{FIRST + number % COUNT}", 0))
+    return socket.create_connection(
+        address, TIMEOUT_SECONDS, source_address=(f"10.77.1.{FIRST_HOST + number % ADDRESS_COUNT}", 0)
+    )
 
 
-def _comes_and_goes(number: int, address: tuple[str, int], end: float) -> None:
+def _run_reconnecting_client(number: int, address: tuple[str, int], end: float) -> None:
     while time.monotonic() < end:
         began, node = time.monotonic(), ""
         try:
@@ -59,11 +61,11 @@ def _comes_and_goes(number: int, address: tuple[str, int], end: float) -> None:
                 node = connection.recv(64).decode().partition("\n")[0]
         except OSError:
             pass
-        _say(began, "new", node)
-        time.sleep(PERIOD)
+        _print_result(began, "new", node)
+        time.sleep(INTERVAL_SECONDS)
 
 
-def _stays(number: int, address: tuple[str, int], end: float) -> None:
+def _run_persistent_client(number: int, address: tuple[str, int], end: float) -> None:
     connection = None
     while time.monotonic() < end:
         began, node = time.monotonic(), ""
@@ -79,13 +81,15 @@ def _stays(number: int, address: tuple[str, int], end: float) -> None:
         if not node and connection is not None:
             connection.close()
             connection = None
-        _say(began, "lasting", node)
-        time.sleep(PERIOD)
+        _print_result(began, "lasting", node)
+        time.sleep(INTERVAL_SECONDS)
 
 
 def main(address: str, port: str, seconds: str) -> None:
     end = time.monotonic() + float(seconds)
-    tasks = [(_comes_and_goes, number) for number in range(COUNT)] + [(_stays, number) for number in range(LASTING)]
+    tasks = [(_run_reconnecting_client, number) for number in range(ADDRESS_COUNT)] + [
+        (_run_persistent_client, number) for number in range(PERSISTENT_CLIENTS)
+    ]
     threads = [threading.Thread(target=task, args=(number, (address, int(port)), end)) for task, number in tasks]
     for thread in threads:
         thread.start()

@@ -9,12 +9,12 @@ from pathlib import Path
 from hasys.lab.disks import SharedDisk
 from hasys.lab.machine import Machine
 from hasys.lab.shell import run
-from tests.lab.things import file_system
+from tests.lab.things import file_system_markers
 
-__all__ = ["DiskOfTwo", "SharedDisk"]
+__all__ = ["SharedDisk", "TwoKernelDisk"]
 
 
-class DiskOfTwo:
+class TwoKernelDisk:
     """A disk that two *kernels* reach. The machines of a lab share one, which refuses what two would not; so each
     machine has a loop device of its own on one image, at the same path, also after its next boot. XFS needs the mount
     option ``nouuid`` for that."""
@@ -25,7 +25,7 @@ class DiskOfTwo:
         run(f"mkfs.{fs}", "-q", str(image))
         self._machines = machines
         loops = [run("losetup", "--find", "--show", str(image)).strip() for _ in machines]
-        self._held = [os.open(loop, os.O_RDONLY | os.O_CLOEXEC) for loop in loops]
+        self._fds = [os.open(loop, os.O_RDONLY | os.O_CLOEXEC) for loop in loops]
         self.device = loops[0]
         for machine, loop in zip(machines, loops, strict=True):
             run("losetup", "--detach", loop)  # in use: the kernel does it at the last close
@@ -34,9 +34,9 @@ class DiskOfTwo:
                 machine.run("mount", "--bind", loop, self.device)
 
     def close(self) -> None:
-        for handle in self._held:
-            os.close(handle)
+        for fd in self._fds:
+            os.close(fd)
 
-    def in_use(self) -> tuple[str, ...]:
+    def users(self) -> tuple[str, ...]:
         """The machines whose kernel has the file system in use, in whatever mount namespace."""
-        return tuple(m.name for m in self._machines if m.on and file_system(m.devices[self.device]))
+        return tuple(m.name for m in self._machines if m.on and file_system_markers(m.devices[self.device]))

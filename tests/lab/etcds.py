@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from hasys.lab.shell import LabError, until
-from tests.certs import Files, issue, make_ca
+from tests.certs import CertificateFiles, issue, make_ca
 from tests.lab.watched import Cluster, Lab
 
-CLIENTS, PEERS = 2379, 2380
-QUOTA = 32 * 1024 * 1024
-MEMBERS, ETCD = (1, 0), 2
+CLIENT_PORT, PEER_PORT = 2379, 2380
+QUOTA_BYTES = 32 * 1024 * 1024
+MEMBER_NETWORKS, ETCD_NETWORK = (1, 0), 2
 """Numbers of networks."""
 
 
@@ -40,21 +40,21 @@ class EtcdCluster(Cluster):
 
     lab: EtcdLab
 
-    def __init__(self, lab: EtcdLab, *, networks: Sequence[int] = MEMBERS, witness: str | None = "w") -> None:
+    def __init__(self, lab: EtcdLab, *, networks: Sequence[int] = MEMBER_NETWORKS, witness: str | None = "w") -> None:
         """``networks``: on which the members ask etcd. Without a witness its machine has etcd alone."""
-        access = servers_for(lab, networks)
-        places = [word for place in access["servers"] for word in ("--etcd", place)]
+        access = configure_servers(lab, networks)
+        endpoints = [arg for endpoint in access["servers"] for arg in ("--etcd", endpoint)]
         tls = ("--etcd-ca", access["ca"], "--etcd-cert", access["certificate"], "--etcd-key", access["key"])
         if witness is None:
             lab.machine("w", 3)
-        super().__init__(lab, witness=witness, profile="wan", options=["--store", "etcd", *places, *tls])
+        super().__init__(lab, witness=witness, profile="wan", options=["--store", "etcd", *endpoints, *tls])
         self._tls = ("--cacert", access["ca"], "--cert", access["certificate"], "--key", access["key"])
 
-    def etcdctl(self, *words: str, at: str = "w", feed: str | None = None) -> str:
+    def etcdctl(self, *argv: str, at: str = "w", feed: str | None = None) -> str:
         """Asks the server on that machine."""
         machine = self.machine(at)
-        place = f"https://{machine.address(ETCD)}:{CLIENTS}"
-        return machine.run("etcdctl", "--endpoints", place, *self._tls, *words, feed=feed, timeout=30)
+        endpoint = f"https://{machine.address(ETCD_NETWORK)}:{CLIENT_PORT}"
+        return machine.run("etcdctl", "--endpoints", endpoint, *self._tls, *argv, feed=feed, timeout=30)
 
     def replace_server(self, name: str) -> None:
         """One that has lost its data joins as another one, as etcd's "Runtime reconfiguration" says."""
@@ -62,12 +62,12 @@ class EtcdCluster(Cluster):
         listed = json.loads(self.etcdctl("member", "list", "--write-out=json"))["members"]
         (old,) = (member for member in listed if member.get("name") == name)
         for step in (("remove", f"{old['ID']:x}"), ("add", name, f"--peer-urls={','.join(old['peerURLs'])}")):
-            until(partial(self._is_taken, step), 20, "etcd to take a change of its members", every=0.5)
+            until(partial(self._try_member_change, step), 20, "etcd to take a change of its members", every=0.5)
         machine.run("rm", "-rf", argv[argv.index("--data-dir") + 1])
         self.lab.servers[name] = (*argv, "--initial-cluster-state", "existing")
         machine.spawn(*self.lab.servers[name])
 
-    def _is_taken(self, step: Sequence[str]) -> bool:
+    def _try_member_change(self, step: Sequence[str]) -> bool:
         """etcd refuses until the others have been connected for five seconds."""
         try:
             self.etcdctl("member", *step)
@@ -78,33 +78,33 @@ class EtcdCluster(Cluster):
         return True
 
 
-def servers_for(lab: EtcdLab, networks: Sequence[int] = MEMBERS) -> dict[str, Any]:
+def configure_servers(lab: EtcdLab, networks: Sequence[int] = MEMBER_NETWORKS) -> dict[str, Any]:
     """Each machine will run a server of etcd; returns what node.yaml says of them."""
-    places = {name: [f"10.{net}.0.{host}" for net in (77, 78, 79)] for host, name in enumerate(("n1", "n2", "w"), 1)}
+    addresses = {name: [f"10.{net}.0.{host}" for net in (77, 78, 79)] for host, name in enumerate(("n1", "n2", "w"), 1)}
     ca, data = make_ca("etcd"), lab.record.data
-    for name, own in places.items():
-        files = issue(ca, data / "etcd-tls" / name, name, ips=tuple(own))
-        lab.servers[name] = _server(name, places, files, data / f"etcd-{name}")
+    for name, ips in addresses.items():
+        files = issue(ca, data / "etcd-tls" / name, name, ips=tuple(ips))
+        lab.servers[name] = _server_command(name, addresses, files, data / f"etcd-{name}")
     client = issue(ca, data / "etcd-tls" / "hasys", "hasys")
     return {
-        "servers": [f"{own[net]}:{CLIENTS}" for net in networks for own in places.values()],
+        "servers": [f"{ips[net]}:{CLIENT_PORT}" for net in networks for ips in addresses.values()],
         "ca": str(client.ca), "certificate": str(client.certificate), "key": str(client.key),
     }  # fmt: skip
 
 
-def _server(name: str, places: dict[str, list[str]], files: Files, data: Path) -> tuple[str, ...]:
+def _server_command(name: str, addresses: dict[str, list[str]], files: CertificateFiles, data: Path) -> tuple[str, ...]:
     """With ``--pre-vote``, which is etcd's default from 3.5 on."""
-    members = ",".join(f"{other}=https://{own[ETCD]}:{PEERS}" for other, own in places.items())
-    client = ",".join(f"https://{address}:{CLIENTS}" for address in places[name])
-    peer = f"https://{places[name][ETCD]}:{PEERS}"
+    members = ",".join(f"{other}=https://{ips[ETCD_NETWORK]}:{PEER_PORT}" for other, ips in addresses.items())
+    client = ",".join(f"https://{address}:{CLIENT_PORT}" for address in addresses[name])
+    peer = f"https://{addresses[name][ETCD_NETWORK]}:{PEER_PORT}"
     tls = [
-        f"--{who}{what}={file}"
-        for who in ("", "peer-")
-        for what, file in (("cert-file", files.certificate), ("key-file", files.key), ("trusted-ca-file", files.ca))
+        f"--{prefix}{option}={file}"
+        for prefix in ("", "peer-")
+        for option, file in (("cert-file", files.certificate), ("key-file", files.key), ("trusted-ca-file", files.ca))
     ]
     return (
         "etcd", "--name", name, "--data-dir", str(data), "--listen-client-urls", client, "--advertise-client-urls",
         client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", members,
         "--client-cert-auth", "--peer-client-cert-auth", "--auto-compaction-retention", "1h", "--pre-vote", "--logger",
-        "zap", f"--quota-backend-bytes={QUOTA}", "--log-outputs", f"{data}.log", *tls,
+        "zap", f"--quota-backend-bytes={QUOTA_BYTES}", "--log-outputs", f"{data}.log", *tls,
     )  # fmt: skip

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hasys.drbd import Kernel
+from hasys.drbd import DrbdPaths
 
 PROC_8 = """\
 version: 8.4.11 (api:1/proto:86-101)
@@ -100,13 +100,13 @@ if s["version"] == 8:
 
 
 @dataclass(frozen=True, slots=True)
-class FakeKernel(Kernel):
+class FakeDrbdPaths(DrbdPaths):
     """Any path is the device of that minor number."""
 
-    number: int = 0
+    minor_number: int = 0
 
     def minor(self, device: str) -> int | None:
-        return self.number
+        return self.minor_number
 
 
 class FakeDrbd:
@@ -114,14 +114,14 @@ class FakeDrbd:
 
     resource = "r0"
 
-    def __init__(self, folder: Path, version: int = 8, device: str = "/dev/drbd0") -> None:
+    def __init__(self, directory: Path, version: int = 8, device: str = "/dev/drbd0") -> None:
         self.device, self.version = device, version
-        self._state, self._calls, proc = folder / "state.json", folder / "calls", folder / "proc"
-        folder.mkdir()
-        settled, self.searching = ("Connected", "WFConnection") if version == 8 else ("Established", "Connecting")
-        start: dict[str, Any] = {
+        self._state, self._calls, proc = directory / "state.json", directory / "calls", directory / "proc"
+        directory.mkdir()
+        connected, self.searching = ("Connected", "WFConnection") if version == 8 else ("Established", "Connecting")
+        initial: dict[str, Any] = {
             "resource": self.resource, "minor": 0, "version": version, "device": device, "searching": self.searching,
-            "up": True, "held": False, "size": 65536, "oos": 0, "state": settled, "protocol": "C",
+            "up": True, "held": False, "size": 65536, "oos": 0, "state": connected, "protocol": "C",
             "role": "Secondary", "disk": "UpToDate", "peer_role": "Secondary", "peer_disk": "UpToDate",
         }  # fmt: skip
         text = PROGRAM.format(
@@ -129,19 +129,19 @@ class FakeDrbd:
             proc_8=PROC_8, states_8=STATES_8,
         )  # fmt: skip
         for name in ("drbdadm", "drbdsetup"):
-            (folder / name).write_text(text)
-            (folder / name).chmod(0o755)
+            (directory / name).write_text(text)
+            (directory / name).chmod(0o755)
         self._proc = proc
-        self.kernel = FakeKernel(proc, folder / "block", f"{folder}/")
-        size = folder / "block" / f"{self.kernel.major}:0" / "size"
+        self.kernel = FakeDrbdPaths(proc, directory / "block", f"{directory}/")
+        size = directory / "block" / f"{self.kernel.major}:0" / "size"
         size.parent.mkdir(parents=True)
-        size.write_text(f"{start['size'] * 2}\n")
-        self._put(start)
+        size.write_text(f"{initial['size'] * 2}\n")
+        self._write_state(initial)
 
     def set(self, **changes: object) -> None:
         """As if something had happened to it: role, disk, state, peer_role, peer_disk, oos, up; held: the number of the
         process that has it open, or True."""
-        self._put({**json.loads(self._state.read_text()), **changes})
+        self._write_state({**json.loads(self._state.read_text()), **changes})
 
     @property
     def role(self) -> str:
@@ -150,18 +150,18 @@ class FakeDrbd:
     @property
     def calls(self) -> list[str]:
         """What drbdadm was told."""
-        said = self._calls.read_text().splitlines() if self._calls.exists() else []
-        return [line for line in said if not line.startswith(("status", "show"))]
+        lines = self._calls.read_text().splitlines() if self._calls.exists() else []
+        return [line for line in lines if not line.startswith(("status", "show"))]
 
-    def adm(self, *words: str) -> tuple[int, str]:
+    def run_drbdadm(self, *argv: str) -> tuple[int, str]:
         """Exit status of drbdadm, and what it said."""
-        done = subprocess.run(
-            [self.kernel.program("drbdadm"), *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        result = subprocess.run(
+            [self.kernel.program("drbdadm"), *argv], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             check=False,
         )  # fmt: skip
-        return done.returncode, done.stdout
+        return result.returncode, result.stdout
 
-    def _put(self, state: dict[str, Any]) -> None:
+    def _write_state(self, state: dict[str, Any]) -> None:
         self._state.write_text(json.dumps(state))
-        told = STATES_8.format(**state) if state["up"] else ""
-        self._proc.write_text(PROC_9 if self.version == 9 else PROC_8 + told)
+        device_lines = STATES_8.format(**state) if state["up"] else ""
+        self._proc.write_text(PROC_9 if self.version == 9 else PROC_8 + device_lines)

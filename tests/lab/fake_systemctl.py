@@ -33,7 +33,7 @@ esac
 """
 
 
-def make(directory: Path, cgroups: Path) -> Path:
+def install(directory: Path, cgroups: Path) -> Path:
     """The program; ``directory`` holds the units, ``cgroups`` is where system.slice is."""
     directory.mkdir()
     program = directory / ".systemctl"

@@ -16,81 +16,81 @@ from pathlib import Path
 from types import TracebackType
 from typing import Protocol
 
-from hasys.guard.carriers import Carriers
-from hasys.guard.elements import INET, Elements
+from hasys.guard.carriers import FarmInterfaces
+from hasys.guard.elements import INET, NftElements
 from hasys.guard.entries import FarmEntry, RelayEntry, SharedEntry
-from hasys.guard.gate import Gate
-from hasys.guard.kernelfilter import KernelFilter
+from hasys.guard.gate import AddressFilter
+from hasys.guard.kernelfilter import NftFarmFilter
 from hasys.guard.nft import Nft
-from hasys.model.farms import seat
-from hasys.netlink import Netlink, Request, Route
+from hasys.model.farms import instance_name
+from hasys.netlink import Netlink, Request, RouteNetlink
 from hasys.resources.announce import Announcer
 from tests.lab.guard_rig import Namespace
 
 VIP4, VIP6 = "10.88.0.200", "fd88::200"
 VIPS = (VIP4, VIP6)
 PORT, SEED = 8088, 0x5EED1234
-PATIENCE = 0.4
+TIMEOUT_SECONDS = 0.4
 """Seconds in which an answer would have come."""
-NAMES = ("n1", "n2", "n3")
+NODE_NAMES = ("n1", "n2", "n3")
 THIRDS = tuple(sum(1 << b for b in range(256) if b % 3 == n) for n in range(3))
 """What each of three nodes opens."""
-TURNED = THIRDS[1:] + THIRDS[:1]
+ROTATED_THIRDS = THIRDS[1:] + THIRDS[:1]
 """Every bucket is on another node."""
-FOR_LONG = 600.0
+HOLD_SECONDS = 600.0
 
 
-class Closing(Protocol):
+class Closeable(Protocol):
     """What has to be closed."""
 
     def close(self) -> None: ...
 
 
-class Node:
+class FarmNode:
     """One node, its gate and its filter."""
 
-    def __init__(self, name: str, number: int, folder: Path) -> None:
-        self.name, self.number, self.seat = name, number, seat("web", name)
+    def __init__(self, name: str, number: int, directory: Path) -> None:
+        self.name, self.number, self.instance = name, number, instance_name("web", name)
         self.ns = Namespace()
-        self.folder = folder / name
-        self.folder.mkdir()
+        self.directory = directory / name
+        self.directory.mkdir()
         self.plans: dict[str, list[FarmEntry]] = {}
-        self._open: list[Closing] = []
+        self._closeables: list[Closeable] = []
 
     def start(self) -> None:
         """A guard begins: what an earlier one left in the kernel stays."""
-        self.ns.inside(self._start)
+        self.ns.call(self._start)
 
     def _start(self) -> None:
         self.stop()
         table = f"hasys_farm_{self.name}"
-        nft, self.route, live, buckets = Nft(), Route(), Elements(table), Elements(table, INET)
-        carriers = Carriers(self.route, self.folder / "carriers")
-        self.gate = Gate(nft, live, table, time.monotonic)
-        self.filter = KernelFilter(nft, buckets, table, self.route, carriers)
-        self._open = [nft, self.route, live, buckets, carriers]
+        nft, self.route, live, buckets = Nft(), RouteNetlink(), NftElements(table), NftElements(table, INET)
+        interfaces = FarmInterfaces(self.route, self.directory / "carriers")
+        self.address_filter = AddressFilter(nft, live, table, time.monotonic)
+        self.filter = NftFarmFilter(nft, buckets, table, self.route, interfaces)
+        self._closeables = [nft, self.route, live, buckets, interfaces]
 
     def stop(self) -> None:
         """The guard ends."""
-        for part in self._open:
-            part.close()
-        self._open = []
+        for closeable in self._closeables:
+            closeable.close()
+        self._closeables = []
 
-    def plan(self, group: str, entries: Sequence[FarmEntry]) -> None:
+    def set_plan(self, group: str, entries: Sequence[FarmEntry]) -> None:
         self.plans[group] = list(entries)
         if not entries:
             del self.plans[group]
         self.install()
 
     def install(self) -> None:
-        gated = {*VIPS, *(e.address for entries in self.plans.values() for e in entries)}
-        self.ns.inside(lambda: self.gate.install({"eth0"}, (), gated))
-        self.ns.inside(lambda: self.filter.install(self.plans))
+        filtered = {*VIPS, *(e.address for entries in self.plans.values() for e in entries)}
+        self.ns.call(lambda: self.address_filter.install({"eth0"}, (), filtered))
+        self.ns.call(lambda: self.filter.install(self.plans))
 
     def serve(
         self,
-        mine: int,
-        whole: int = 0,
+        owned: int,
+        exclusive: int = 0,
         *,
         group: str = "",
         vips: Collection[str] = VIPS,
@@ -99,40 +99,42 @@ class Node:
         balanced: bool = False,
     ) -> None:
         """A seat runs here, and these buckets are open."""
-        group = group or self.seat
+        group = group or self.instance
         self.ns.run("; ".join(f"ip addr replace {vip}/{128 if ':' in vip else 32} dev lo" for vip in vips))
-        self.plan(group, [SharedEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
-        self.gate.hold(group, vips, time.monotonic() + FOR_LONG)
-        self.filter.share(group, mine, whole)
+        self.set_plan(group, [SharedEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
+        self.address_filter.hold(group, vips, time.monotonic() + HOLD_SECONDS)
+        self.filter.set_buckets(group, owned, exclusive)
 
-    def share(self, mine: int, whole: int = 0) -> None:
-        self.filter.share(self.seat, mine, whole)
+    def open_buckets(self, owned: int, exclusive: int = 0) -> None:
+        self.filter.set_buckets(self.instance, owned, exclusive)
 
-    def relay(self, *, multicast: bool = False) -> None:
+    def become_relay(self, *, multicast: bool = False) -> None:
         """This node answers for the farm."""
         self.ns.run(f"ip addr replace {VIP4}/16 dev eth0; ip addr replace {VIP6}/64 dev eth0 nodad")
-        self.plan("web", [RelayEntry("eth0", vip, "vip", multicast) for vip in VIPS])
-        self.gate.hold("web", VIPS, time.monotonic() + FOR_LONG, relays=True)
+        self.set_plan("web", [RelayEntry("eth0", vip, "vip", multicast) for vip in VIPS])
+        self.address_filter.hold("web", VIPS, time.monotonic() + HOLD_SECONDS, relays=True)
         (eth0,) = (link for link in self.route.links() if link.name == "eth0")
-        announcer = self.ns.inside(Announcer)
+        announcer = self.ns.call(Announcer)
         for vip in VIPS:
-            self.ns.inside(lambda vip=vip: announcer.send(vip, eth0))  # type: ignore[misc]
+            self.ns.call(lambda vip=vip: announcer.send(vip, eth0))  # type: ignore[misc]
 
-    def speaks(self, vip: str) -> bool:
+    def is_serving(self, vip: str) -> bool:
         """Whether the kernel lets the address serve now."""
         return vip in self.ns.run(f"nft list set netdev hasys_farm_{self.name} served{6 if ':' in vip else 4}")
 
     def leave(self) -> None:
         """Nothing of the farm is here any more."""
-        self.gate.drop([self.seat, "web"])
-        self.ns.run("; ".join(f"ip addr flush dev {w} to {vip}" for w, vip in itertools.product(("lo", "eth0"), VIPS)))
+        self.address_filter.drop([self.instance, "web"])
+        self.ns.run(
+            "; ".join(f"ip addr flush dev {link} to {vip}" for link, vip in itertools.product(("lo", "eth0"), VIPS))
+        )
         self.plans.clear()
         self.install()
 
-    def forget_connections(self) -> None:
+    def flush_conntrack(self) -> None:
         """Empty connection tracking, as ``conntrack -F`` does."""
 
-        kernel = self.ns.inside(lambda: Netlink(12))
+        kernel = self.ns.call(lambda: Netlink(12))
         assert kernel.change([Request(1 << 8 | 2, 0, struct.pack("BBH", 0, 0, 0))]) == [0]
         kernel.close()
 
@@ -140,8 +142,8 @@ class Node:
 class Farm:
     """Everything; addresses 10.88.1.1 to .50 belong to the client."""
 
-    def __init__(self, folder: Path) -> None:
-        self.nodes = [Node(name, number, folder) for number, name in enumerate(NAMES, 1)]
+    def __init__(self, directory: Path) -> None:
+        self.nodes = [FarmNode(name, number, directory) for number, name in enumerate(NODE_NAMES, 1)]
         self.switch, self.client = Namespace(), Namespace()
         self._ports = itertools.count(20_000)
         self._seeds = itertools.count(SEED)
@@ -155,10 +157,10 @@ class Farm:
                 "ip link set lo up; sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up;"
                 f"ip addr add 10.88.0.{number}/16 dev eth0; ip addr add fd88::{number}/64 dev eth0 nodad"
             )
-        many = (
+        commands = (
             f"address add 10.88.1.{n}/16 dev eth0\naddress add fd88::1:{n}/64 dev eth0 nodad\n" for n in range(1, 51)
         )
-        self.client.run(f"printf '{''.join(many)}' | ip -batch -")
+        self.client.run(f"printf '{''.join(commands)}' | ip -batch -")
         for node in self.nodes:
             node.start()
             node.install()
@@ -166,35 +168,35 @@ class Farm:
         self._stopping = False
         self._servers = selectors.DefaultSelector()
         for node in self.nodes:
-            for sock in node.ns.inside(_listening):
+            for sock in node.ns.call(_open_server_sockets):
                 self._servers.register(sock, selectors.EVENT_READ, node.name.encode())
-        self._thread = threading.Thread(target=self._answer, daemon=True)
+        self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
-    def begin(self, *, whole: int = 0, seed: int = 0, sticky: bool = False, multicast: bool = False) -> None:
+    def reset(self, *, exclusive: int = 0, seed: int = 0, sticky: bool = False, multicast: bool = False) -> None:
         """Each node serves a third, and the first one answers for the farm. Of earlier tests nothing is left."""
         seed = seed or next(self._seeds)
-        self.hang_up()
+        self.close_clients()
         self.switch.run("; ".join(f"ip link set port{node.number} up" for node in self.nodes))
         for node in self.nodes:
             node.leave()
         for node, third in zip(self.nodes, THIRDS, strict=True):
-            node.serve(third, third & whole, seed=seed, sticky=sticky)
-        self.nodes[0].relay(multicast=multicast)
+            node.serve(third, third & exclusive, seed=seed, sticky=sticky)
+        self.nodes[0].become_relay(multicast=multicast)
 
-    def cut(self, node: Node) -> None:
+    def disconnect(self, node: FarmNode) -> None:
         """As if it were dead."""
         self.switch.run(f"ip link set port{node.number} down")
 
-    def _answer(self) -> None:
+    def _serve(self) -> None:
         while not self._stopping:
             for key, _ in self._servers.select(0.1):
                 sock = key.fileobj
                 assert isinstance(sock, socket.socket)
                 with suppress(OSError):
-                    self._served(sock, key.data)
+                    self._handle_socket(sock, key.data)
 
-    def _served(self, sock: socket.socket, name: bytes) -> None:
+    def _handle_socket(self, sock: socket.socket, name: bytes) -> None:
         if sock.type is socket.SOCK_DGRAM:
             _, sender = sock.recvfrom(64)
             sock.sendto(name, sender)
@@ -204,42 +206,44 @@ class Farm:
             connection.sendall(name)
         else:
             try:
-                more = sock.recv(64)
+                data = sock.recv(64)
             except OSError:
-                more = b""
-            if more:
+                data = b""
+            if data:
                 sock.sendall(name)
             else:
                 self._servers.unregister(sock)
                 sock.close()
 
     # ---- the client
-    def connect(self, count: int, vip: str = VIP4, *, by: Namespace | None = None) -> list[Client]:
+    def connect(self, count: int, vip: str = VIP4, *, source: Namespace | None = None) -> list[FarmClient]:
         """So many connections from 50 addresses, each from a port of its own."""
         ports = [next(self._ports) for _ in range(count)]
-        found = (by or self.client).inside(lambda: [Client(vip, port, alien=by is not None) for port in ports])
-        self._clients += [client.sock for client in found]
-        return found
+        clients = (source or self.client).call(
+            lambda: [FarmClient(vip, port, any_source=source is not None) for port in ports]
+        )
+        self._clients += [client.sock for client in clients]
+        return clients
 
-    def shares(self, count: int, vip: str = VIP4, *, by: Namespace | None = None) -> Counter[str]:
+    def count_by_node(self, count: int, vip: str = VIP4, *, source: Namespace | None = None) -> Counter[str]:
         """Who answers so many clients, each of which goes away at once; "" nobody."""
-        return Counter(client.hang_up() for client in self.connect(count, vip, by=by))
+        return Counter(client.close() for client in self.connect(count, vip, source=source))
 
-    def sockets(self, count: int, kind: socket.SocketKind, vip: str = VIP4) -> list[socket.socket]:
+    def create_sockets(self, count: int, kind: socket.SocketKind, vip: str = VIP4) -> list[socket.socket]:
         """Of so many clients."""
         family = socket.AF_INET6 if ":" in vip else socket.AF_INET
-        found = self.client.inside(lambda: [socket.socket(family, kind) for _ in range(count)])
-        self._clients += found
-        return found
+        sockets = self.client.call(lambda: [socket.socket(family, kind) for _ in range(count)])
+        self._clients += sockets
+        return sockets
 
-    def hang_up(self) -> None:
+    def close_clients(self) -> None:
         """All clients go."""
         for sock in self._clients:
             sock.close()
         self._clients.clear()
 
     def close(self) -> None:
-        self.hang_up()
+        self.close_clients()
         self._stopping = True
         self._thread.join()
         for key in list(self._servers.get_map().values()):
@@ -254,79 +258,81 @@ class Farm:
     def __enter__(self) -> Farm:
         return self
 
-    def __exit__(self, a: type[BaseException] | None, b: BaseException | None, c: TracebackType | None) -> None:
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         self.close()
 
 
-class Client:
+class FarmClient:
     """One connection, and who accepted it."""
 
-    def __init__(self, vip: str, port: int, *, alien: bool = False) -> None:
-        """``alien``: from whatever address its machine takes."""
+    def __init__(self, vip: str, port: int, *, any_source: bool = False) -> None:
+        """``any_source``: from whatever address its machine takes."""
         v6, number = ":" in vip, port % 50 + 1
         self.sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET)
-        self.sock.settimeout(PATIENCE)
-        if not alien:
+        self.sock.settimeout(TIMEOUT_SECONDS)
+        if not any_source:
             self.sock.bind((f"fd88::1:{number}" if v6 else f"10.88.1.{number}", port))
         self.name = ""
         with suppress(OSError):
             self.sock.connect((vip, PORT))
             self.name = self.sock.recv(64).decode()
 
-    def hang_up(self) -> str:
+    def close(self) -> str:
         self.sock.close()
         return self.name
 
 
-def turn(farm: Farm) -> None:
+def rotate_buckets(farm: Farm) -> None:
     """Every bucket moves: all are closed before one opens."""
     for node in farm.nodes:
-        node.share(0)
-    for node, third in zip(farm.nodes, TURNED, strict=True):
-        node.share(third)
+        node.open_buckets(0)
+    for node, third in zip(farm.nodes, ROTATED_THIRDS, strict=True):
+        node.open_buckets(third)
 
 
-def outcomes(clients: Iterable[Client]) -> Counter[str]:
+def probe_connections(clients: Iterable[FarmClient]) -> Counter[str]:
     """Ask over open connections: "same" who accepted it answers, another name, "reset", or "" nobody."""
-    found, asked = Counter[str](), list(clients)
-    for client in asked:
+    counts, connections = Counter[str](), list(clients)
+    for client in connections:
         with suppress(OSError):
             client.sock.sendall(b"?")
-    deadline = time.monotonic() + PATIENCE
-    for client in asked:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    for client in connections:
         client.sock.settimeout(max(0.01, deadline - time.monotonic()))
         try:
             answer = client.sock.recv(64).decode()
-            found["same" if answer == client.name else answer or "closed"] += 1
+            counts["same" if answer == client.name else answer or "closed"] += 1
         except ConnectionError:
-            found["reset"] += 1
+            counts["reset"] += 1
         except TimeoutError:
-            found[""] += 1
-    return found
+            counts[""] += 1
+    return counts
 
 
-def answers(clients: Iterable[socket.socket], vip: str = VIP4, question: bytes = b"?") -> list[list[str]]:
+def query_udp(clients: Iterable[socket.socket], vip: str = VIP4, payload: bytes = b"?") -> list[list[str]]:
     """Each asks once over UDP: who answers each of them."""
-    asked = list(clients)
-    for sock in asked:
-        sock.sendto(question, (vip, PORT))
-    time.sleep(PATIENCE)
-    return [_heard(sock) for sock in asked]
+    sockets = list(clients)
+    for sock in sockets:
+        sock.sendto(payload, (vip, PORT))
+    time.sleep(TIMEOUT_SECONDS)
+    return [_drain_replies(sock) for sock in sockets]
 
 
-def _heard(sock: socket.socket) -> list[str]:
-    found = []
+def _drain_replies(sock: socket.socket) -> list[str]:
+    replies = []
     with suppress(OSError):
         while True:
-            found.append(sock.recv(64, socket.MSG_DONTWAIT).decode())
-    return found
+            replies.append(sock.recv(64, socket.MSG_DONTWAIT).decode())
+    return replies
 
 
-def _listening() -> list[socket.socket]:
-    found = [socket.create_server(("::", PORT), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512)]
+def _open_server_sockets() -> list[socket.socket]:
+    sockets = [socket.create_server(("::", PORT), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512)]
     for family, vip in ((socket.AF_INET, VIP4), (socket.AF_INET6, VIP6)):
         sock = socket.socket(family, socket.SOCK_DGRAM)
         sock.setsockopt(socket.IPPROTO_IP, 15, 1)  # IP_FREEBIND: the address comes later, and answers leave from it
         sock.bind((vip, PORT))
-        found.append(sock)
-    return found
+        sockets.append(sock)
+    return sockets

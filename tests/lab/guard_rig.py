@@ -1,7 +1,7 @@
 """One guard on a machine of its own, an imitated leader and a client that asks with real packets.
 
 Two network namespaces joined by a cable: ``node`` (10.77.0.1, fd77::1 on eth0) and ``peer`` (10.77.0.2, fd77::2). The
-leader is a thread of the test with a socket in ``peer``; it grants what :attr:`Leader.groups` says, or nothing when
+leader is a thread of the test with a socket in ``peer``; it grants what :attr:`FakeLeader.groups` says, or nothing when
 told to be silent. The agent is the test itself, but a fence kills the cgroup that it names, where it is not.
 """
 
@@ -23,7 +23,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, TypeVar
 
-from hasys.cgroup import base, kill, mount, populated, remove
+from hasys.cgroup import is_populated, kill, mount_point, node_path, remove
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive, decode, encode
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ CLUSTER, KEY = "rig", bytes(range(32))
 TTL = 1.0
 NODE4, PEER4, NODE6, PEER6 = "10.77.0.1", "10.77.0.2", "fd77::1", "fd77::2"
 VIP4, VIP6 = "10.77.0.100", "fd77::100"
-URGENT = """import contextlib, os
+REALTIME_PRELUDE = """import contextlib, os
 with contextlib.suppress(OSError):
     os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
 """
@@ -43,10 +43,10 @@ class Namespace:
     """A network namespace that lives as long as its keeper process."""
 
     def __init__(self) -> None:
-        self._keeper = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
-        own = os.readlink("/proc/self/ns/net")
-        self.pid = self._keeper.pid
-        until(lambda: os.readlink(f"/proc/{self.pid}/ns/net") != own, "namespace")
+        self._process = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
+        host_namespace = os.readlink("/proc/self/ns/net")
+        self.pid = self._process.pid
+        until(lambda: os.readlink(f"/proc/{self.pid}/ns/net") != host_namespace, "namespace")
 
     def run(self, command: str) -> str:
         """A shell command inside; its output. Raises ``CalledProcessError``."""
@@ -61,7 +61,7 @@ class Namespace:
     def spawn(self, *argv: str) -> subprocess.Popen[bytes]:
         return subprocess.Popen(["nsenter", "-t", str(self.pid), "-n", *argv])
 
-    def inside(self, make: Callable[[], T]) -> T:
+    def call(self, function: Callable[[], T]) -> T:
         """Call in a thread that is inside: sockets made there stay there."""
         result: list[T] = []
 
@@ -70,7 +70,7 @@ class Namespace:
             if _libc.setns(fd, 0):
                 raise OSError(ctypes.get_errno(), "setns")
             os.close(fd)
-            result.append(make())
+            result.append(function())
 
         thread = threading.Thread(target=work)
         thread.start()
@@ -78,11 +78,11 @@ class Namespace:
         return result[0]
 
     def close(self) -> None:
-        self._keeper.kill()
-        self._keeper.wait()
+        self._process.kill()
+        self._process.wait()
 
 
-class Leader:
+class FakeLeader:
     """Answers keep-alives with grants, like a store that leads without any doubt."""
 
     def __init__(self, peer: Namespace) -> None:
@@ -90,11 +90,11 @@ class Leader:
         """Group -> (epoch, version) to grant."""
         self.granting = True
         self.term = 1
-        self.last: KeepAlive | None = None
+        self.last_keepalive: KeepAlive | None = None
         self._version = 1
         self._closing = False
-        self._socket = peer.inside(_udp)
-        self._from: tuple[str, int] | None = None
+        self._socket = peer.call(_open_leader_socket)
+        self._guard_address: tuple[str, int] | None = None
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
@@ -102,23 +102,39 @@ class Leader:
         """From now on; pushed at once, as a store does when a group becomes permitted."""
         self._version += 1
         self.groups = groups
-        if self.last is not None and self._from is not None and self.granting:
-            self._socket.sendto(self._answer(self.last), self._from)
+        if self.last_keepalive is not None and self._guard_address is not None and self.granting:
+            self._socket.sendto(self._encode_grant(self.last_keepalive), self._guard_address)
 
     @property
     def guard_address(self) -> tuple[str, int]:
         """Where the guard's datagrams come from."""
-        until(lambda: self._from is not None, "keep-alive")
-        assert self._from is not None
-        return self._from
+        until(lambda: self._guard_address is not None, "keep-alive")
+        assert self._guard_address is not None
+        return self._guard_address
 
     def wait_released(self, group: str, epoch: int) -> None:
-        until(lambda: self.last is not None and (group, epoch) in self.last.released, f"release of {group}")
+        until(
+            lambda: self.last_keepalive is not None and (group, epoch) in self.last_keepalive.released,
+            f"release of {group}",
+        )
 
-    def _answer(self, k: KeepAlive) -> bytes:
-        named = tuple((g, e, v) for g, (e, v) in self.groups.items())
+    def _encode_grant(self, keepalive: KeepAlive) -> bytes:
+        grants = tuple((group, epoch, version) for group, (epoch, version) in self.groups.items())
         return encode(
-            Grant(CLUSTER, "n2", self.term, k.node, k.seq, k.nonce, self._version, 0.0, TTL, named, keepalive=0.08), KEY
+            Grant(
+                CLUSTER,
+                "n2",
+                self.term,
+                keepalive.node,
+                keepalive.seq,
+                keepalive.nonce,
+                self._version,
+                0.0,
+                TTL,
+                grants,
+                keepalive=0.08,
+            ),
+            KEY,
         )
 
     def _serve(self) -> None:
@@ -132,9 +148,9 @@ class Leader:
             except DatagramRefused:
                 continue
             assert isinstance(message, KeepAlive)
-            self.last, self._from = message, sender
+            self.last_keepalive, self._guard_address = message, sender
             if self.granting:
-                self._socket.sendto(self._answer(message), sender)
+                self._socket.sendto(self._encode_grant(message), sender)
 
     def close(self) -> None:
         self._closing = True
@@ -142,7 +158,7 @@ class Leader:
         self._socket.close()
 
 
-class Talk:
+class GuardSession:
     """A blocking client of the guard's socket, for tests."""
 
     def __init__(self, path: Path) -> None:
@@ -153,12 +169,12 @@ class Talk:
         self._id = 0
         self.events: list[dict[str, Any]] = []
 
-    def ask(self, op: str, **fields: Any) -> dict[str, Any]:
+    def request(self, op: str, **fields: Any) -> dict[str, Any]:
         """The answer, refusals included; events on the way are kept."""
         self._id += 1
         self._file.write(json.dumps({"id": self._id, "op": op, **fields}).encode() + b"\n")
         while True:
-            message = self._next()
+            message = self._receive()
             if message.get("id") == self._id:
                 return message
 
@@ -169,9 +185,9 @@ class Talk:
                 if all(event.get(k) == v for k, v in fields.items()):
                     self.events.remove(event)
                     return event
-            self._next()
+            self._receive()
 
-    def _next(self) -> dict[str, Any]:
+    def _receive(self) -> dict[str, Any]:
         line = self._file.readline()
         if not line:
             raise EOFError("the guard closed the connection")
@@ -187,7 +203,7 @@ class Talk:
         self._socket.close()
 
 
-class Rig:
+class GuardRig:
     """A node with a guard, its leader, and the cable between them."""
 
     def __init__(self, tmp: Path) -> None:
@@ -201,14 +217,14 @@ class Rig:
                 f"sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up;"
                 f"ip addr add {v4}/24 dev eth0; ip -6 addr add {v6}/64 dev eth0 nodad"
             )
-        root = mount()
+        root = mount_point()
         assert root is not None, "no cgroup v2 hierarchy is mounted"
-        self.cgroups = base(root, self.instance)
+        self.cgroups = node_path(root, self.instance)
         (self.cgroups / "agent").mkdir(parents=True)
         self.config = self._write_config()
-        self.leader = Leader(self.peer)
+        self.leader = FakeLeader(self.peer)
         self.guard: subprocess.Popen[bytes] | None = None
-        self.talks: list[Talk] = []
+        self.sessions: list[GuardSession] = []
         self.processes: list[subprocess.Popen[bytes]] = []
 
     def _write_config(self) -> Path:
@@ -227,49 +243,49 @@ class Rig:
         path.write_text(json.dumps(raw))  # JSON is YAML
         return path
 
-    def start_guard(self, *, looks: bool = True) -> Talk:
-        """Start it and be its agent. Without ``looks`` it never looks by itself whether somebody changed its gate: what
+    def start_guard(self, *, periodic_check: bool = True) -> GuardSession:
+        """Start it and be its agent. Without ``periodic_check`` it never looks by itself whether somebody changed its gate: what
         it knows of that the kernel told it."""
         (self.tmp / "run" / "guard.sock").unlink(missing_ok=True)
-        self.guard = self.spawn_guard(looks=looks)
-        return self.agent()
+        self.guard = self.spawn_guard(periodic_check=periodic_check)
+        return self.connect_agent()
 
-    def spawn_guard(self, *, looks: bool = True) -> subprocess.Popen[bytes]:
+    def spawn_guard(self, *, periodic_check: bool = True) -> subprocess.Popen[bytes]:
         code = "import sys; from hasys.config.reading import load; from hasys.guard.main import run; "
         code += "run(load(sys.argv[1]))"
-        if not looks:
+        if not periodic_check:
             code = f"from hasys.guard import core; core.LOOK_AGAIN = 1e6; {code}"
-        return self.node.spawn(sys.executable, "-c", URGENT + code, str(self.config))
+        return self.node.spawn(sys.executable, "-c", REALTIME_PRELUDE + code, str(self.config))
 
-    def process_in(self, cgroup: Path) -> subprocess.Popen[bytes]:
+    def spawn_in_cgroup(self, cgroup: Path) -> subprocess.Popen[bytes]:
         """A process that only SIGKILL ends."""
         cgroup.mkdir(parents=True, exist_ok=True)
         script = f"echo $$ > {cgroup}/cgroup.procs; trap '' TERM INT HUP; exec sleep infinity"
         process = subprocess.Popen(["sh", "-c", script])
-        until(lambda: populated(cgroup), "process in its cgroup")
+        until(lambda: is_populated(cgroup), "process in its cgroup")
         self.processes.append(process)
         return process
 
-    def agent(self) -> Talk:
-        talk = Talk(self.tmp / "run" / "guard.sock")
-        self.talks.append(talk)
-        hello = talk.ask("hello", pid=os.getpid(), cgroup=str(self.cgroups / "agent"))
+    def connect_agent(self) -> GuardSession:
+        session = GuardSession(self.tmp / "run" / "guard.sock")
+        self.sessions.append(session)
+        hello = session.request("hello", pid=os.getpid(), cgroup=str(self.cgroups / "agent"))
         assert hello["ok"], hello
-        return talk
+        return session
 
-    def serve(self, talk: Talk, epoch: int = 1) -> None:
+    def serve(self, session: GuardSession, epoch: int = 1) -> None:
         """Group web with both addresses, permitted and on the interface."""
         self.leader.grant({"web": (epoch, 1)})
-        reply = talk.ask("plan", group="web", epoch=epoch, version=1, entries=ENTRIES)
+        reply = session.request("plan", group="web", epoch=epoch, version=1, entries=ENTRIES)
         assert reply["ok"], reply
         self.add_addresses()
         if reply["state"] == "pending":
-            talk.wait_event(event="permitted", group="web", epoch=epoch)
+            session.wait_event(event="permitted", group="web", epoch=epoch)
 
     def add_addresses(self) -> None:
         self.node.run(f"ip addr replace {VIP4}/24 dev eth0; ip -6 addr replace {VIP6}/64 dev eth0 nodad")
 
-    def static_neighbours(self) -> None:
+    def add_static_neighbors(self) -> None:
         """The peer knows the node's MAC for both virtual addresses: asks it without ARP or neighbour discovery."""
         mac = self.node.mac()
         for address in (VIP4, VIP6):
@@ -277,9 +293,7 @@ class Rig:
 
     def listen(self, port: int) -> socket.socket:
         """A TCP server in the node that greets everybody."""
-        server = self.node.inside(
-            lambda: socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True)
-        )
+        server = self.node.call(lambda: socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True))
         threading.Thread(target=_greet, args=(server,), daemon=True).start()
         return server
 
@@ -291,8 +305,8 @@ class Rig:
         if self.guard is not None:
             self.guard.kill()
             self.guard.wait()
-        for talk in self.talks:
-            talk.close()
+        for session in self.sessions:
+            session.close()
         kill(self.cgroups)
         for process in self.processes:
             process.wait()
@@ -301,10 +315,12 @@ class Rig:
         self.node.close()
         self.peer.close()
 
-    def __enter__(self) -> Rig:
+    def __enter__(self) -> GuardRig:
         return self
 
-    def __exit__(self, a: type[BaseException] | None, b: BaseException | None, c: TracebackType | None) -> None:
+    def __exit__(
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         self.close()
 
 
@@ -324,9 +340,9 @@ class Pinger:
         self._address = address
         self._period = period
         self._v6 = ":" in address
-        self._socket = ns.inside(self._open)
+        self._socket = ns.call(self._open)
         self._stop = threading.Event()
-        self._threads = [threading.Thread(target=t, daemon=True) for t in (self._ask, self._listen)]
+        self._threads = [threading.Thread(target=t, daemon=True) for t in (self._send_loop, self._receive_loop)]
         for t in self._threads:
             t.start()
 
@@ -338,16 +354,16 @@ class Pinger:
         sock.settimeout(0.2)
         return sock
 
-    def _ask(self) -> None:
+    def _send_loop(self) -> None:
         while not self._stop.wait(self._period):
-            packet = self._question(len(self._sent))
+            packet = self._echo_request(len(self._sent))
             self._sent.append(time.monotonic())
             try:
                 self._socket.sendto(packet, (self._address, 0))
             except OSError:
                 continue
 
-    def _question(self, number: int) -> bytes:
+    def _echo_request(self, number: int) -> bytes:
         """An echo request; the kernel fills in the checksum of IPv6 alone."""
         packet = struct.pack(">BBHHH", 128 if self._v6 else 8, 0, 0, 0x4841, number)
         if self._v6:
@@ -355,7 +371,7 @@ class Pinger:
         checksum = 0xFFFF - sum(struct.unpack(">4H", packet)) % 0xFFFF
         return struct.pack(">BBHHH", 8, 0, checksum, 0x4841, number)
 
-    def _listen(self) -> None:
+    def _receive_loop(self) -> None:
         while not self._stop.is_set():
             try:
                 data, (sender, *_) = self._socket.recvfrom(2048)
@@ -366,8 +382,8 @@ class Pinger:
                 self._answered.add(int.from_bytes(reply[6:8], "big"))
 
     def wait_answer(self) -> None:
-        begun = time.monotonic()
-        until(lambda: self.last_answered() > begun, f"an answer of {self._address}")
+        started_at = time.monotonic()
+        until(lambda: self.last_answered() > started_at, f"an answer of {self._address}")
 
     def longest_loss(self) -> float:
         """Seconds from the first to the last of questions in a row that were never answered, up to the newest answer.
@@ -381,11 +397,11 @@ class Pinger:
             longest = max(longest, sent - first)
         return longest
 
-    def quiet_for(self, seconds: float) -> bool:
+    def is_silent_for(self, seconds: float) -> bool:
         """Whether nothing answers for so long, from now on."""
-        begun = time.monotonic()
+        started_at = time.monotonic()
         time.sleep(seconds)
-        return self.last_answered() < begun  # the answer to an earlier question may be read late
+        return self.last_answered() < started_at  # the answer to an earlier question may be read late
 
     def last_answered(self) -> float:
         """When the newest question that was answered left: then, or after, the address spoke."""
@@ -398,37 +414,37 @@ class Pinger:
         self._socket.close()
 
 
-def until(condition: Callable[[], object], what: str, seconds: float = 5.0) -> None:
+def until(condition: Callable[[], object], description: str, timeout: float = 5.0) -> None:
     """Wait for it; an ``AssertionError`` names what did not come."""
-    deadline = time.monotonic() + seconds
+    deadline = time.monotonic() + timeout
     while not condition():
-        assert time.monotonic() < deadline, f"{what} did not come within {seconds:g} s"
+        assert time.monotonic() < deadline, f"{description} did not come within {timeout:g} s"
         time.sleep(0.002)
 
 
 @contextmanager
 def pinging(ns: Namespace, *addresses: str) -> Iterator[list[Pinger]]:
     """Pingers for the block."""
-    pingers = [Pinger(ns, a) for a in addresses]
+    pingers = [Pinger(ns, address) for address in addresses]
     try:
         yield pingers
     finally:
-        for p in pingers:
-            p.close()
+        for pinger in pingers:
+            pinger.close()
 
 
-def reaches(ns: Namespace, address: str, port: int, seconds: float = 0.3) -> bool:
+def can_reach(ns: Namespace, address: str, port: int, timeout: float = 0.3) -> bool:
     """Whether a TCP service greets a client in the namespace."""
 
     def connect() -> bool:
         try:
-            with socket.create_connection((address, port), timeout=seconds) as s:
-                s.settimeout(seconds)
+            with socket.create_connection((address, port), timeout=timeout) as s:
+                s.settimeout(timeout)
                 return s.recv(16) == b"hello"
         except OSError:
             return False
 
-    return ns.inside(connect)
+    return ns.call(connect)
 
 
 def _greet(server: socket.socket) -> None:
@@ -441,7 +457,7 @@ def _greet(server: socket.socket) -> None:
             connection.sendall(b"hello")
 
 
-def _udp() -> socket.socket:
+def _open_leader_socket() -> socket.socket:
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind((PEER4, 7413))
     sock.settimeout(0.1)

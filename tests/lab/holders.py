@@ -15,125 +15,134 @@ from dataclasses import dataclass, field
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.lab.verdict import Hold, Overlap, together
-from tests.lab.things import Disk, Processes, Program, Thing, file_system
+from tests.lab.things import Disk, ExclusiveResource, ProcessTracker, Program, file_system_markers
 
-PERIOD = 0.025
+SAMPLE_SECONDS = 0.025
 """Seconds between two looks."""
-REPAIRED = 30.0
+GUARD_RECOVERY_SECONDS = 30.0
 """Seconds after which a guard that was killed or frozen is there again, and has ended what it should."""
 
 
 @dataclass
-class Trail:
+class UsageHistory:
     """One thing on one machine: from when to when each sign of it (a process, a mount) was there."""
 
-    over: list[Hold] = field(default_factory=list)
-    there: dict[Hashable, Hold] = field(default_factory=dict)
+    ended: list[Hold] = field(default_factory=list)
+    current: dict[Hashable, Hold] = field(default_factory=dict)
 
-    def look(self, asked: float, answered: float, signs: Collection[Hashable]) -> None:
+    def record_sample(self, began: float, finished: float, markers: Collection[Hashable]) -> None:
         """These signs, and no others, were there at some instant between asking and answer."""
-        self.over += [hold for sign, hold in self.there.items() if sign not in signs]  # first: somebody may be reading
-        known = self.there
-        self.there = {s: Hold(known[s].start, asked) if s in known else Hold(answered, answered) for s in signs}
+        self.ended += [
+            hold for marker, hold in self.current.items() if marker not in markers
+        ]  # first: somebody may be reading
+        previous = self.current
+        self.current = {
+            s: Hold(previous[s].start, began) if s in previous else Hold(finished, finished) for s in markers
+        }
 
     def holds(self) -> list[Hold]:
         """When the machine had it."""
-        return joined([*self.there.values(), *self.over])
+        return merge_intervals([*self.current.values(), *self.ended])
 
 
-class Holders:
+class HolderMonitor:
     """Looks from the first :meth:`follow` to :meth:`close`; what it saw can be judged afterwards too."""
 
-    running: list[Holders] = []  # noqa: RUF012  of this process, for who judges after every test
+    running: list[HolderMonitor] = []  # noqa: RUF012  of this process, for who judges after every test
     """Those that have something to look at, until they are closed and judged."""
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:
         self._machines = machines
-        self._things: tuple[Thing, ...] = ()
-        self._trails: defaultdict[tuple[Thing, str], Trail] = defaultdict(Trail)
-        self._processes: dict[str, Processes] = {}
-        self._over = threading.Event()
+        self._resources: tuple[ExclusiveResource, ...] = ()
+        self._histories: defaultdict[tuple[ExclusiveResource, str], UsageHistory] = defaultdict(UsageHistory)
+        self._processes: dict[str, ProcessTracker] = {}
+        self._stop = threading.Event()
         self._thread: threading.Thread | None = None
-        self._looked = 0.0
+        self._sampled_at = 0.0
 
     @property
     def closed(self) -> bool:
-        return self._over.is_set()
+        return self._stop.is_set()
 
-    def follow(self, things: Iterable[Thing]) -> None:
+    def track(self, resources: Iterable[ExclusiveResource]) -> None:
         """From now on also these."""
-        self._things = tuple({*self._things, *things})
-        if self._things and self._thread is None:
-            self._thread = threading.Thread(target=self._follow, name="holders", daemon=True)
+        self._resources = tuple({*self._resources, *resources})
+        if self._resources and self._thread is None:
+            self._thread = threading.Thread(target=self._sample_loop, name="holders", daemon=True)
             self._thread.start()
-            Holders.running.append(self)
+            HolderMonitor.running.append(self)
 
     def close(self) -> None:
-        self._over.set()
+        self._stop.set()
         if self._thread is not None:
             self._thread.join()
 
-    def overlaps(self, since: float = 0.0) -> list[tuple[Thing, Overlap]]:
+    def overlaps(self, since: float = 0.0) -> list[tuple[ExclusiveResource, Overlap]]:
         """Every time that two machines had the same disk or program, though both had a guard."""
-        found = []
-        for thing in self._things:
+        overlaps = []
+        for resource in self._resources:
             held = {
-                name: promised(self._trails[thing, name].holds(), tuple(machine.struck))
+                name: exclude_unguarded(self._histories[resource, name].holds(), tuple(machine.struck))
                 for name, machine in self._machines.items()
             }
-            found += [(thing, overlap) for overlap in together(held) if overlap.end > since]
-        return found
+            overlaps += [(resource, overlap) for overlap in together(held) if overlap.end > since]
+        return overlaps
 
     def assert_never_two(self, since: float = 0.0) -> None:
         """Raises :class:`AssertionError` naming what two nodes had at once, which, and for how long."""
-        self.wait_look(since)
-        found = self.overlaps(since)
-        if found:
-            raise AssertionError("on two nodes at once: " + "; ".join(f"{what}: {o}" for what, o in found[:5]))
+        self.wait_for_sample(since)
+        overlaps = self.overlaps(since)
+        if overlaps:
+            raise AssertionError(
+                "on two nodes at once: " + "; ".join(f"{resource}: {o}" for resource, o in overlaps[:5])
+            )
 
-    def wait_look(self, since: float) -> None:
+    def wait_for_sample(self, since: float) -> None:
         """Until one was begun after that moment."""
-        until(lambda: self.closed or self._looked > since, 10, "a look at the disks and programs")
+        until(lambda: self.closed or self._sampled_at > since, 10, "a look at the disks and programs")
 
-    def _follow(self) -> None:
-        while not self._over.wait(PERIOD):
+    def _sample_loop(self) -> None:
+        while not self._stop.wait(SAMPLE_SECONDS):
             for name, machine in list(self._machines.items()):
-                asked = time.monotonic()
-                seen = self._signs(machine) if machine.on else {}
-                answered = time.monotonic()
-                for thing in self._things:
-                    self._trails[thing, name].look(asked, answered, seen.get(thing, ()))
-            self._looked = time.monotonic()
+                began = time.monotonic()
+                markers = self._read_markers(machine) if machine.on else {}
+                finished = time.monotonic()
+                for resource in self._resources:
+                    self._histories[resource, name].record_sample(began, finished, markers.get(resource, ()))
+            self._sampled_at = time.monotonic()
 
-    def _signs(self, machine: Machine) -> dict[Thing, Collection[Hashable]]:
-        found: dict[Thing, Collection[Hashable]] = {}
-        for disk in (thing for thing in self._things if isinstance(thing, Disk)):
+    def _read_markers(self, machine: Machine) -> dict[ExclusiveResource, Collection[Hashable]]:
+        markers: dict[ExclusiveResource, Collection[Hashable]] = {}
+        for disk in (resource for resource in self._resources if isinstance(resource, Disk)):
             if disk.device in machine.devices:
-                found[disk] = file_system(machine.devices[disk.device])
-        programs = [thing for thing in self._things if isinstance(thing, Program)]
+                markers[disk] = file_system_markers(machine.devices[disk.device])
+        programs = [resource for resource in self._resources if isinstance(resource, Program)]
         if programs:
-            known = self._processes.get(machine.name)
-            if known is None or known.init != machine.init:
-                known = self._processes[machine.name] = Processes(machine.init)
-            found |= known.running(programs)
-        return found
+            tracker = self._processes.get(machine.name)
+            if tracker is None or tracker.init != machine.init:
+                tracker = self._processes[machine.name] = ProcessTracker(machine.init)
+            markers |= tracker.running(programs)
+        return markers
 
 
-def joined(found: Iterable[Hold]) -> list[Hold]:
+def merge_intervals(intervals: Iterable[Hold]) -> list[Hold]:
     """The times in which at least one of these lasted, in order and apart."""
-    times: list[Hold] = []
-    for hold in sorted(found, key=lambda h: h.start):
-        if times and hold.start <= times[-1].end:
-            times[-1] = Hold(times[-1].start, max(times[-1].end, hold.end))
+    merged: list[Hold] = []
+    for hold in sorted(intervals, key=lambda h: h.start):
+        if merged and hold.start <= merged[-1].end:
+            merged[-1] = Hold(merged[-1].start, max(merged[-1].end, hold.end))
         else:
-            times.append(hold)
-    return times
+            merged.append(hold)
+    return merged
 
 
-def promised(held: Iterable[Hold], struck: Iterable[float]) -> list[Hold]:
+def exclude_unguarded(held: Iterable[Hold], fault_times: Iterable[float]) -> list[Hold]:
     """Without the times after the machine's guard was killed or frozen: nobody promises that what runs then ends."""
     parts = list(held)
-    for at in struck:
-        cut = [(Hold(h.start, min(h.end, at)), Hold(max(h.start, at + REPAIRED), h.end)) for h in parts]
-        parts = [part for pair in cut for part in pair if part.start < part.end]
+    for fault_time in fault_times:
+        pairs = [
+            (Hold(h.start, min(h.end, fault_time)), Hold(max(h.start, fault_time + GUARD_RECOVERY_SECONDS), h.end))
+            for h in parts
+        ]
+        parts = [part for pair in pairs for part in pair if part.start < part.end]
     return parts

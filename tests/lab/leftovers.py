@@ -6,6 +6,6 @@ import os
 from pathlib import Path
 
 
-def folders(root: Path, name: str) -> list[str]:
+def find_directories(root: Path, name: str) -> list[str]:
     """Those of this name, and all below them. They may be removed meanwhile, which ``find`` calls an error."""
     return [path for path, _, _ in os.walk(root) if name in Path(path).relative_to(root).parts]

@@ -48,16 +48,16 @@ class Line:
         """Lose everything that the machine says (OUT), that it should hear (IN), or both, until :meth:`heal`."""
         cut = Way(self.laid.delay, 1.0, self.laid.rate)
         if direction is not Direction.IN:
-            self._tell("near", cut)
+            self._configure("near", cut)
         if direction is not Direction.OUT:
-            self._tell("far", cut)
+            self._configure("far", cut)
 
     def heal(self) -> None:
         """As it was laid or changed last."""
-        self._tell("near", self.laid)
-        self._tell("far", self.laid)
+        self._configure("near", self.laid)
+        self._configure("far", self.laid)
 
-    def _tell(self, to: str, way: Way) -> None:
+    def _configure(self, to: str, way: Way) -> None:
         assert self.relay.stdin
         self.relay.stdin.write(json.dumps({"to": to, "delay": way.delay, "loss": way.loss, "rate": way.rate}) + "\n")
         self.relay.stdin.flush()
@@ -82,19 +82,19 @@ class LongSwitch(Switch):
         """The machine is far away from now on, switched on or not. ``observer``: the MAC address for which there is no
         distance."""
         ports = [port_name(machine, network) for network in range(len(NETWORKS))]
-        box = self._record.cgroup / "lines"
-        box.mkdir(exist_ok=True)
+        relay_cgroup = self._record.cgroup / "lines"
+        relay_cgroup.mkdir(exist_ok=True)
         ends = [end for port in ports for end in (_near(port), _far(port))]
-        words = [sys.executable, "-m", "tests.lab.relay", str(len(self.lines)), observer, *ends]
+        argv = [sys.executable, "-m", "tests.lab.relay", str(len(self.lines)), observer, *ends]
         relay = subprocess.Popen(
-            ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(box / "cgroup.procs"), "ip", "netns", "exec", self.netns,
-             *words],
+            ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(relay_cgroup / "cgroup.procs"), "ip", "netns", "exec", self.netns,
+             *argv],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True,
         )  # fmt: skip
         line = Line(machine, way, relay)
         line.await_answer()
         for bridge, port in zip(NETWORKS, ports, strict=True):
-            self._ip(
+            self._run_ip(
                 [
                     f"link add {_site(port)} type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
                     f"link set {_site(port)} up",
@@ -112,13 +112,13 @@ class LongSwitch(Switch):
         super().connect(machine, network, netns, mac)
         if machine in self.lines:
             port = port_name(machine, network)
-            self._ip([f"link set {port} master {_site(port)}"])
+            self._run_ip([f"link set {port} master {_site(port)}"])
 
     def drop(self, ports: Sequence[str], direction: Direction) -> None:
-        super().drop([self._seen(port) for port in ports], direction)
+        super().drop([self._main_bridge_port(port) for port in ports], direction)
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        super().cut((self._seen(a), self._seen(b)) for a, b in pairs)
+        super().cut((self._main_bridge_port(a), self._main_bridge_port(b)) for a, b in pairs)
 
     def heal(self) -> None:
         """Lines are as they were laid, too."""
@@ -132,7 +132,7 @@ class LongSwitch(Switch):
         for line in self.lines.values():
             line.relay.communicate()
 
-    def _seen(self, port: str) -> str:
+    def _main_bridge_port(self, port: str) -> str:
         """Through which port everybody else sees that machine."""
         return _near(port) if port.rpartition(".")[0] in self.lines else port
 

@@ -18,11 +18,11 @@ from hasys.lab.cluster import hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, in_netns, until
 from hasys.manager.v1 import manager_pb2 as pb
-from tests.lab.typist import typed
+from tests.lab.typist import run_hasys
 from tests.lab.watched import Cluster, Lab
 
 PORT = 7443
-START = 90.0
+START_TIMEOUT_SECONDS = 90.0
 """Seconds within which a manager must start, on a busy machine too."""
 _ACCESS = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Viewer}\n"
 
@@ -75,14 +75,16 @@ class Receiver:
 
     def since(self, moment: float, reason: str = "") -> list[Alert]:
         """Return the messages received after a moment, optionally only those with an event of this reason."""
-        return [one for one in self.alerts if one.received >= moment and (not reason or reason in one.reasons)]
+        return [alert for alert in self.alerts if alert.received >= moment and (not reason or reason in alert.reasons)]
 
     def wait(self, reason: str, since: float, timeout: float = 40.0) -> Alert:
         """Wait for the first message after ``since`` that contains an event of this reason."""
         try:
             until(lambda: self.since(since, reason), timeout, f"an alert with {reason}")
         except TimeoutError as error:
-            raise TimeoutError(f"{error}; received: {[(one.subject, one.reasons) for one in self.alerts]}") from None
+            raise TimeoutError(
+                f"{error}; received: {[(alert.subject, alert.reasons) for alert in self.alerts]}"
+            ) from None
         return self.since(since, reason)[0]
 
 
@@ -110,13 +112,17 @@ class Manager:
         shutil.copytree(cluster.client_settings.parent, self.home / "clusters" / "demo")
         self._spawn()
         cluster.apply(_ACCESS)
-        until(lambda: "/enter#" in self.log.read_text(), START, "the manager to start")
+        until(lambda: "/enter#" in self.log.read_text(), START_TIMEOUT_SECONDS, "the manager to start")
         (link,) = re.findall(r"/enter#(\S+)", self.log.read_text())
         visitor = self.call("Door/Enter", token=link, name="kim", password="correct horse battery staple")
         self._headers["Hasys-Token"] = visitor["token"]
         webhook = {"url": {"value": self.receiver.url}}
         self.call("Notifications/PutContact", name="on-call", language="en", webhook=webhook)
-        until(lambda: "until" in self.call("Past/Availability", month=_month()), START, "the manager to connect")
+        until(
+            lambda: "until" in self.call("Past/Availability", month=_month()),
+            START_TIMEOUT_SECONDS,
+            "the manager to connect",
+        )
 
     def _spawn(self) -> None:
         with self.log.open("wb") as log:
@@ -127,7 +133,7 @@ class Manager:
     def restart(self) -> None:
         """Start the manager again after it was killed or its machine was power-cycled."""
         self._spawn()
-        until(lambda: "hasys manager: https" in self.log.read_text(), START, "the manager to start")
+        until(lambda: "hasys manager: https" in self.log.read_text(), START_TIMEOUT_SECONDS, "the manager to start")
 
     def add_notifier(self, member: str) -> None:
         """Set up a fallback notifier on a member with the documented commands, and start it."""
@@ -163,7 +169,7 @@ class Manager:
             file = self._lab.record.data / f"notifier-{member}" / "peers"
             return file.exists() and set(members) <= set(pb.NotifierSettings.FromString(file.read_bytes()).peers)
 
-        until(lambda: all(map(knows_all, members)), START, "the notifiers to fetch their settings")
+        until(lambda: all(map(knows_all, members)), START_TIMEOUT_SECONDS, "the notifiers to fetch their settings")
 
     def call(self, method: str, /, **request: object) -> dict[str, Any]:
         """Call the manager's API as its administrator, for example ``call("Past/Events", text="group:web")``."""
@@ -188,16 +194,16 @@ class Manager:
     def report(self, group: str) -> Report:
         """Return the group's totals in this month's availability report. Ongoing outages are included."""
         rows = self.call("Past/Availability", month=_month()).get("groups", [])
-        row: dict[str, Any] = next((one for one in rows if one["group"] == group), {})
+        row: dict[str, Any] = next((entry for entry in rows if entry["group"] == group), {})
         down, unobserved = (float(row.get(name, "0s").removesuffix("s")) for name in ("down", "unobserved"))
         return Report(down, unobserved, row.get("interruptions", []))
 
 
 def _hasys(machine: Machine, *argv: str) -> str:
-    done = typed(machine, argv, timeout=START)
-    if done.status:
-        raise LabError(f"hasys {' '.join(argv[:3])}: {done.err or done.out}")
-    return done.out.strip()
+    result = run_hasys(machine, argv, timeout=START_TIMEOUT_SECONDS)
+    if result.status:
+        raise LabError(f"hasys {' '.join(argv[:3])}: {result.err or result.out}")
+    return result.out.strip()
 
 
 def _month() -> str:

@@ -11,58 +11,58 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from hasys.directories import bound, served
-from hasys.directories.desk import Nobody
-from hasys.directories.disk import Disk
+from hasys.directories.desk import NullReplicator
+from hasys.directories.disk import DiskStore
 from hasys.directories.tree import Tree
 from hasys.fuse import mount
-from hasys.fuse.loop import Loop
-from hasys.replication.changes import ROOT, Change, Id, Linked, Made, Removed, Renamed
-from hasys.replication.port import Cannot
+from hasys.fuse.loop import EventLoop
+from hasys.replication.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
+from hasys.replication.port import ApplyError
 
 
-class Mirror(Nobody):
+class Mirror(NullReplicator):
     """The port ``Others``, with one other copy."""
 
-    def __init__(self, here: Disk, there: Disk) -> None:
-        super().__init__(here)
-        self._here, self._there = here, there
+    def __init__(self, primary: DiskStore, secondary: DiskStore) -> None:
+        super().__init__(primary)
+        self._primary, self._secondary = primary, secondary
         self._known = {ROOT}
-        self.refused: list[str] = []
+        self.errors: list[str] = []
         """What the other copy could not do."""
 
-    def changed(self, changes: Sequence[Change], answer: Callable[[], None]) -> None:
+    def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
         for change in changes:
             try:
-                for id in _named(change):
+                for id in _referenced_ids(change):
                     self._locate(id)
-                self._there.apply(change)
-                if isinstance(change, Made):
+                self._secondary.apply(change)
+                if isinstance(change, Created):
                     self._known.add(change.id)
-            except Cannot as why:
-                self.refused.append(f"{change}: {why}")
-        answer()
+            except ApplyError as error:
+                self.errors.append(f"{change}: {error}")
+        reply()
 
-    def unsure(self, id: Id, offset: int, length: int, answer: Callable[[], None]) -> None:
-        self.refused.append(f"unsure of {id.hex()} from {offset}, {length} bytes")
-        answer()
+    def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
+        self.errors.append(f"unsure of {id.hex()} from {offset}, {length} bytes")
+        reply()
 
-    def forget(self, id: Id) -> None:
+    def forget(self, id: ObjectId) -> None:
         if id in self._known and id != ROOT:
             self._known.remove(id)
-            self._there.forget(id)
+            self._secondary.forget(id)
 
-    def _locate(self, id: Id) -> None:
+    def _locate(self, id: ObjectId) -> None:
         if id not in self._known:
-            place = self._here.place(id)
-            assert place is not None, "named without a name"
-            self._locate(place.parent)
-            self._there.locate(id, place.parent, place.name)
+            location = self._primary.location(id)
+            assert location is not None, "named without a name"
+            self._locate(location.parent)
+            self._secondary.locate(id, location.parent, location.name)
             self._known.add(id)
 
 
-def _named(change: Change) -> Iterator[Id]:
+def _referenced_ids(change: Change) -> Iterator[ObjectId]:
     match change:
-        case Made() | Removed():
+        case Created() | Removed():
             yield change.parent
         case Renamed():
             yield change.parent
@@ -74,18 +74,18 @@ def _named(change: Change) -> Iterator[Id]:
             yield change.id
 
 
-def seen(root: Path) -> dict[bytes, tuple[object, ...]]:
+def snapshot_tree(root: Path) -> dict[bytes, tuple[object, ...]]:
     """All that a copy must have in common with the others, by path."""
-    found: dict[bytes, tuple[object, ...]] = {}
+    snapshot: dict[bytes, tuple[object, ...]] = {}
     top, inodes = os.fsencode(root), dict[int, bytes]()
-    for directory, below, files in os.walk(top):
+    for directory, subdirectories, files in os.walk(top):
         if directory == top:
-            below.remove(b".hasys")
-        for name in (b".", *below, *files):
+            subdirectories.remove(b".hasys")
+        for name in (b".", *subdirectories, *files):
             path = os.path.join(directory, name)
             status = os.lstat(path)
             kind = modes.S_IFMT(status.st_mode)
-            found[path[len(top) :]] = (
+            snapshot[path[len(top) :]] = (
                 oct(status.st_mode),
                 status.st_uid,
                 status.st_gid,
@@ -99,47 +99,47 @@ def seen(root: Path) -> dict[bytes, tuple[object, ...]]:
                     for name in os.listxattr(path, follow_symlinks=False)
                 },
             )
-    return found
+    return snapshot
 
 
-class Served:
+class MirroredDirectory:
     """A served directory and its other copy, in a process of their own: it ends, and with it the mount, when we do."""
 
-    def __init__(self, here: Path, there: Path, *options: str) -> None:
-        self.here, self.there = here, there
-        for path in (here, there):
+    def __init__(self, primary: Path, secondary: Path, *options: str) -> None:
+        self.primary, self.secondary = primary, secondary
+        for path in (primary, secondary):
             path.mkdir(exist_ok=True)
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.lab.mirror", str(here), str(there), *options],
+            [sys.executable, "-m", "tests.lab.mirror", str(primary), str(secondary), *options],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         )
-        assert self._said() == "mounted"
+        assert self._read_line() == "mounted"
 
-    def nodes(self) -> int:
+    def cached_node_count(self) -> int:
         """Objects that the worker remembers."""
         assert self._process.stdin is not None
         self._process.stdin.write("\n")
         self._process.stdin.flush()
-        return int(self._said())
+        return int(self._read_line())
 
-    def end(self) -> list[str]:
+    def stop(self) -> list[str]:
         """Unmount it. What the other copy could not do."""
-        for path in mount.mounted(str(self.here)):
+        for path in mount.mount_points(str(self.primary)):
             mount.unmount(path)
-        refused = self._process.communicate(timeout=30)[0].splitlines()
+        errors = self._process.communicate(timeout=30)[0].splitlines()
         assert self._process.returncode == 0
-        return refused
+        return errors
 
     def kill(self) -> None:
         """Whatever happened."""
-        for path in mount.mounted(str(self.here)):
-            mount.abort(path)
+        for path in mount.mount_points(str(self.primary)):
+            mount.force_unmount(path)
         self._process.kill()
         self._process.communicate()
 
-    def _said(self) -> str:
+    def _read_line(self) -> str:
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
 
@@ -149,35 +149,35 @@ def main() -> int:
     parser.add_argument("here")
     parser.add_argument("there")
     parser.add_argument("--exclude", action="append", default=[])
-    parser.add_argument("--most", type=int, default=bound.MOST)
+    parser.add_argument("--most", type=int, default=bound.MAX_CACHED_NODES)
     parser.add_argument("--open", type=int, default=4096, help="descriptors")
     args = parser.parse_args()
-    bound.MOST = args.most
-    loop = Loop()
+    bound.MAX_CACHED_NODES = args.most
+    loop = EventLoop()
 
-    def disk(path: str) -> Disk:
+    def open_store(path: str) -> DiskStore:
         exclude = [os.fsencode(name) for name in args.exclude]
         tree = Tree(os.open(path, os.O_RDONLY | os.O_DIRECTORY), exclude)
-        tree._limit = args.open
-        return Disk(tree, loop)
+        tree._max_open = args.open
+        return DiskStore(tree, loop)
 
-    here, there = disk(args.here), disk(args.there)
-    mirror = Mirror(here, there)
-    served.Served(args.here, here, mirror, loop, lambda: there.sync(lambda _: loop.stop()))
+    primary, secondary = open_store(args.here), open_store(args.there)
+    mirror = Mirror(primary, secondary)
+    served.FuseFileSystem(args.here, primary, mirror, loop, lambda: secondary.sync(lambda _: loop.stop()))
 
-    def asked(_: int) -> None:
+    def on_stdin(_: int) -> None:
         if os.read(0, 1):
-            print(len(here.tree.nodes), flush=True)
+            print(len(primary.tree.nodes), flush=True)
         else:
             loop.unwatch(0)
-            if not mount.mounted(args.here):
+            if not mount.mount_points(args.here):
                 return
             loop.stop()
 
-    loop.watch(0, asked)
+    loop.watch(0, on_stdin)
     print("mounted", flush=True)
     loop.run()
-    print(*mirror.refused, sep="\n", end="")
+    print(*mirror.errors, sep="\n", end="")
     return 0
 
 

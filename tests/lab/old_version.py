@@ -17,14 +17,14 @@ from pathlib import Path
 
 from hasys.lab.shell import LabError, run, until
 from hasys.model.level import LEVEL
-from tests.lab.things import things_of
+from tests.lab.things import exclusive_resources_of
 from tests.lab.watched import Cluster, Lab
 
 ROOT = Path(__file__).resolve().parents[2]
 OLD_COMMIT = os.environ.get("HASYS_OLD", "72836f7e")
-NEW = Path(sys.prefix)
+NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""
-STEP = 90.0
+STEP_TIMEOUT_SECONDS = 90.0
 """Timeout of each step, in seconds. Only a fault should reach it."""
 
 
@@ -32,16 +32,16 @@ def install_old_version(commit: str = OLD_COMMIT) -> Path:
     """Return an environment that has the commit and the libraries of its lock file. It is cached in the current one."""
     lock = (ROOT / "requirements.lock").read_bytes()
     revision = _resolve(commit)
-    key = hashlib.sha256(f"{revision} {NEW} {sys.version}".encode() + lock).hexdigest()[:16]
-    home = NEW / "old-versions" / key
-    home.parent.mkdir(exist_ok=True)
-    with (home.parent / "lock").open("w") as mutex:
+    key = hashlib.sha256(f"{revision} {NEW_ENVIRONMENT} {sys.version}".encode() + lock).hexdigest()[:16]
+    directory = NEW_ENVIRONMENT / "old-versions" / key
+    directory.parent.mkdir(exist_ok=True)
+    with (directory.parent / "lock").open("w") as mutex:
         fcntl.flock(mutex, fcntl.LOCK_EX)  # tests in other processes wait for the same installation
-        if not (home / "complete").exists():
-            shutil.rmtree(home, ignore_errors=True)
-            _install(revision, home, lock)
-            (home / "complete").touch()
-    return home / "venv"
+        if not (directory / "complete").exists():
+            shutil.rmtree(directory, ignore_errors=True)
+            _install(revision, directory, lock)
+            (directory / "complete").touch()
+    return directory / "venv"
 
 
 def _resolve(commit: str) -> str:
@@ -52,8 +52,8 @@ def _resolve(commit: str) -> str:
         raise LabError(f"the upgrade tests need commit {commit}; {advice} ({error})") from None
 
 
-def _install(revision: str, home: Path, current_lock: bytes) -> None:
-    source, environment = home / "source", home / "venv"
+def _install(revision: str, directory: Path, current_lock: bytes) -> None:
+    source, environment = directory / "source", directory / "venv"
     source.mkdir(parents=True)
     archive = subprocess.run(["git", "-C", ROOT, "archive", revision], capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
@@ -95,8 +95,8 @@ class UpgradableCluster(Cluster):
         self._old_pids: dict[str, set[int]] = {}
         super().__init__(lab)
 
-    def _make(self, *words: str) -> None:
-        run(*hasys(self.old), *words, timeout=STEP)
+    def _run_offline(self, *words: str) -> None:
+        run(*hasys(self.old), *words, timeout=STEP_TIMEOUT_SECONDS)
 
     def _link(self, name: str) -> Path:
         return self.lab.record.data / f"{name}.venv"
@@ -117,15 +117,15 @@ class UpgradableCluster(Cluster):
 
     def apply_as_old(self, manifest: str) -> None:
         """Apply manifests with the old version's client, so that the stored objects are those that it would create."""
-        self.lab.client.run(*self.old_command("apply", "-f", "-"), feed=manifest, timeout=STEP)
-        self.lab.holders.follow(things_of(manifest))
+        self.lab.client.run(*self.old_command("apply", "-f", "-"), feed=manifest, timeout=STEP_TIMEOUT_SECONDS)
+        self.lab.holders.track(exclusive_resources_of(manifest))
 
     def install(self, name: str) -> None:
         """Install the new version on a member without restarting anything."""
         machine = self.machine(name)
         self._old_pids[name] = set(machine.processes()) if machine.on else set()
         replacement = self._link(name).with_suffix(".next")
-        replacement.symlink_to(NEW)
+        replacement.symlink_to(NEW_ENVIRONMENT)
         replacement.rename(self._link(name))
 
     def version(self, name: str, role: str) -> str:
@@ -137,8 +137,8 @@ class UpgradableCluster(Cluster):
         """Send a signal to one process of a member, and wait until another process has replaced it."""
         machine = self.machine(name)
         before = set(machine.kill(role, signum))
-        until(lambda: set(machine.processes(role)) - before, STEP, f"the next {role} of {name}")
-        until(lambda: not set(machine.processes(role)) & before, STEP, f"the {role} of {name} to end")
+        until(lambda: set(machine.processes(role)) - before, STEP_TIMEOUT_SECONDS, f"the next {role} of {name}")
+        until(lambda: not set(machine.processes(role)) & before, STEP_TIMEOUT_SECONDS, f"the {role} of {name} to end")
 
     def upgrade(self, name: str) -> None:
         """Install the new version on a member and restart the member gracefully, as ``systemctl restart`` does."""
@@ -152,4 +152,6 @@ class UpgradableCluster(Cluster):
         """Wait until the cluster has noticed that every member runs the new version."""
         assert {self.version(name, "store") for name in self.members} == {"new"}
         if int(_evaluate(self.old, "hasys.model.level", "LEVEL")) < LEVEL:
-            until(lambda: "LevelRaised" in self.event_reasons(), STEP, "the event LevelRaised", every=0.5)
+            until(
+                lambda: "LevelRaised" in self.event_reasons(), STEP_TIMEOUT_SECONDS, "the event LevelRaised", every=0.5
+            )

@@ -23,37 +23,37 @@ from hasys.lab.records import be_punctual
 
 _TUNSETIFF = 0x400454CA
 _IFF_TAP, _IFF_NO_PI = 0x0002, 0x1000
-_LONGEST = 1 << 16
-_AT_ONCE = 64
+_MAX_FRAME_BYTES = 1 << 16
+_BATCH_FRAMES = 64
 """Frames that are read from one end before the others have their turn."""
-BUFFERED = 0.25
+QUEUE_SECONDS = 0.25
 """Seconds of traffic that wait where the line is too slow for what comes; what comes then is lost, as in a router."""
 
 
 @dataclass
-class Way:
+class LinkDirection:
     """One direction of the line. Pure: who calls brings the time."""
 
-    chance: random.Random
+    rng: random.Random
     delay: float = 0.0
     loss: float = 0.0
     rate: float = 0.0
-    _free: float = field(default=0.0, init=False)
+    _idle_at: float = field(default=0.0, init=False)
     """When the last frame so far will have left this end."""
 
-    def arrives(self, now: float, size: int) -> float | None:
+    def arrival_time(self, now: float, size: int) -> float | None:
         """When a frame that comes now reaches the other end; None: never."""
-        if self.loss and self.chance.random() < self.loss:
+        if self.loss and self.rng.random() < self.loss:
             return None
         if not self.rate:
             return now + self.delay
-        if self._free > now + BUFFERED:
+        if self._idle_at > now + QUEUE_SECONDS:
             return None
-        self._free = max(self._free, now) + size / self.rate
-        return self._free + self.delay
+        self._idle_at = max(self._idle_at, now) + size / self.rate
+        return self._idle_at + self.delay
 
 
-def tap(name: str) -> int:
+def open_tap(name: str) -> int:
     """A device of that name in this network namespace, as an open file that does not block."""
     fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     fcntl.ioctl(fd, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _IFF_TAP | _IFF_NO_PI))
@@ -64,52 +64,52 @@ class Relay:
     """Carries frames between pairs of devices."""
 
     def __init__(self, seed: int, observer: bytes, pairs: list[tuple[int, int]]) -> None:
-        chance = random.Random(seed)
-        self.ways = {"far": Way(chance), "near": Way(chance)}
+        rng = random.Random(seed)
+        self.directions = {"far": LinkDirection(rng), "near": LinkDirection(rng)}
         self._observer = observer
-        self._leads = {near: (far, self.ways["far"]) for near, far in pairs}
-        self._leads |= {far: (near, self.ways["near"]) for near, far in pairs}
-        self._under_way: list[tuple[float, int, int, bytes]] = []
-        self._number = 0
+        self._routes = {near: (far, self.directions["far"]) for near, far in pairs}
+        self._routes |= {far: (near, self.directions["near"]) for near, far in pairs}
+        self._in_flight: list[tuple[float, int, int, bytes]] = []
+        self._sequence = 0
 
-    def turn(self) -> None:
+    def run_once(self) -> None:
         """Wait for the next frame, arrival or order, and see to it."""
-        wait = max(0.0, self._under_way[0][0] - time.monotonic()) if self._under_way else None
-        ready, _, _ = select.select([*self._leads, 0], [], [], wait)
+        wait = max(0.0, self._in_flight[0][0] - time.monotonic()) if self._in_flight else None
+        ready, _, _ = select.select([*self._routes, 0], [], [], wait)
         self._deliver()
         for fd in ready:
             if fd == 0:
-                self._obey()
+                self._read_command()
             else:
-                self._take(fd)
+                self._receive(fd)
 
-    def _take(self, fd: int) -> None:
-        to, way = self._leads[fd]
-        for _ in range(_AT_ONCE):
+    def _receive(self, fd: int) -> None:
+        destination, direction = self._routes[fd]
+        for _ in range(_BATCH_FRAMES):
             try:
-                frame = os.read(fd, _LONGEST)
+                frame = os.read(fd, _MAX_FRAME_BYTES)
             except OSError:  # nothing more; or the device is down
                 return
             if self._observer in (frame[:6], frame[6:12]):
-                _write(to, frame)
-            elif (due := way.arrives(time.monotonic(), len(frame))) is not None:
-                self._number += 1
-                heapq.heappush(self._under_way, (due, self._number, to, frame))
+                _write(destination, frame)
+            elif (due := direction.arrival_time(time.monotonic(), len(frame))) is not None:
+                self._sequence += 1
+                heapq.heappush(self._in_flight, (due, self._sequence, destination, frame))
 
     def _deliver(self) -> None:
         now = time.monotonic()
-        while self._under_way and self._under_way[0][0] <= now:
-            _, _, to, frame = heapq.heappop(self._under_way)
-            _write(to, frame)
+        while self._in_flight and self._in_flight[0][0] <= now:
+            _, _, destination, frame = heapq.heappop(self._in_flight)
+            _write(destination, frame)
 
-    def _obey(self) -> None:
+    def _read_command(self) -> None:
         line = sys.stdin.readline()
         if not line:
             sys.exit()
-        told = json.loads(line)
-        way = self.ways[told.pop("to")]
-        way.delay, way.loss, way.rate = told["delay"], told["loss"], told["rate"]
-        _say("set")
+        settings = json.loads(line)
+        direction = self.directions[settings.pop("to")]
+        direction.delay, direction.loss, direction.rate = settings["delay"], settings["loss"], settings["rate"]
+        _print_line("set")
 
 
 def _write(fd: int, frame: bytes) -> None:
@@ -119,7 +119,7 @@ def _write(fd: int, frame: bytes) -> None:
         return
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
@@ -127,14 +127,14 @@ def _say(line: str) -> None:
 def main() -> None:
     """Carry frames until standard input ends."""
     seed, observer, *names = sys.argv[1:]
-    devices = [tap(name) for name in names]
+    devices = [open_tap(name) for name in names]
     relay = Relay(
         int(seed), bytes.fromhex(observer.replace(":", "")), list(zip(devices[::2], devices[1::2], strict=True))
     )
     be_punctual(20)
-    _say("there")
+    _print_line("there")
     while True:
-        relay.turn()
+        relay.run_once()
 
 
 if __name__ == "__main__":

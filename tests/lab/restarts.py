@@ -15,12 +15,12 @@ from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.feed import Status
 from hasys.lab.lab import missing
 from hasys.lab.shell import until
-from tests.lab.shares import in_parallel, say
-from tests.lab.silences import redundant
+from tests.lab.shares import print_line, run_in_parallel
+from tests.lab.silences import is_redundant
 from tests.lab.stage import GROUP, VIP
 from tests.lab.watched import Cluster, Lab
 
-LIMIT = 10.0
+LIMIT_SECONDS = 10.0
 """Seconds."""
 
 
@@ -31,14 +31,14 @@ def main() -> int:
     parser.add_argument("--profile", default="default", choices=("default", "fast"))
     parser.add_argument("--labs", type=int, default=1, help="clusters at the same time")
     options = parser.parse_args()
-    if lack := missing():
-        parser.error(lack)
+    if unmet := missing():
+        parser.error(unmet)
     if options.labs > 1:
-        return in_parallel("tests.lab.restarts", options.labs, options.times)
-    return restarts(options.times, options.profile)
+        return run_in_parallel("tests.lab.restarts", options.labs, options.times)
+    return run_restarts(options.times, options.profile)
 
 
-def restarts(times: int, profile: str) -> int:
+def run_restarts(times: int, profile: str) -> int:
     """1 at the first one that takes too long: the cluster is shown as it is then."""
     with Lab() as lab:
         cluster = Cluster(lab, profile=profile)
@@ -46,32 +46,34 @@ def restarts(times: int, profile: str) -> int:
         cluster.wait_ready()
         cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24"))
         cluster.wait_redundant(GROUP)
-        took = []
+        durations = []
         for number, name in zip(range(1, times + 1), itertools.cycle(cluster.members), strict=False):
-            begun = time.monotonic()
+            started_at = time.monotonic()
             try:
-                _restart(cluster, name, begun)
+                _restart(cluster, name, started_at)
             except TimeoutError as e:
-                say(f"{number:4}  {name}: LATE: {e}\n{cluster.hasys('status')}\n{cluster.hasys('events')}")
+                print_line(f"{number:4}  {name}: LATE: {e}\n{cluster.hasys('status')}\n{cluster.hasys('events')}")
                 return 1
-            took.append(time.monotonic() - begun)
-            say(f"{number:4}  {name}: redundant after {took[-1]:.1f} s")
-    say(f"{times} restarts: median {statistics.median(took):.1f} s, longest {max(took):.1f} s")
+            durations.append(time.monotonic() - started_at)
+            print_line(f"{number:4}  {name}: redundant after {durations[-1]:.1f} s")
+    print_line(f"{times} restarts: median {statistics.median(durations):.1f} s, longest {max(durations):.1f} s")
     return 0
 
 
-def _restart(cluster: Cluster, name: str, begun: float) -> None:
+def _restart(cluster: Cluster, name: str, started_at: float) -> None:
     """Stop the member in order; the lab starts it again. Raises TimeoutError."""
     machine = cluster.machine(name)
     role = "witness" if name == cluster.witness else "node"
 
-    def left(status: Status) -> bool:
+    def has_left(status: Status) -> bool:
         return any(node["name"] == name and node["state"] != "Ready" for node in status["nodes"])
 
-    (before,) = machine.kill(role, signal.SIGTERM)
-    cluster.wait(left, LIMIT, f"{name} to leave")
-    until(lambda: machine.processes(role) not in ([], [before]), LIMIT, f"{name} to be started again")
-    cluster.wait(redundant, begun + LIMIT - time.monotonic(), "every member to be ready and the group redundant")
+    (old_pid,) = machine.kill(role, signal.SIGTERM)
+    cluster.wait(has_left, LIMIT_SECONDS, f"{name} to leave")
+    until(lambda: machine.processes(role) not in ([], [old_pid]), LIMIT_SECONDS, f"{name} to be started again")
+    cluster.wait(
+        is_redundant, started_at + LIMIT_SECONDS - time.monotonic(), "every member to be ready and the group redundant"
+    )
 
 
 if __name__ == "__main__":

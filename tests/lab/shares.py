@@ -6,20 +6,20 @@ import subprocess
 import sys
 
 
-def in_parallel(module: str, labs: int, times: int) -> int:
+def run_in_parallel(module: str, labs: int, times: int) -> int:
     """Run this very command line once per lab, with the times shared out; 0 when all of them ended well."""
     shares = [times // labs + (number < times % labs) for number in range(labs)]
     argv = [sys.executable, "-m", module, *sys.argv[1:], "--labs", "1"]  # the last word counts
-    running = [subprocess.Popen([*argv, "--times", str(share)]) for share in shares if share]
+    processes = [subprocess.Popen([*argv, "--times", str(share)]) for share in shares if share]
     try:
-        return max(one.wait() for one in running)
+        return max(process.wait() for process in processes)
     finally:
-        for one in running:
-            one.terminate()  # an interrupt: the others clean up too
-            one.wait()
+        for process in processes:
+            process.terminate()  # an interrupt: the others clean up too
+            process.wait()
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     """At once, also into a file."""
     sys.stdout.write(line + "\n")
     sys.stdout.flush()

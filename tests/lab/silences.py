@@ -15,11 +15,11 @@ from hasys.api.schema.convert import parse_duration, seconds
 from hasys.lab.cluster import address_manifest, group_manifest, group_of, is_ready, runs
 from hasys.lab.feed import Status
 from hasys.lab.lab import missing
-from tests.lab.shares import in_parallel, say
+from tests.lab.shares import print_line, run_in_parallel
 from tests.lab.stage import GROUP, VIP, pause
 from tests.lab.watched import Cluster, Lab
 
-PATIENCE = 60.0
+RECOVERY_TIMEOUT_SECONDS = 60.0
 """Seconds until a healed cluster must be redundant again."""
 
 
@@ -33,14 +33,14 @@ def main() -> int:
     parser.add_argument("--silence", type=float, default=1.0, help="seconds that a drop lasts")
     parser.add_argument("--labs", type=int, default=1, help="clusters at the same time")
     options = parser.parse_args()
-    if lack := missing():
-        parser.error(lack)
+    if unmet := missing():
+        parser.error(unmet)
     if options.labs > 1:
-        return in_parallel("tests.lab.silences", options.labs, options.times)
-    return 1 if drops(options.times, options.profile, options.silence) else 0
+        return run_in_parallel("tests.lab.silences", options.labs, options.times)
+    return 1 if run_drops(options.times, options.profile, options.silence) else 0
 
 
-def drops(times: int, profile: str, silence: float) -> int:
+def run_drops(times: int, profile: str, duration: float) -> int:
     """The number of outages that were longer than status had said."""
     with Lab() as lab:
         cluster = Cluster(lab, profile=profile)
@@ -49,34 +49,38 @@ def drops(times: int, profile: str, silence: float) -> int:
         cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24"))
         probe, watch = lab.probe(VIP), lab.watch([VIP], cluster.nodes)
         probe.wait_answer(10)
-        outages, late, healed = [], 0, time.monotonic()
+        outages, late, healed_at = [], 0, time.monotonic()
         for number in range(1, times + 1):
-            status = cluster.wait(redundant, PATIENCE, "every member to be ready and the group to be redundant")
-            told, leader = group_of(status, GROUP), status["cluster"]["leader"]
-            target = leader if number % 3 == 0 else told["active"]
-            struck = time.monotonic()
-            calm = struck - healed
-            cluster.machine(target).drop()
-            pause(silence)
-            lab.heal()
-            healed = time.monotonic()
-            probe.wait_answer(10)
-            outage, bound = probe.outage(struck), seconds(parse_duration(told["failoverBound"]))
-            outages.append(outage.longest)
-            word = "" if outage.felt <= bound else f"  LATE: status said {told['failoverBound']}"
-            late += bool(word)
-            say(
-                f"{number:4}  after {calm:4.1f} s {target} dropped, active {told['active']}, leader {leader}:"
-                f" {outage.longest * 1000:4.0f} ms{word}"
+            status = cluster.wait(
+                is_redundant, RECOVERY_TIMEOUT_SECONDS, "every member to be ready and the group to be redundant"
             )
-            if word:
-                say("\n".join(cluster.hasys("history", GROUP).splitlines()[-12:]))
+            group, leader = group_of(status, GROUP), status["cluster"]["leader"]
+            target = leader if number % 3 == 0 else group["active"]
+            dropped_at = time.monotonic()
+            since_heal = dropped_at - healed_at
+            cluster.machine(target).drop()
+            pause(duration)
+            lab.heal()
+            healed_at = time.monotonic()
+            probe.wait_answer(10)
+            outage, bound = probe.outage(dropped_at), seconds(parse_duration(group["failoverBound"]))
+            outages.append(outage.longest)
+            warning = "" if outage.felt <= bound else f"  LATE: status said {group['failoverBound']}"
+            late += bool(warning)
+            print_line(
+                f"{number:4}  after {since_heal:4.1f} s {target} dropped, active {group['active']}, leader {leader}:"
+                f" {outage.longest * 1000:4.0f} ms{warning}"
+            )
+            if warning:
+                print_line("\n".join(cluster.hasys("history", GROUP).splitlines()[-12:]))
         watch.assert_never_two()
-    say(f"{len(outages)} drops: median {statistics.median(outages) * 1000:.0f} ms, {late} later than status said")
+    print_line(
+        f"{len(outages)} drops: median {statistics.median(outages) * 1000:.0f} ms, {late} later than status said"
+    )
     return late
 
 
-def redundant(status: Status) -> bool:
+def is_redundant(status: Status) -> bool:
     """Every member is ready, and the group would survive the loss of its node."""
     return is_ready(status) and runs(status, GROUP) and bool(group_of(status, GROUP)["redundant"])
 

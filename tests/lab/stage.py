@@ -24,14 +24,14 @@ from tests.lab.watched import Cluster, Lab
 VIP, VIP6, PORT = "10.77.0.100", "fd77::100", 8080
 GROUP = "web"
 
-IN_ETCD = os.environ.get("HASYS_LAB_STORE") == "etcd"
+USE_ETCD = os.environ.get("HASYS_LAB_STORE") == "etcd"
 """Play the same faults with a cluster that keeps its state in etcd: ``make matrix-etcd``."""
-WORST = 8.0 if IN_ETCD else 3.0
+MAX_OUTAGE_SECONDS = 8.0 if USE_ETCD else 3.0
 """Seconds: no single failover may take the address away from the client for longer. etcd elects its own leader first,
 and leases outlast that."""
-LEASE_OVER = 5.3 if IN_ETCD else 2.0
+LEASE_EXPIRY_SECONDS = 5.3 if USE_ETCD else 2.0
 """Seconds after which a cut-off holder must have fallen silent."""
-UNFELT = 0.1
+NEGLIGIBLE_OUTAGE_SECONDS = 0.1
 """Seconds: what must not be felt may cost no more than this, the probe's own pauses aside."""
 
 _SERVE = f"python3 -m http.server {PORT} --directory /proc/sys/kernel/random"
@@ -48,7 +48,7 @@ MANIFEST = (
 
 
 @dataclass
-class Stage:
+class FailoverEnv:
     """A settled cluster and what watches it."""
 
     cluster: Cluster
@@ -81,34 +81,34 @@ class Stage:
             f"{node or 'nobody'} to hold {VIP} and {VIP6}",
         )
 
-    def make_leader(self, wanted: str) -> None:
-        """``wanted`` leads, and the group is settled."""
-        self.cluster.make_leader(wanted, GROUP, freeze=isinstance(self.cluster, EtcdCluster))
+    def make_leader(self, member: str) -> None:
+        """``member`` leads, and the group is settled."""
+        self.cluster.make_leader(member, GROUP, freeze=isinstance(self.cluster, EtcdCluster))
         self.web.wait_answer(10)
 
-    def assert_felt_at_most(self, since: float, seconds: float) -> None:
+    def assert_outage_at_most(self, since: float, seconds: float) -> None:
         """The client is served, and missed the address for no longer than that, the probe's own pauses aside."""
         self.probe.wait_answer(10)
-        felt = self.probe.outage(since).felt
-        assert felt <= seconds, f"away for {felt * 1000:.0f} ms"
+        outage = self.probe.outage(since).felt
+        assert outage <= seconds, f"away for {outage * 1000:.0f} ms"
 
     def assert_stayed(self, node: str, since: float) -> None:
         """Nobody but ``node`` answered for the address since then, and the client felt nothing."""
         for name in self.cluster.nodes:
             if name != node:
                 assert self.watch.last_answer(VIP, name, since) is None, f"{name} answered"
-        self.assert_felt_at_most(since, UNFELT)
+        self.assert_outage_at_most(since, NEGLIGIBLE_OUTAGE_SECONDS)
 
 
-MOVES = frozenset({"GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "GroupUnassigned"})
+MOVE_REASONS = frozenset({"GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "GroupUnassigned"})
 """Reasons of events that tell of another epoch."""
 
 
 @dataclass(frozen=True)
-class Act:
+class Scenario:
     """One test's view of the stage."""
 
-    stage: Stage
+    env: FailoverEnv
     active: str
     standby: str
     since: float
@@ -117,58 +117,58 @@ class Act:
     """The same by the wall clock, which events carry."""
 
     @classmethod
-    def begin(cls, stage: Stage, active: str) -> Act:
-        return cls(stage, active, stage.other(active), time.monotonic(), datetime.now(UTC))
+    def begin(cls, env: FailoverEnv, active: str) -> Scenario:
+        return cls(env, active, env.other(active), time.monotonic(), datetime.now(UTC))
 
     def events(self) -> list[dict[str, Any]]:
         """What was recorded since the stage was settled, oldest first."""
-        found = json.loads(self.stage.cluster.hasys("events", "--limit", "300", "-o", "json"))
-        return [e for e in found if datetime.fromisoformat(e["time"]) >= self.began]
+        events = json.loads(self.env.cluster.hasys("events", "--limit", "300", "-o", "json"))
+        return [e for e in events if datetime.fromisoformat(e["time"]) >= self.began]
 
-    def told(self, reason: str, *words: str, within: float = 10.0) -> str:
+    def wait_for_event(self, reason: str, *fragments: str, timeout: float = 10.0) -> str:
         """Wait until an event of that reason with all these words in it is recorded; returns its text."""
 
         def message() -> str:
             texts = [e["message"] for e in self.events() if e["reason"] == reason]
-            return next((text for text in texts if all(word in text for word in words)), "")
+            return next((text for text in texts if all(fragment in text for fragment in fragments)), "")
 
-        return until(message, within, f"an event {reason} that says {', '.join(words)}", every=0.2)
+        return until(message, timeout, f"an event {reason} that says {', '.join(fragments)}", every=0.2)
 
-    def moves(self, *groups: str) -> list[str]:
+    def move_events(self, *groups: str) -> list[str]:
         """Events of the group, or of these, that tell of another epoch, since the stage was settled."""
         names = groups or (GROUP,)
-        return [e["message"] for e in self.events() if e["reason"] in MOVES and e["regarding"]["name"] in names]
+        return [e["message"] for e in self.events() if e["reason"] in MOVE_REASONS and e["regarding"]["name"] in names]
 
-    def assert_unmoved(self, struck: float) -> None:
+    def assert_unmoved(self, since: float) -> None:
         """Nobody but the Active answered, nothing was felt, and no event tells of another epoch."""
-        self.stage.assert_stayed(self.active, struck)
-        assert self.moves() == []
+        self.env.assert_stayed(self.active, since)
+        assert self.move_events() == []
 
 
 @contextmanager
-def lab_or_skip(kind: type[Lab] = Lab) -> Iterator[Lab]:
+def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
     """An empty lab (switch, client, observer); where there can be none the test is skipped, and says why."""
-    lack = missing()
-    if lack:
-        pytest.skip(lack)
-    with kind() as made:
-        yield made
+    unmet = missing()
+    if unmet:
+        pytest.skip(unmet)
+    with lab_class() as lab:
+        yield lab
 
 
 @contextmanager
-def cluster_or_skip(*, in_etcd: bool = IN_ETCD) -> Iterator[Cluster]:
+def cluster_or_skip(*, use_etcd: bool = USE_ETCD) -> Iterator[Cluster]:
     """In a lab of its own, not started yet."""
-    with lab_or_skip(EtcdLab if in_etcd else Lab) as lab:
+    with lab_or_skip(EtcdLab if use_etcd else Lab) as lab:
         yield EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
 
 
-def raise_stage(*, in_etcd: bool = IN_ETCD) -> Iterator[Stage]:
+def create_failover_env(*, use_etcd: bool = USE_ETCD) -> Iterator[FailoverEnv]:
     """Build everything; take it down when resumed."""
-    with cluster_or_skip(in_etcd=in_etcd) as cluster:
-        yield stage_of(cluster)
+    with cluster_or_skip(use_etcd=use_etcd) as cluster:
+        yield start_failover_env(cluster)
 
 
-def stage_of(cluster: Cluster) -> Stage:
+def start_failover_env(cluster: Cluster) -> FailoverEnv:
     """Start it, with the group and the instruments."""
     cluster.start()
     cluster.wait_ready(2 * READY)
@@ -177,7 +177,7 @@ def stage_of(cluster: Cluster) -> Stage:
     ended = [name for name in cluster.members if " ended " in cluster.machine(name).log.read_text()]
     assert ended == [], "every process is started once"
     lab = cluster.lab
-    return Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+    return FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
 
 
 def pause(seconds: float) -> None:

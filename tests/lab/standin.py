@@ -19,31 +19,31 @@ from hasys.config import LEASE_PORT
 from hasys.guard import protocol
 from hasys.guard.protocol import Alive, Gate, Hello, Networks, Permit, Plan, Release, Stores
 from hasys.lease import probing, wire
-from hasys.lease.granting import Granter
+from hasys.lease.granting import Grantor
 from hasys.model.timing import PROFILES
-from hasys.resources.cgroup import Cgroup, base_of
-from hasys.store.assigned import Assigned
-from hasys.store.port import Authority
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.store.assigned import AssignmentCache
+from hasys.store.port import LeadershipProof
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.unit.api.cluster import Cluster, running
+from tests.unit.api.cluster import Cluster, running_cluster
 from tests.unit.api.pki import CLUSTER_ID
-from tests.warm import Forked, warm
+from tests.warm import ForkedProcess, shared_fork_server
 
 NODE = "n1"
 
 
-class StandInGuard:
+class FakeGuard:
     """Speaks the guard's protocol on a socket; ``allowed`` is what a grant would name."""
 
     def __init__(self) -> None:
         self.allowed: dict[str, int] = {}
         self.plans: dict[str, Plan] = {}
         self.released: dict[str, tuple[int, float]] = {}
-        self.gated: set[str] = set()
+        self.filtered: set[str] = set()
         """Addresses of which the agent has told: it knows the groups that have them."""
-        self.agents: list[int] = []
-        self.news = asyncio.Event()
+        self.agent_pids: list[int] = []
+        self.changed = asyncio.Event()
         self._writer: asyncio.StreamWriter | None = None
 
     def permit(self, group: str, epoch: int) -> None:
@@ -58,19 +58,19 @@ class StandInGuard:
         self._writer = writer
         with contextlib.suppress(ConnectionResetError):  # it ended with answers unread
             while line := await reader.readline():
-                self._take(line)
+                self._handle_line(line)
         writer.close()
 
-    def _take(self, line: bytes) -> None:
+    def _handle_line(self, line: bytes) -> None:
         id, request = protocol.parse_request(line)
         if not isinstance(request, Alive):
-            self._push({"id": id, "ok": True, **self._answer(request)})
-            self.news.set()
+            self._push({"id": id, "ok": True, **self._build_reply(request)})
+            self.changed.set()
 
-    def _answer(self, request: protocol.Request) -> dict[str, Any]:
+    def _build_reply(self, request: protocol.Request) -> dict[str, Any]:
         match request:
             case Hello(pid, _):
-                self.agents.append(pid)
+                self.agent_pids.append(pid)
                 return {
                     "instance": "demo-n1",
                     "lease": {"valid": True, "epoch": 1, "remaining_ms": 900},
@@ -90,7 +90,7 @@ class StandInGuard:
                 self.plans.pop(group, None)
                 return {}
             case Gate(addresses):
-                self.gated = {one.address for one in addresses}
+                self.filtered = {entry.address for entry in addresses}
                 return {}
             case Stores() | Networks():
                 return {}
@@ -108,7 +108,7 @@ class NodeCgroup(Cgroup):
         return Cgroup(self.path / "groups" / group / resource).pids()
 
 
-class Granting(asyncio.DatagramProtocol):
+class FakeLeaseServer(asyncio.DatagramProtocol):
     """Grants what the state machine assigns, as a leader with an old and quiet majority would. ``silent``: answers
     nothing, as a store that was lost."""
 
@@ -116,10 +116,10 @@ class Granting(asyncio.DatagramProtocol):
 
     def __init__(self, cluster: Cluster) -> None:
         self.silent = False
-        self._assigned = Assigned(cluster.machine)
-        self._granter = Granter(CLUSTER_ID, "n2", ["n1", "n2"], PROFILES["default"])
+        self._assignments = AssignmentCache(cluster.machine)
+        self._grantor = Grantor(CLUSTER_ID, "n2", ["n1", "n2"], PROFILES["default"])
         self._machine = cluster.machine
-        self._begun = time.monotonic()
+        self._started_at = time.monotonic()
         self._peers: dict[str, Any] = {}
         self._transport: asyncio.DatagramTransport | None = None
 
@@ -135,83 +135,83 @@ class Granting(asyncio.DatagramProtocol):
             return
         self._peers[message.node] = addr
         now = time.monotonic()
-        grant = self._granter.heard(message, now, self._authority(now), self._assigned())
+        grant = self._grantor.on_keepalive(message, now, self._leadership_proof(now), self._assignments())
         if grant is not None:
             self._send(grant)
         self._push()
 
     def _push(self) -> None:
         now = time.monotonic()
-        for grant in self._granter.due(now, self._authority(now), self._assigned()):
+        for grant in self._grantor.due_grants(now, self._leadership_proof(now), self._assignments()):
             self._send(grant)
 
     def _send(self, grant: wire.Grant) -> None:
         if self._transport is not None and not self.silent:
             self._transport.sendto(wire.encode(grant, self.KEY), self._peers[grant.node])
 
-    def _authority(self, now: float) -> Authority:
-        return Authority(term=1, applied=self._machine.revision, t_q=now, silent_since=self._begun - 60)
+    def _leadership_proof(self, now: float) -> LeadershipProof:
+        return LeadershipProof(term=1, applied=self._machine.revision, t_q=now, silent_since=self._started_at - 60)
 
 
-class Started:
+class HasysProcess:
     """A process of hasys that runs in the network of who started it."""
 
-    def __init__(self, words: Sequence[str], log: IO[bytes]) -> None:
-        self._status, its = os.pipe()
-        self._said = ""
-        with open(os.devnull) as nothing, open(its, "wb") as status:
-            files = [nothing.fileno(), log.fileno(), log.fileno()]
-            self._process = Forked(warm().fork(words, files, status=status.fileno()))
+    def __init__(self, argv: Sequence[str], log: IO[bytes]) -> None:
+        self._status_fd, child_fd = os.pipe()
+        self._exit_status = ""
+        with open(os.devnull) as devnull, open(child_fd, "wb") as status:
+            files = [devnull.fileno(), log.fileno(), log.fileno()]
+            self._process = ForkedProcess(shared_fork_server().fork(argv, files, status_fd=status.fileno()))
         self.send_signal = self._process.send_signal
         self.kill = self._process.kill
 
     def __del__(self) -> None:
-        os.close(self._status)
+        os.close(self._status_fd)
 
     @property
-    def ended(self) -> bool:
+    def has_exited(self) -> bool:
         return self._process.poll() is not None
 
     async def wait(self) -> str:
         """Until it has ended. Returns its exit status; nothing when it was killed."""
         await asyncio.to_thread(self._process.wait)
-        self._said = self._said or os.read(self._status, 8).decode()
-        return self._said
+        self._exit_status = self._exit_status or os.read(self._status_fd, 8).decode()
+        return self._exit_status
 
 
-class Node:
+class AgentNode:
     """One node: stand-ins around the real agent process."""
 
-    def __init__(self, folder: Path, cluster: Cluster, guard: StandInGuard) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, cluster: Cluster, guard: FakeGuard) -> None:
+        self.directory = directory
         self.cluster = cluster
         self.guard = guard
-        self.processes: dict[str, Started] = {}
-        self.agent: Started | None = None
-        self._commands = 0
+        self.processes: dict[str, HasysProcess] = {}
+        self.agent: HasysProcess | None = None
+        self._command_count = 0
         self._config = self._write_config()
 
     def put(self, *messages: Any) -> None:
         """Store objects as the leader would: specs, and the status of groups."""
-        self._commands += 1
+        self._command_count += 1
         mutations = []
         for message in messages:
             mutations.append(store_pb2.Mutation(put_spec=kinds.wrap(message)))
             if isinstance(message, pb.Group):
                 mutations.append(store_pb2.Mutation(put_status=kinds.wrap(message)))
-        command = store_pb2.Command(id=f"put-{self._commands}", actor="test", mutations=mutations)
+        command = store_pb2.Command(id=f"put-{self._command_count}", actor="test", mutations=mutations)
         answer = self.cluster.members[NODE].engine.apply_now(command.SerializeToString())
-        outcome = store_pb2.Outcome.FromString(answer.answer)
+        outcome = store_pb2.Outcome.FromString(answer.response)
         assert outcome.done, outcome.message
 
     def start_agent(self) -> None:
         self.agent = self.start_process("agent")
 
-    def start_process(self, role: str) -> Started:
+    def start_process(self, role: str) -> HasysProcess:
         """``hasys ROLE run``; its output goes to ROLE.log."""
-        with (self.folder / f"{role}.log").open("ab") as log:
-            started = self.processes[role] = Started([role, "run", "--config", str(self._config)], log)
-        return started
+        with (self.directory / f"{role}.log").open("ab") as log:
+            process = self.processes[role] = HasysProcess([role, "run", "--config", str(self._config)], log)
+        return process
 
     async def kill_all(self) -> None:
         """End every process that was started here."""
@@ -219,36 +219,36 @@ class Node:
             process.kill()
             await process.wait()
 
-    async def stop_agent(self, number: int = signal.SIGTERM) -> None:
-        if self.agent is not None and not self.agent.ended:
-            self.agent.send_signal(number)
+    async def stop_agent(self, signum: int = signal.SIGTERM) -> None:
+        if self.agent is not None and not self.agent.has_exited:
+            self.agent.send_signal(signum)
             await self.agent.wait()
         self.agent = None
 
     def status(self, kind: str, name: str, group: str = "web") -> pb.ResourceStatus:
         obj = self.cluster.machine.get(kinds.Ref(kind, group, name))
-        resource = kinds.resource(obj) if obj is not None else None
+        resource = kinds.resource_in(obj) if obj is not None else None
         return resource.status if resource is not None else pb.ResourceStatus()
 
-    async def until(self, condition: Callable[[], object], what: str, within: float = 10) -> float:
+    async def until(self, condition: Callable[[], object], description: str, timeout: float = 10) -> float:
         """Wait until something holds, looking after each change of the store or word to the guard; returns seconds."""
-        begun = time.monotonic()
+        started_at = time.monotonic()
         try:
-            async with asyncio.timeout(within):
+            async with asyncio.timeout(timeout):
                 while not condition():
-                    changed = asyncio.ensure_future(self.guard.news.wait())
+                    changed = asyncio.ensure_future(self.guard.changed.wait())
                     await asyncio.wait([changed], timeout=0.002)
                     changed.cancel()
-                    self.guard.news.clear()
+                    self.guard.changed.clear()
         except TimeoutError:
-            raise AssertionError(f"not within {within:g} s: {what}\n{self.log()}") from None
-        return time.monotonic() - begun
+            raise AssertionError(f"not within {timeout:g} s: {description}\n{self.log()}") from None
+        return time.monotonic() - started_at
 
-    async def until_state(self, kind: str, name: str, state: str, group: str = "web", within: float = 10) -> float:
-        return await self.until(lambda: self.status(kind, name, group).state == state, f"{name} {state}", within)
+    async def until_state(self, kind: str, name: str, state: str, group: str = "web", timeout: float = 10) -> float:
+        return await self.until(lambda: self.status(kind, name, group).state == state, f"{name} {state}", timeout)
 
     def log(self) -> str:
-        files = [self.folder / f"{role}.log" for role in self.processes]
+        files = [self.directory / f"{role}.log" for role in self.processes]
         return "\n".join(f"{file.stem}: {file.read_text()[-4000:]}" for file in files)
 
     def _write_config(self) -> Path:
@@ -257,7 +257,7 @@ class Node:
             for m in self.cluster.specs
         ]
         files = self.cluster.authority.issue(NODE, "node")
-        for file in (files.key, secret := self.folder / "node.secret"):
+        for file in (files.key, secret := self.directory / "node.secret"):
             if file == secret:
                 file.write_text("00" * 32)
             file.chmod(0o600)
@@ -269,15 +269,15 @@ class Node:
             "tls": {"ca": str(files.ca), "certificate": str(files.certificate), "key": str(files.key)},
             "nodeSecret": str(secret),
             "leaseSecret": str(secret),
-            "runDir": str(self.folder / "run"),
+            "runDir": str(self.directory / "run"),
         }
-        path = self.folder / "node.yaml"
+        path = self.directory / "node.yaml"
         path.write_text(json.dumps(config))  # JSON is YAML
         return path
 
     @property
-    def base(self) -> NodeCgroup:
-        return NodeCgroup(base_of(f"t{os.getpid()}-{NODE}"))
+    def base_cgroup(self) -> NodeCgroup:
+        return NodeCgroup(node_cgroup_path(f"t{os.getpid()}-{NODE}"))
 
     @staticmethod
     def ref(kind: str, name: str, group: str = "web") -> kinds.Ref:
@@ -285,35 +285,35 @@ class Node:
 
 
 @asynccontextmanager
-async def node(folder: Path) -> AsyncIterator[Node]:
+async def agent_node(directory: Path) -> AsyncIterator[AgentNode]:
     """A node whose agent is not started yet; nothing of it is left afterwards."""
-    (folder / "run").mkdir()
-    guard = StandInGuard()
-    async with running(folder / "pki", ("n1", "n2")) as cluster:
-        served = await asyncio.start_unix_server(guard.serve, folder / "run" / "guard.sock")
-        made = Node(folder, cluster, guard)
+    (directory / "run").mkdir()
+    guard = FakeGuard()
+    async with running_cluster(directory / "pki", ("n1", "n2")) as cluster:
+        server = await asyncio.start_unix_server(guard.serve, directory / "run" / "guard.sock")
+        node = AgentNode(directory, cluster, guard)
         try:
-            yield made
+            yield node
         finally:
-            await made.kill_all()
-            served.close()
-            await made.base.empty()
+            await node.kill_all()
+            server.close()
+            await node.base_cgroup.destroy()
 
 
 @asynccontextmanager
-async def guarded_node(folder: Path) -> AsyncIterator[tuple[Node, Granting]]:
+async def guarded_node(directory: Path) -> AsyncIterator[tuple[AgentNode, FakeLeaseServer]]:
     """A node with its real guard, which runs already and hears a granting store."""
-    (folder / "run").mkdir()
-    async with running(folder / "pki", ("n1", "n2")) as cluster:
-        made = Node(folder, cluster, StandInGuard())
+    (directory / "run").mkdir()
+    async with running_cluster(directory / "pki", ("n1", "n2")) as cluster:
+        node = AgentNode(directory, cluster, FakeGuard())
         loop = asyncio.get_running_loop()
-        transport, granting = await loop.create_datagram_endpoint(
-            lambda: Granting(cluster), local_addr=("127.0.0.2", LEASE_PORT)
+        transport, lease_server = await loop.create_datagram_endpoint(
+            lambda: FakeLeaseServer(cluster), local_addr=("127.0.0.2", LEASE_PORT)
         )
         try:
-            made.start_process("guard")
-            yield made, granting
+            node.start_process("guard")
+            yield node, lease_server
         finally:
-            await made.kill_all()
+            await node.kill_all()
             transport.close()
-            await made.base.empty()
+            await node.base_cgroup.destroy()

@@ -11,27 +11,27 @@ from tests.lab.watched import Cluster, Lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-TAKEN = "10.77.0.100/24"
+CONFLICTING_ADDRESS = "10.77.0.100/24"
 
 
-def test_status_and_apply_name_the_mistake() -> None:
+def test_status_and_apply_explain_address_misconfiguration() -> None:
     with Lab() as lab:
         cluster = Cluster(lab, profile="wan")
         cluster.start()
         printer = lab.machine("printer", 99)
-        printer.run("ip", "addr", "add", TAKEN, "dev", "eth0")
+        printer.run("ip", "addr", "add", CONFLICTING_ADDRESS, "dev", "eth0")
         for name in cluster.nodes:
             cluster.machine(name).run("ip", "link", "property", "add", "dev", "eth1", "altname", "uplink")
         cluster.wait_ready(60)
 
-        manifest = group_manifest() + address_manifest(TAKEN)
+        manifest = group_manifest() + address_manifest(CONFLICTING_ADDRESS)
         command = cluster.machine("n1").command(*cluster.command("apply", "--wait", "-f", "-"))
-        done = subprocess.run(command, input=manifest, capture_output=True, text=True, check=False, timeout=90)
-        assert done.returncode == 1
-        assert printer.mac() in done.stderr
+        result = subprocess.run(command, input=manifest, capture_output=True, text=True, check=False, timeout=90)
+        assert result.returncode == 1
+        assert printer.mac() in result.stderr
         status = cluster.wait(lambda s: group_of(s, "web")["phase"] == "Degraded", 30, "the conflict in status")
         assert printer.mac() in group_of(status, "web")["reason"]
-        printer.run("ip", "addr", "del", TAKEN, "dev", "eth0")
+        printer.run("ip", "addr", "del", CONFLICTING_ADDRESS, "dev", "eth0")
         cluster.wait_running("web", timeout=30)
 
         cluster.apply(manifest.replace("eth0", "uplink"))

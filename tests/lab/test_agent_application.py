@@ -12,9 +12,9 @@ import pytest
 
 from hasys.resources import output, process
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import State, Temporary
+from hasys.resources.port import State, TemporaryError
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.application_bench import FAST, Bench, raise_bench, until
+from tests.lab.application_bench import FAST_RESTART, ApplicationHarness, create_harness, until
 from tests.proofs import proves
 
 pytestmark = [
@@ -26,125 +26,127 @@ pytestmark = [
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
-    yield from raise_bench(tmp_path)
+def harness(tmp_path: Path) -> Iterator[ApplicationHarness]:
+    yield from create_harness(tmp_path)
 
 
-async def test_a_program_runs_in_its_cgroup_with_its_environment_and_user(bench: Bench) -> None:
+async def test_program_runs_in_its_cgroup_with_configured_environment_and_user(harness: ApplicationHarness) -> None:
     script = 'echo "$A $HASYS_GROUP $(id -un) $HOME $(pwd)"; exec sleep 60'
-    app = bench.agent(bench.sh(script, env={"A": "b"}, user="nobody", working_directory="/usr"))
+    app = harness.new_agent(harness.shell_spec(script, env={"A": "b"}, user="nobody", working_directory="/usr"))
     async with app.running():
-        await until(lambda: app.printed() == "b web nobody /nonexistent /usr\n")  # once it has lived a while
+        await until(lambda: app.output_file() == "b web nobody /nonexistent /usr\n")  # once it has lived a while
         assert app.cgroup.pids() == [app.pid]
 
 
 @pytest.fixture
 def protected_agent() -> Iterator[None]:
     """This process has what a daemon of hasys may have, and what a careless start leaves open."""
-    adjust = Path("/proc/self/oom_score_adj")
-    before, priority = adjust.read_text(), os.getpriority(os.PRIO_PROCESS, 0)
+    oom_score_file = Path("/proc/self/oom_score_adj")
+    oom_score, priority = oom_score_file.read_text(), os.getpriority(os.PRIO_PROCESS, 0)
     mask, handler = os.umask(0o077), signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    left_open = os.open("/dev/null", os.O_RDONLY)
-    os.set_inheritable(left_open, True)
+    leaked_fd = os.open("/dev/null", os.O_RDONLY)
+    os.set_inheritable(leaked_fd, True)
     os.setpriority(os.PRIO_PROCESS, 0, priority + 3)
-    adjust.write_text("200")
+    oom_score_file.write_text("200")
     yield
-    adjust.write_text(before)
+    oom_score_file.write_text(oom_score)
     os.setpriority(os.PRIO_PROCESS, 0, priority)
-    os.close(left_open)
+    os.close(leaked_fd)
     signal.signal(signal.SIGHUP, handler)
     os.umask(mask)
 
 
 @pytest.mark.usefixtures("protected_agent")
-async def test_a_program_inherits_nothing_that_is_the_agents_own(bench: Bench) -> None:
+async def test_program_does_not_inherit_agent_process_settings(harness: ApplicationHarness) -> None:
     ignored = "awk '/SigIgn/ {print $2}' /proc/$$/status"
     script = f"cat /proc/$$/oom_score_adj; nice; umask; ls /proc/$$/fd | wc -l; {ignored}; exec sleep 60"
-    app = bench.agent(bench.sh(script))
+    app = harness.new_agent(harness.shell_spec(script))
     async with app.running():
-        await until(lambda: app.printed().count("\n") == 5)
-    *given, ignored = app.printed().split()
-    assert given == ["0", "0", "0022", "3"]
+        await until(lambda: app.output_file().count("\n") == 5)
+    *settings, ignored = app.output_file().split()
+    assert settings == ["0", "0", "0022", "3"]
     assert not int(ignored, 16) & 1 << signal.SIGHUP - 1
 
 
-async def test_a_program_survives_its_agent_and_the_next_one_adopts_it(bench: Bench) -> None:
-    spec = bench.sh("exec sleep 60")
-    first = bench.agent(spec)
+async def test_program_survives_agent_and_is_adopted_by_next_agent(harness: ApplicationHarness) -> None:
+    spec = harness.shell_spec("exec sleep 60")
+    first = harness.new_agent(spec)
     async with first.running():
         pid = first.pid
-    second = bench.agent(spec)
+    second = harness.new_agent(spec)
     assert await second.driver.adopt()
     async with second.running():
         assert second.pid == pid
         assert second.states == ["Running"]
         os.kill(pid, signal.SIGKILL)
-        await second.reach(State.STARTING)
-        await second.reach(State.RUNNING)
+        await second.wait_for_state(State.STARTING)
+        await second.wait_for_state(State.RUNNING)
         assert second.pid != pid
 
 
-async def test_a_program_started_from_another_spec_is_stopped_in_order_and_replaced(bench: Bench) -> None:
-    first = bench.agent(bench.sh("trap 'echo bye; exit' TERM; echo first; while :; do sleep 0.01; done"))
+async def test_program_is_gracefully_replaced_when_spec_changes(harness: ApplicationHarness) -> None:
+    first = harness.new_agent(
+        harness.shell_spec("trap 'echo bye; exit' TERM; echo first; while :; do sleep 0.01; done")
+    )
     async with first.running():
-        await until(lambda: first.printed() == "first\n")  # from here on it can be asked
-        before = first.pid
-    second = bench.agent(bench.sh("echo second; exec sleep 60"))
+        await until(lambda: first.output_file() == "first\n")  # from here on it can be asked
+        old_pid = first.pid
+    second = harness.new_agent(harness.shell_spec("echo second; exec sleep 60"))
     assert not await second.driver.adopt()
     async with second.running():
-        assert second.pid != before
-        await until(lambda: second.printed() == "first\nbye\nsecond\n")
+        assert second.pid != old_pid
+        await until(lambda: second.output_file() == "first\nbye\nsecond\n")
 
 
-async def test_other_limits_do_not_interrupt_a_program(bench: Bench) -> None:
-    first = bench.agent(bench.sh("exec sleep 60"))
+async def test_changed_restart_limits_do_not_interrupt_program(harness: ApplicationHarness) -> None:
+    first = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with first.running():
         pid = first.pid
-    changed = bench.sh("exec sleep 60")
+    changed = harness.shell_spec("exec sleep 60")
     changed.restart.retries = 9
-    second = bench.agent(changed)
-    assert second.driver.continues(first.driver)
+    second = harness.new_agent(changed)
+    assert second.driver.can_take_over(first.driver)
     second.driver.take_over(first.driver)
     async with second.running():
         assert second.pid == pid
         os.kill(pid, signal.SIGKILL)
-        await second.reach(State.STARTING)
+        await second.wait_for_state(State.STARTING)
         assert second.driver.condition.exit_code == -signal.SIGKILL
         assert second.driver.condition.message == "killed by SIGKILL: restart 1 of 9"
 
 
-async def test_a_program_of_an_older_epoch_is_not_adopted(bench: Bench) -> None:
-    spec = bench.sh("exec sleep 60")
-    async with bench.agent(spec).running():
+async def test_program_from_older_epoch_is_not_adopted(harness: ApplicationHarness) -> None:
+    spec = harness.shell_spec("exec sleep 60")
+    async with harness.new_agent(spec).running():
         pass
-    assert not await bench.agent(spec, epoch=2).driver.adopt()
+    assert not await harness.new_agent(spec, epoch=2).driver.adopt()
 
 
-async def test_a_number_that_means_another_process_now_is_not_adopted(bench: Bench) -> None:
-    app = bench.agent(bench.sh("exec sleep 60"))
+async def test_reused_pid_is_not_adopted(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with app.running():
         pass
     record = app.records.read("web", "app")
     assert record is not None
     app.records.write("web", "app", {**record, "started": record["started"] - 1})
-    assert not await bench.agent(bench.sh("exec sleep 60")).driver.adopt()
+    assert not await harness.new_agent(harness.shell_spec("exec sleep 60")).driver.adopt()
 
 
-async def test_a_program_that_dies_is_restarted_at_once(bench: Bench) -> None:
-    app = bench.agent(bench.sh("exec sleep 60"))
+async def test_dead_program_is_restarted_immediately(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with app.running():
-        begun = anyio.current_time()
+        started_at = anyio.current_time()
         os.kill(app.pid, signal.SIGKILL)
-        await app.reach(State.STARTING)
-        await app.reach(State.RUNNING)
-        assert anyio.current_time() - begun < 1 + 0.05
+        await app.wait_for_state(State.STARTING)
+        await app.wait_for_state(State.RUNNING)
+        assert anyio.current_time() - started_at < 1 + 0.05
         assert app.events == ["ResourceRestarted: killed by SIGKILL: restart 1 of 2"]
         assert app.driver.condition.restarts == 1
 
 
 @proves("S5")
-async def test_after_its_retries_it_has_failed_and_says_how_it_ended_and_what_it_printed(bench: Bench) -> None:
-    app = bench.agent(bench.sh("echo no disk; exit 3"))
+async def test_program_fails_with_exit_code_and_output_after_last_retry(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("echo no disk; exit 3"))
     await app.driver.run()
     condition = app.driver.condition
     assert condition.state is State.FAILED
@@ -153,16 +155,16 @@ async def test_after_its_retries_it_has_failed_and_says_how_it_ended_and_what_it
     assert condition.output == "no disk\n" * 3
 
 
-async def test_a_program_that_goes_to_the_background_is_told_what_to_write_instead(bench: Bench) -> None:
-    app = bench.agent(bench.sh("sleep 60 & exit 0"))
+async def test_daemonizing_program_gets_advice_to_use_foreground_mode(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("sleep 60 & exit 0"))
     await app.driver.run()
     assert app.driver.condition.message.startswith("went to the background: `run` needs its foreground mode")
     await app.driver.stop(force=False)
-    assert not app.cgroup.populated()
+    assert not app.cgroup.is_populated()
 
 
-async def test_a_missing_command_fails_at_once_and_is_named(bench: Bench) -> None:
-    app = bench.agent(pb.ApplicationSpec(run=pb.Run(command=["/no/such"]), restart=FAST))
+async def test_missing_command_fails_without_retry_and_is_named(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(pb.ApplicationSpec(run=pb.Run(command=["/no/such"]), restart=FAST_RESTART))
     await app.driver.run()
     assert app.driver.condition.message == "command /no/such does not exist on this node"
     assert app.events == []
@@ -180,137 +182,141 @@ async def test_a_missing_command_fails_at_once_and_is_named(bench: Bench) -> Non
         ),
     ],
 )
-async def test_what_cannot_run_is_said_in_plain_words(bench: Bench, run: pb.Run, message: str) -> None:
-    app = bench.agent(pb.ApplicationSpec(run=run, restart=FAST))
+async def test_invalid_run_spec_is_explained(harness: ApplicationHarness, run: pb.Run, message: str) -> None:
+    app = harness.new_agent(pb.ApplicationSpec(run=run, restart=FAST_RESTART))
     await app.driver.run()
     assert app.driver.condition.message == message
 
 
 @pytest.mark.parametrize(
-    ("first", "message"),
+    ("shebang", "message"),
     [
         (b"#!/bin/sh\r\n", "has the line ends of Windows: sed -i"),
         (b"#!/opt/no/python\n", "needs /opt/no/python, which does not exist on this node"),
     ],
 )
-async def test_a_script_that_cannot_run_as_it_was_saved_says_why(bench: Bench, first: bytes, message: str) -> None:
-    script = bench.directory / "serve"
-    script.write_bytes(first + b"sleep 60\n")
+async def test_script_with_bad_shebang_is_explained(harness: ApplicationHarness, shebang: bytes, message: str) -> None:
+    script = harness.directory / "serve"
+    script.write_bytes(shebang + b"sleep 60\n")
     script.chmod(0o755)
-    app = bench.agent(pb.ApplicationSpec(run=pb.Run(command=[str(script)]), restart=FAST))
+    app = harness.new_agent(pb.ApplicationSpec(run=pb.Run(command=[str(script)]), restart=FAST_RESTART))
     await app.driver.run()
     assert app.driver.condition.message.startswith(f"{script} {message}")
 
 
-async def test_it_is_stopped_by_its_signal_and_its_children_are_not_left(bench: Bench) -> None:
+async def test_stop_uses_configured_signal_and_leaves_no_children(harness: ApplicationHarness) -> None:
     script = "trap 'echo bye; exit 0' USR1; sleep 60 & echo ready; while :; do wait; done"
-    app = bench.agent(bench.sh(script, stop_signal="USR1"))
+    app = harness.new_agent(harness.shell_spec(script, stop_signal="USR1"))
     async with app.running():
-        await until(lambda: app.printed() == "ready\n")
+        await until(lambda: app.output_file() == "ready\n")
     await app.driver.stop(force=False)
-    assert app.printed() == "ready\nbye\n"
+    assert app.output_file() == "ready\nbye\n"
     assert not app.cgroup.path.exists()
 
 
-async def test_the_program_behind_a_wrapper_is_asked_too_before_anything_is_killed(bench: Bench) -> None:
+async def test_stop_signals_program_behind_wrapper_before_killing(harness: ApplicationHarness) -> None:
     """As `start.sh` runs java: a shell ends at once by a signal, and does not pass it on."""
     program = "trap 'sleep 0.2; echo saved; exit 0' TERM; echo ready; while :; do sleep 0.01; done"
-    app = bench.agent(bench.sh(f'sh -c "{program}"; echo never'))
+    app = harness.new_agent(harness.shell_spec(f'sh -c "{program}"; echo never'))
     async with app.running():
-        await until(lambda: app.printed() == "ready\n")
+        await until(lambda: app.output_file() == "ready\n")
     await app.driver.stop(force=False)
-    assert app.printed().splitlines()[-1] == "saved"
+    assert app.output_file().splitlines()[-1] == "saved"
 
 
-async def test_what_an_application_that_was_given_up_left_running_is_asked_to_end_too(bench: Bench) -> None:
-    spec = bench.sh("sh -c \"trap 'sleep 0.1; echo saved; exit 0' TERM; echo ready; while :; do sleep 0.01; done\" &")
+async def test_stop_signals_leftover_processes_of_failed_application(harness: ApplicationHarness) -> None:
+    spec = harness.shell_spec(
+        "sh -c \"trap 'sleep 0.1; echo saved; exit 0' TERM; echo ready; while :; do sleep 0.01; done\" &"
+    )
     spec.restart.retries = 0
-    app = bench.agent(spec)
+    app = harness.new_agent(spec)
     await app.driver.run()
-    assert (app.driver.condition.state, app.cgroup.populated()) == (State.FAILED, True)
-    await until(lambda: app.printed() == "ready\n")
+    assert (app.driver.condition.state, app.cgroup.is_populated()) == (State.FAILED, True)
+    await until(lambda: app.output_file() == "ready\n")
     await app.driver.stop(force=False)
-    assert app.printed().splitlines()[-1] == "saved"
+    assert app.output_file().splitlines()[-1] == "saved"
 
 
-async def test_what_a_wrapper_leaves_behind_and_does_not_end_in_time_is_killed_and_told(bench: Bench) -> None:
-    spec = bench.sh('sh -c "trap : TERM; echo deaf; while :; do sleep 0.01; done"; echo never')
+async def test_child_of_wrapper_is_killed_and_reported_after_stop_timeout(harness: ApplicationHarness) -> None:
+    spec = harness.shell_spec('sh -c "trap : TERM; echo deaf; while :; do sleep 0.01; done"; echo never')
     spec.run.stop_timeout.FromMilliseconds(200)
-    app = bench.agent(spec)
+    app = harness.new_agent(spec)
     async with app.running():
-        await until(lambda: app.printed() == "deaf\n")
+        await until(lambda: app.output_file() == "deaf\n")
     await app.driver.stop(force=False)
-    assert not app.cgroup.populated()
+    assert not app.cgroup.is_populated()
     assert app.events == ["StopFailed: did not end within 0.2 s of SIGTERM: killed"]
 
 
-async def test_it_is_killed_when_it_does_not_stop_in_time(bench: Bench) -> None:
-    spec = bench.sh("trap '' TERM; echo deaf; while :; do sleep 60; done")
+async def test_program_is_killed_after_stop_timeout(harness: ApplicationHarness) -> None:
+    spec = harness.shell_spec("trap '' TERM; echo deaf; while :; do sleep 60; done")
     spec.run.stop_timeout.FromMilliseconds(100)
-    app = bench.agent(spec)
+    app = harness.new_agent(spec)
     async with app.running():
-        await until(lambda: app.printed() == "deaf\n")
+        await until(lambda: app.output_file() == "deaf\n")
     with anyio.fail_after(2):
         await app.driver.stop(force=False)
-    assert not app.cgroup.populated()
+    assert not app.cgroup.is_populated()
 
 
-async def test_a_stopped_process_is_killed_too(bench: Bench) -> None:
-    app = bench.agent(bench.sh("exec sleep 60"))
+async def test_forced_stop_kills_suspended_process(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with app.running():
         os.kill(app.pid, signal.SIGSTOP)
     with anyio.fail_after(2):
         await app.driver.stop(force=True)
-    assert not app.cgroup.populated()
+    assert not app.cgroup.is_populated()
 
 
-async def test_a_stop_right_after_the_start_leaves_nothing(bench: Bench) -> None:
-    app = bench.agent(bench.sh("sleep 60 & sleep 60"))
+async def test_stop_right_after_start_leaves_no_processes(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("sleep 60 & sleep 60"))
     for _ in range(20):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(app.driver.run)
-            await app.reach(State.STARTING)
+            await app.wait_for_state(State.STARTING)
             tasks.cancel_scope.cancel()
         await app.driver.stop(force=True)
-        assert not app.cgroup.populated()
+        assert not app.cgroup.is_populated()
 
 
-async def test_output_is_kept_within_its_bound_while_the_program_goes_on(bench: Bench) -> None:
-    app = bench.agent(
-        bench.sh(
-            f"yes | head -c {3 * output.CUT_ABOVE}; echo middle; read x < {bench.directory}/go; echo end; sleep 60"
+async def test_output_file_is_truncated_while_program_keeps_running(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(
+        harness.shell_spec(
+            f"yes | head -c {3 * output.TRUNCATE_AT_BYTES}; echo middle; read x < {harness.directory}/go; echo end; sleep 60"
         )
     )
-    os.mkfifo(bench.directory / "go")
+    os.mkfifo(harness.directory / "go")
     async with app.running():
-        file = app.outputs.file("web", "app")
-        await until(lambda: app.printed().endswith("middle\n"))
-        assert file.stat().st_size <= output.CUT_ABOVE
-        await anyio.to_thread.run_sync((bench.directory / "go").write_text, "\n")
-        await until(lambda: app.printed().endswith("middle\nend\n"))
+        file = app.outputs.ensure_file("web", "app")
+        await until(lambda: app.output_file().endswith("middle\n"))
+        assert file.stat().st_size <= output.TRUNCATE_AT_BYTES
+        await anyio.to_thread.run_sync((harness.directory / "go").write_text, "\n")
+        await until(lambda: app.output_file().endswith("middle\nend\n"))
 
 
-async def test_a_flood_fills_nothing_but_its_pipe_while_no_agent_reads(bench: Bench) -> None:
-    app = bench.agent(bench.sh("exec yes"))
+async def test_output_flood_fills_only_the_pipe_while_no_agent_reads(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("exec yes"))
     async with app.running():
-        directory = bench.directory / "output"
+        directory = harness.directory / "output"
         for _ in range(50):
-            app.printed()
-            assert sum(f.stat().st_size for f in directory.rglob("*.log")) <= output.CUT_ABOVE
+            app.output_file()
+            assert sum(f.stat().st_size for f in directory.rglob("*.log")) <= output.TRUNCATE_AT_BYTES
         pid = app.pid
-    again = bench.agent(bench.sh("exec yes"))
-    assert await again.driver.adopt()
-    await until(lambda: again.printed() == "y\n" * (output.TAIL // 2))
-    assert again.pid == pid
-    await again.driver.stop(force=False)
+    next_app = harness.new_agent(harness.shell_spec("exec yes"))
+    assert await next_app.driver.adopt()
+    await until(lambda: next_app.output_file() == "y\n" * (output.TAIL_BYTES // 2))
+    assert next_app.pid == pid
+    await next_app.driver.stop(force=False)
 
 
-async def test_a_process_that_cannot_be_killed_is_named(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    app = bench.agent(bench.sh("exec sleep 60"))
+async def test_unkillable_process_is_named_in_error(
+    harness: ApplicationHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with app.running():
         await until(lambda: "(sleep) S" in Path(f"/proc/{app.pid}/stat").read_text())  # the shell has become it
         with monkeypatch.context() as patched:
             patched.setattr(Cgroup, "kill", lambda self: None)
-            with pytest.raises(Temporary, match=rf"still there: process {app.pid} \(sleep, state S\)"):
-                await app.cgroup.empty(within=0.05)
+            with pytest.raises(TemporaryError, match=rf"still there: process {app.pid} \(sleep, state S\)"):
+                await app.cgroup.destroy(timeout=0.05)
     assert process.started_at(app.pid) is not None

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from hasys.guard.client import connect
-from tests.lab.network import ip, own_network
-from tests.lab.standin import NODE, Node, guarded_node
-from tests.lab.test_agent_process import app, group, vip
+from tests.lab.network import ip, private_network
+from tests.lab.standin import NODE, AgentNode, guarded_node
+from tests.lab.test_agent_process import make_app, make_group, make_vip
 
 pytestmark = [
     pytest.mark.lab,
@@ -25,130 +25,130 @@ pytestmark = [
 
 @pytest.fixture(autouse=True)
 def network() -> Iterator[None]:
-    with own_network():
+    with private_network():
         yield
 
 
-def on_eth0(address: str = "10.9.0.100/24") -> bool:
+def is_on_eth0(address: str = "10.9.0.100/24") -> bool:
     return f" {address} " in ip("address", "show", "dev", "eth0")
 
 
-async def holding(n: Node) -> int:
+async def start_group(node: AgentNode) -> int:
     """Group web runs here; returns its program's process number."""
-    n.put(group(), vip(), app())
-    n.start_agent()
-    await n.until_state("Application", "app", "Running")
-    assert on_eth0()
-    (pid,) = n.base.pids_of("web", "app")
+    node.put(make_group(), make_vip(), make_app())
+    node.start_agent()
+    await node.until_state("Application", "app", "Running")
+    assert is_on_eth0()
+    (pid,) = node.base_cgroup.pids_of("web", "app")
     return pid
 
 
-async def guard_says(n: Node) -> dict[str, object]:
-    async with connect(n.folder / "run" / "guard.sock") as guard:
+async def guard_status(node: AgentNode) -> dict[str, object]:
+    async with connect(node.directory / "run" / "guard.sock") as guard:
         return await guard.status()
 
 
-async def released(n: Node, epoch: int) -> None:
-    begun = time.monotonic()
-    while (await guard_says(n))["released"] != {"web": epoch}:
-        assert time.monotonic() - begun < 5, n.log()
+async def wait_released(node: AgentNode, epoch: int) -> None:
+    started_at = time.monotonic()
+    while (await guard_status(node))["released"] != {"web": epoch}:
+        assert time.monotonic() - started_at < 5, node.log()
         await asyncio.sleep(0)
 
 
-async def test_a_granted_group_comes_up(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        await holding(n)
-        assert (await guard_says(n))["armed"]
+async def test_granted_group_starts(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        await start_group(node)
+        assert (await guard_status(node))["armed"]
 
 
-async def test_a_planned_move_is_released_and_the_guard_agrees(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        await holding(n)
-        agent = n.agent
-        n.put(group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
-        await released(n, 1)
-        assert not on_eth0()
-        assert n.base.pids_of("web", "app") == []
+async def test_switchover_releases_group_without_killing_agent(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        await start_group(node)
+        agent = node.agent
+        node.put(make_group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
+        await wait_released(node, 1)
+        assert not is_on_eth0()
+        assert node.base_cgroup.pids_of("web", "app") == []
         assert agent is not None
-        assert not agent.ended
+        assert not agent.has_exited
 
 
-async def test_it_comes_back_at_a_newer_epoch(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        await holding(n)
-        n.put(group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
-        await released(n, 1)
-        n.put(group(epoch=3))
-        await n.until(lambda: n.status("Application", "app").epoch == 3, "epoch 3")
-        await n.until_state("Application", "app", "Running")
-        assert on_eth0()
+async def test_released_group_returns_at_newer_epoch(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        await start_group(node)
+        node.put(make_group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
+        await wait_released(node, 1)
+        node.put(make_group(epoch=3))
+        await node.until(lambda: node.status("Application", "app").epoch == 3, "epoch 3")
+        await node.until_state("Application", "app", "Running")
+        assert is_on_eth0()
 
 
-async def test_a_revoked_group_is_fenced_and_the_next_agent_finds_it_so(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        await holding(n)
-        n.put(group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1, revoked=True))
-        await released(n, 1)
-        assert not on_eth0()
-        assert n.base.pids_of("web", "app") == []
+async def test_revoked_group_is_fenced(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        await start_group(node)
+        node.put(make_group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1, revoked=True))
+        await wait_released(node, 1)
+        assert not is_on_eth0()
+        assert node.base_cgroup.pids_of("web", "app") == []
 
 
-async def test_a_lost_store_means_fencing_and_the_agent_dies_first(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, granting):
-        await holding(n)
-        granting.silent = True
-        agent = n.agent
+async def test_agent_is_killed_and_group_fenced_when_store_is_unreachable(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, grantor):
+        await start_group(node)
+        grantor.silent = True
+        agent = node.agent
         assert agent is not None
         async with asyncio.timeout(3):
             assert await agent.wait() == "", "it was killed"
-        await n.until(lambda: not on_eth0() and not n.base.pids_of("web", "app"), "fenced", within=1)
+        await node.until(lambda: not is_on_eth0() and not node.base_cgroup.pids_of("web", "app"), "fenced", timeout=1)
 
 
-async def test_after_a_fence_the_group_runs_again_at_the_next_epoch(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, granting):
-        await holding(n)
-        granting.silent = True
-        assert n.agent is not None
+async def test_fenced_group_runs_again_at_next_epoch(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, grantor):
+        await start_group(node)
+        grantor.silent = True
+        assert node.agent is not None
         async with asyncio.timeout(3):
-            await n.agent.wait()
-        granting.silent = False
-        n.start_agent()
-        await n.until(lambda: "gave up epoch 1" in n.status("VirtualIP", "ip").message, "word of the fence")
-        n.put(group(epoch=2, previous_node=NODE, previous_epoch=1, revoked=True))
-        await n.until(lambda: n.status("Application", "app").epoch == 2, "epoch 2")
-        await n.until_state("Application", "app", "Running")
+            await node.agent.wait()
+        grantor.silent = False
+        node.start_agent()
+        await node.until(lambda: "gave up epoch 1" in node.status("VirtualIP", "ip").message, "word of the fence")
+        node.put(make_group(epoch=2, previous_node=NODE, previous_epoch=1, revoked=True))
+        await node.until(lambda: node.status("Application", "app").epoch == 2, "epoch 2")
+        await node.until_state("Application", "app", "Running")
 
 
-async def test_a_guard_that_is_killed_and_restarted_finds_the_agent_again(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        pid = await holding(n)
-        guard = n.processes["guard"]
+async def test_agent_reconnects_to_restarted_guard(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        pid = await start_group(node)
+        guard = node.processes["guard"]
         guard.kill()
         await guard.wait()
-        n.start_process("guard")
-        n.put(vip("second", "10.9.0.101/24"))
-        await n.until_state("VirtualIP", "second", "Running")
-        assert n.base.pids_of("web", "app") == [pid]
+        node.start_process("guard")
+        node.put(make_vip("second", "10.9.0.101/24"))
+        await node.until_state("VirtualIP", "second", "Running")
+        assert node.base_cgroup.pids_of("web", "app") == [pid]
 
 
-async def test_a_killed_agent_is_followed_by_one_that_adopts(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        pid = await holding(n)
-        await n.stop_agent(signal.SIGKILL)
-        n.start_agent()
-        n.put(vip("second", "10.9.0.101/24"))
-        await n.until_state("VirtualIP", "second", "Running")
-        assert n.base.pids_of("web", "app") == [pid]
+async def test_new_agent_adopts_resources_of_killed_agent(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        pid = await start_group(node)
+        await node.stop_agent(signal.SIGKILL)
+        node.start_agent()
+        node.put(make_vip("second", "10.9.0.101/24"))
+        await node.until_state("VirtualIP", "second", "Running")
+        assert node.base_cgroup.pids_of("web", "app") == [pid]
 
 
-async def test_resources_added_changed_and_removed_in_operation_touch_nothing_else(tmp_path: Path) -> None:
-    async with guarded_node(tmp_path) as (n, _):
-        pid = await holding(n)
-        n.put(app("other", after=""))
-        await n.until_state("Application", "other", "Running")
-        async with n.cluster.stack:
-            client = await n.cluster.client()
-            await client.delete(n.ref("Application", "other"))
-            await n.until(lambda: n.cluster.machine.get(n.ref("Application", "other")) is None, "the purge")
-        assert n.base.pids_of("web", "app") == [pid]
-        assert on_eth0()
+async def test_adding_and_deleting_resource_leaves_others_running(tmp_path: Path) -> None:
+    async with guarded_node(tmp_path) as (node, _):
+        pid = await start_group(node)
+        node.put(make_app("other", after=""))
+        await node.until_state("Application", "other", "Running")
+        async with node.cluster.stack:
+            client = await node.cluster.client()
+            await client.delete(node.ref("Application", "other"))
+            await node.until(lambda: node.cluster.machine.get(node.ref("Application", "other")) is None, "the purge")
+        assert node.base_cgroup.pids_of("web", "app") == [pid]
+        assert is_on_eth0()

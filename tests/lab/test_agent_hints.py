@@ -9,46 +9,46 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.resources.hints import Hints
-from tests.lab.network import ip, own_network
+from hasys.resources.hints import NetlinkListener
+from tests.lab.network import ip, private_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 
 @pytest.fixture
-def hints() -> Iterator[Hints]:
-    with own_network():
-        made = Hints()
-        yield made
-        made.close()
+def listener() -> Iterator[NetlinkListener]:
+    with private_network():
+        instance = NetlinkListener()
+        yield instance
+        instance.close()
 
 
-def test_it_changes_with_each_address_and_only_then(hints: Hints) -> None:
-    assert hints.changed()
-    assert not hints.changed()
+def test_poll_reports_change_only_when_an_address_is_added_or_deleted(listener: NetlinkListener) -> None:
+    assert listener.poll_addresses()
+    assert not listener.poll_addresses()
     for command in ("add", "del"):
         for address in ("10.9.0.7/32", "fd09::7/128"):
             ip("address", command, address, "dev", "lo")
-            assert hints.changed()
-            assert not hints.changed()
+            assert listener.poll_addresses()
+            assert not listener.poll_addresses()
 
 
-def test_a_dump_of_many_buffers_is_read_to_its_end(hints: Hints) -> None:
+def test_address_dump_spanning_many_buffers_is_read_completely(listener: NetlinkListener) -> None:
     batch = "\n".join(f"address add 10.8.{net}.{n}/32 dev lo" for net in range(8) for n in range(1, 255))
     subprocess.run(["ip", "-batch", "-"], input=batch, text=True, check=True)
-    assert hints.changed()
-    assert not hints.changed()
+    assert listener.poll_addresses()
+    assert not listener.poll_addresses()
     ip("address", "del", "10.8.7.254/32", "dev", "lo")
-    assert hints.changed()
+    assert listener.poll_addresses()
 
 
-def test_a_wait_ends_with_a_change_and_when_it_is_closed() -> None:
-    with own_network():
-        hints = Hints()
+def test_wait_returns_on_change_and_on_close() -> None:
+    with private_network():
+        listener = NetlinkListener()
         ip("address", "add", "10.9.0.7/32", "dev", "lo")
-        assert hints.wait()
-        waiting = threading.Thread(target=hints.wait)
-        waiting.start()
-        hints.close()
-        waiting.join(5)
-        assert not waiting.is_alive()
+        assert listener.wait()
+        waiter = threading.Thread(target=listener.wait)
+        waiter.start()
+        listener.close()
+        waiter.join(5)
+        assert not waiter.is_alive()

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.network import ip, own_network
-from tests.lab.standin import NODE, Node, node
+from tests.lab.network import ip, private_network
+from tests.lab.standin import NODE, AgentNode, agent_node
 
 pytestmark = [
     pytest.mark.lab,
@@ -23,133 +23,138 @@ pytestmark = [
 
 @pytest.fixture(autouse=True)
 def network() -> Iterator[None]:
-    with own_network():
+    with private_network():
         yield
 
 
-def group(name: str = "web", node: str = NODE, epoch: int = 1, **more: object) -> pb.Group:
+def make_group(name: str = "web", node: str = NODE, epoch: int = 1, **assignment_fields: object) -> pb.Group:
     return pb.Group(
         metadata=pb.Metadata(name=name),
         spec=pb.GroupSpec(nodes=[pb.GroupNode(name=NODE), pb.GroupNode(name="n2")]),
-        status=pb.GroupStatus(assignment=pb.Assignment(node=node, epoch=epoch, **more)),  # type: ignore[arg-type]
+        status=pb.GroupStatus(assignment=pb.Assignment(node=node, epoch=epoch, **assignment_fields)),  # type: ignore[arg-type]
     )
 
 
-def vip(name: str = "ip", address: str = "10.9.0.100/24", group: str = "web") -> pb.VirtualIP:
+def make_vip(name: str = "ip", address: str = "10.9.0.100/24", group: str = "web") -> pb.VirtualIP:
     spec = pb.VirtualIPSpec(address=address, interface=pb.Interface(name="eth0"))
     return pb.VirtualIP(metadata=pb.Metadata(name=name, group=group), spec=spec)
 
 
-def app(name: str = "app", after: str = "ip", group: str = "web") -> pb.Application:
+def make_app(name: str = "app", after: str = "ip", group: str = "web") -> pb.Application:
     spec = pb.ApplicationSpec(run=pb.Run(command=["sleep", "600"]), after=[after] if after else [])
     spec.restart.start_time.FromMilliseconds(100)
     return pb.Application(metadata=pb.Metadata(name=name, group=group), spec=spec)
 
 
-async def running(n: Node) -> int:
+async def start_group(n: AgentNode) -> int:
     """Group web runs; returns the program's process number."""
-    n.put(group(), vip(), app())
+    n.put(make_group(), make_vip(), make_app())
     n.guard.permit("web", 1)
     n.start_agent()
     await n.until_state("Application", "app", "Running")
-    (pid,) = n.base.pids_of("web", "app")
+    (pid,) = n.base_cgroup.pids_of("web", "app")
     return pid
 
 
-async def test_a_group_is_brought_up_and_reported(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        await running(n)
+async def test_group_is_started_and_its_status_reported(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        await start_group(n)
         assert " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0")
         status = n.status("VirtualIP", "ip")
         assert (status.node, status.epoch, status.state) == (NODE, 1, "Running")
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-async def test_what_runs_outlives_the_agent_and_is_adopted_by_the_next(tmp_path: Path, number: int) -> None:
-    async with node(tmp_path) as n:
-        pid = await running(n)
-        await n.stop_agent(number)
-        assert n.base.pids_of("web", "app") == [pid]
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
+async def test_resources_outlive_agent_and_are_adopted_by_next_agent(tmp_path: Path, signum: int) -> None:
+    async with agent_node(tmp_path) as n:
+        pid = await start_group(n)
+        await n.stop_agent(signum)
+        assert n.base_cgroup.pids_of("web", "app") == [pid]
         assert " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0")
         n.start_agent()
-        await n.until(lambda: len(n.guard.agents) == 2, "hello of the second agent")
+        await n.until(lambda: len(n.guard.agent_pids) == 2, "hello of the second agent")
         os.kill(pid, signal.SIGKILL)  # it is watched again: its death is noticed
-        await n.until(lambda: n.base.pids_of("web", "app") not in ([], [pid]), "the restart of the program")
+        await n.until(lambda: n.base_cgroup.pids_of("web", "app") not in ([], [pid]), "the restart of the program")
 
 
-async def test_the_old_node_of_a_switchover_releases_an_address_in_milliseconds(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        n.put(group(), vip())
+async def test_switchover_source_releases_address_within_milliseconds(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        n.put(make_group(), make_vip())
         n.guard.permit("web", 1)
         n.start_agent()
         await n.until_state("VirtualIP", "ip", "Running")
-        begun = time.monotonic()
-        n.put(group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
+        started_at = time.monotonic()
+        n.put(make_group(node="n2", epoch=2, previous_node=NODE, previous_epoch=1))
         await n.until(lambda: "web" in n.guard.released, "the release")
         assert n.guard.released["web"][0] == 1
-        assert n.guard.released["web"][1] - begun < 0.1
+        assert n.guard.released["web"][1] - started_at < 0.1
         assert " 10.9.0.100/24 " not in ip("address", "show", "dev", "eth0")
 
 
-async def test_the_new_node_of_a_switchover_has_the_address_in_place_before_the_permit(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        n.put(group(node="n2"), vip())
+async def test_switchover_target_adds_address_before_permit(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        n.put(make_group(node="n2"), make_vip())
         n.start_agent()
-        await n.until(lambda: n.guard.gated, "the agent to know of the address")
-        begun = time.monotonic()
-        n.put(group(epoch=2, previous_node="n2", previous_epoch=1))
+        await n.until(lambda: n.guard.filtered, "the agent to know of the address")
+        started_at = time.monotonic()
+        n.put(make_group(epoch=2, previous_node="n2", previous_epoch=1))
         await n.until(lambda: " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0"), "the address, muted")
-        assert time.monotonic() - begun < 0.2
+        assert time.monotonic() - started_at < 0.2
         assert n.status("VirtualIP", "ip").state != "Running"
         n.guard.permit("web", 2)
         assert await n.until_state("VirtualIP", "ip", "Running") < 0.2
 
 
-async def test_an_address_added_on_the_standby_by_hand_is_removed_within_a_second(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        n.put(group(node="n2"), vip())
+async def test_address_added_manually_on_standby_is_removed_within_a_second(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        n.put(make_group(node="n2"), make_vip())
         n.start_agent()
-        await n.until(lambda: n.guard.gated, "the agent to know of the address")
+        await n.until(lambda: n.guard.filtered, "the agent to know of the address")
         ip("address", "add", "10.9.0.100/32", "dev", "eth0")
         assert await n.until(lambda: " 10.9.0.100/32 " not in ip("address", "show", "dev", "eth0"), "removed") < 1
 
 
-async def test_a_deleted_resource_goes_and_the_store_forgets_it(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        await running(n)
+async def test_deleted_resource_is_stopped_and_purged_from_store(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        await start_group(n)
         async with n.cluster.stack:
             client = await n.cluster.client()
             await client.delete(n.ref("Application", "app"))
             await n.until(lambda: n.cluster.machine.get(n.ref("Application", "app")) is None, "the purge")
-        assert n.base.pids_of("web", "app") == []
+        assert n.base_cgroup.pids_of("web", "app") == []
         assert " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0")
 
 
-async def test_an_agent_without_a_store_leaves_everything_as_it_is(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
-        pid = await running(n)
+async def test_agent_keeps_resources_running_when_store_is_down(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
+        pid = await start_group(n)
         for member in n.cluster.members.values():
             await member.stop()
         os.kill(pid, signal.SIGKILL)
-        await n.until(lambda: n.base.pids_of("web", "app") not in ([], [pid]), "the restart of the program")
+        await n.until(lambda: n.base_cgroup.pids_of("web", "app") not in ([], [pid]), "the restart of the program")
         assert " 10.9.0.100/24 " in ip("address", "show", "dev", "eth0")
 
 
 @pytest.mark.slow
-async def test_thirty_two_groups_of_three_resources_run_within_seconds(tmp_path: Path) -> None:
-    async with node(tmp_path) as n:
+async def test_32_groups_of_three_resources_start_within_seconds(tmp_path: Path) -> None:
+    async with agent_node(tmp_path) as n:
         n.start_agent()
-        await n.until(lambda: n.guard.agents, "hello")
+        await n.until(lambda: n.guard.agent_pids, "hello")
         names = [f"g{i}" for i in range(32)]
         for i, name in enumerate(names):
             n.guard.permit(name, 1)
-            n.put(group(name), vip("ip", f"10.9.1.{i}/32", name), app("a", "ip", name), app("b", "a", name))
+            n.put(
+                make_group(name),
+                make_vip("ip", f"10.9.1.{i}/32", name),
+                make_app("a", "ip", name),
+                make_app("b", "a", name),
+            )
 
-        def all_run() -> bool:
-            found = [
+        def are_all_running() -> bool:
+            resources = [
                 (k, r, g) for g in names for k, r in (("VirtualIP", "ip"), ("Application", "a"), ("Application", "b"))
             ]
-            return all(n.status(*one).state == "Running" for one in found)
+            return all(n.status(*resource).state == "Running" for resource in resources)
 
-        took = await n.until(all_run, "96 resources", within=15)
-        assert took < 10
+        elapsed = await n.until(are_all_running, "96 resources", timeout=15)
+        assert elapsed < 10

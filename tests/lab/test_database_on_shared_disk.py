@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.databases.conftest import PROGRESS, stage
-from tests.databases.test_postgresql import BINARIES, CONNECTION, DATABASE, fill
+from tests.databases.conftest import RECOVERY_SECONDS, shared_disk_database
+from tests.databases.test_postgresql import BIN_DIR, CONNINFO, MANIFEST, init_database
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -13,12 +13,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 @proves("B4")
 def test_database_starts_on_the_standby_with_every_acknowledged_row() -> None:
-    insert = f'{BINARIES}/psql -qX "{CONNECTION}" -c "insert into t values ($n)" && sleep 0.1'
-    query = (f"{BINARIES}/psql", "-qXtA", CONNECTION, "-c", "select n from t")
-    with stage(fill, DATABASE, "postgres", insert, query) as database:
-        active = database.cluster.wait_redundant("db", PROGRESS)
-        database.progress()
-        database.fault("power", active)
-        database.progress()
+    insert = f'{BIN_DIR}/psql -qX "{CONNINFO}" -c "insert into t values ($n)" && sleep 0.1'
+    query = (f"{BIN_DIR}/psql", "-qXtA", CONNINFO, "-c", "select n from t")
+    with shared_disk_database(init_database, MANIFEST, "postgres", insert, query) as database:
+        active = database.cluster.wait_redundant("db", RECOVERY_SECONDS)
+        database.wait_for_writes()
+        database.inject_fault("power", active)
+        database.wait_for_writes()
         assert database.cluster.wait_running("db") != active
-        assert database.written() - database.rows() == set()
+        assert database.acknowledged_rows() - database.read_rows() == set()

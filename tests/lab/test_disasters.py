@@ -8,23 +8,23 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.lab.lab import missing
-from tests.lab.disasters.round import play
-from tests.lab.disasters.schedule import draw
-from tests.lab.disasters.stage import Stage, stage_for_disasters
+from tests.lab.disasters.round import run_round
+from tests.lab.disasters.schedule import generate_schedule
+from tests.lab.disasters.stage import DisasterEnv, disaster_env
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900), proves("A25")]
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
-    if lack := missing():
-        pytest.skip(lack)
-    with stage_for_disasters() as made:
-        yield made
+def env() -> Iterator[DisasterEnv]:
+    if reason := missing():
+        pytest.skip(reason)
+    with disaster_env() as environment:
+        yield environment
 
 
 @pytest.mark.usefixtures("two_may_run")  # by a wrong word; else the round itself says so
 @pytest.mark.parametrize("seed", [3, 8])
-def test_a25_after_a_disaster_one_site_serves_and_nothing_is_overwritten(stage: Stage, seed: int) -> None:
-    play(stage, draw(seed), lambda line: print(line, file=sys.stderr))
+def test_a25_one_site_serves_and_no_data_is_overwritten_after_disaster(env: DisasterEnv, seed: int) -> None:
+    run_round(env, generate_schedule(seed), lambda line: print(line, file=sys.stderr))

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from hasys.resources import nameserver
-from hasys.resources.nameserver import Signer, Stamp, Unwritten
+from hasys.resources.nameserver import DnsCredentials, DnsError, OwnerStamp
 from tests import bind
 from tests.bind import ZONE, NameServer
-from tests.lab.network import own_network
+from tests.lab.network import private_network
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio]
 
-SERVER, OWN = "10.9.0.1", "192.0.2.1"
-STAMP = Stamp(0, 3, "n1")
+SERVER_IP, NODE_IP = "10.9.0.1", "192.0.2.1"
+STAMP = OwnerStamp(0, 3, "n1")
 RECORDS = """
 *.address.www IN A 192.0.2.9
 *.text.www IN A 192.0.2.9
@@ -38,33 +38,33 @@ def anyio_backend() -> str:
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
-    monkeypatch.setattr(bind, "RECORDS", bind.RECORDS + RECORDS)
-    with own_network(), NameServer(tmp_path / "named", SERVER) as made:
-        yield made
+    monkeypatch.setattr(bind, "ZONE_RECORDS", bind.ZONE_RECORDS + RECORDS)
+    with private_network(), NameServer(tmp_path / "named", SERVER_IP) as name_server:
+        yield name_server
 
 
-async def write(server: NameServer, name: str) -> None:
-    signer = Signer(str(server.key))
-    seen = await nameserver.read(SERVER, name, signer)
-    assert seen.stamp() is None
-    await nameserver.replace(SERVER, name, seen, [OWN], STAMP, 30, signer)
+async def write_name(server: NameServer, name: str) -> None:
+    credentials = DnsCredentials(str(server.key))
+    records = await nameserver.query(SERVER_IP, name, credentials)
+    assert records.owner() is None
+    await nameserver.replace_records(SERVER_IP, name, records, [NODE_IP], STAMP, 30, credentials)
 
 
-async def test_a_name_that_a_wildcard_answers_for_is_written(server: NameServer) -> None:
+async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
     for kind in ("address", "text", "inside", "outside", "below"):
         name = f"app.{kind}.www.{ZONE}"
-        await write(server, name)
-        assert server.ask(name) == [OWN], kind
-        assert (await nameserver.read(SERVER, name, Signer(str(server.key)))).stamp() == STAMP
+        await write_name(server, name)
+        assert server.query(name) == [NODE_IP], kind
+        assert (await nameserver.query(SERVER_IP, name, DnsCredentials(str(server.key)))).owner() == STAMP
 
 
-async def test_real_records_and_a_later_writer_are_not_overwritten(server: NameServer) -> None:
-    for kind, why in (("alias", "is an alias"), ("foreign", "which hasys never wrote")):
-        with pytest.raises(Unwritten, match=why):
-            await write(server, f"app.{kind}.www.{ZONE}")
-    name, signer = f"app.address.www.{ZONE}", Signer(str(server.key))
-    stale = await nameserver.read(SERVER, name, signer)
-    await write(server, name)
-    with pytest.raises(Unwritten, match="has just changed it"):
-        await nameserver.replace(SERVER, name, stale, ["192.0.2.2"], Stamp(0, 2, "n2"), 30, signer)
-    assert server.ask(name) == [OWN]
+async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameServer) -> None:
+    for kind, reason in (("alias", "is an alias"), ("foreign", "which hasys never wrote")):
+        with pytest.raises(DnsError, match=reason):
+            await write_name(server, f"app.{kind}.www.{ZONE}")
+    name, credentials = f"app.address.www.{ZONE}", DnsCredentials(str(server.key))
+    stale = await nameserver.query(SERVER_IP, name, credentials)
+    await write_name(server, name)
+    with pytest.raises(DnsError, match="has just changed it"):
+        await nameserver.replace_records(SERVER_IP, name, stale, ["192.0.2.2"], OwnerStamp(0, 2, "n2"), 30, credentials)
+    assert server.query(name) == [NODE_IP]

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import forms
-from hasys.drill.report import Outcome, Said, Step
-from hasys.resources.cgroup import Cgroup, base_of
+from hasys.drill.report import DrillMessage, Outcome, Step
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.skipif(not Path("/usr/lib/systemd/systemd").exists(), reason="needs systemd"),
 ]
-UNITS = """
+CREATE_UNITS_SCRIPT = """
 cd /run/systemd/system
 printf '[Service]\\nExecStart=/bin/sh -c "echo FATAL: no licence for this host; exit 3"\\n' >drill-dies.service
 printf '[Unit]\\nRequires=drill-other.service\\n[Service]\\nExecStart=/bin/sleep 1000\\n' >drill-lives.service
@@ -36,32 +36,32 @@ systemctl daemon-reload
 
 @pytest.fixture
 def cgroup() -> Iterator[Cgroup]:
-    made = Cgroup(base_of(f"test-{os.getpid()}"))
-    yield made
-    made.kill()
+    test_cgroup = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
+    yield test_cgroup
+    test_cgroup.kill()
 
 
-def played(cgroup: Cgroup, folder: Path, *objects: pb.Object) -> dict[str, Step]:
+def run_drill(cgroup: Cgroup, directory: Path, *objects: pb.Object) -> dict[str, Step]:
     """Name -> how it went."""
     content = api_pb2.ListResponse(objects=objects).SerializeToString()
-    words = ("play", "--systemd", "--node", "n1", "--groups", "web", "--cgroup", str(cgroup.path), "--folder", folder)
+    args = ("play", "--systemd", "--node", "n1", "--groups", "web", "--cgroup", str(cgroup.path), "--folder", directory)
     with subprocess.Popen(
-        [sys.executable, "-P", "-m", "hasys.drill", *words], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [sys.executable, "-P", "-m", "hasys.drill", *args], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as process:
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(b"%d\n%s" % (len(content), content))
         process.stdin.flush()  # it ends with its input
-        told: list[Said] = [forms.read(Said, line) for line in process.stdout]
-    return {one.name: one for one in told if isinstance(one, Step)}
+        messages: list[DrillMessage] = [forms.decode(DrillMessage, line) for line in process.stdout]
+    return {message.name: message for message in messages if isinstance(message, Step)}
 
 
 @pytest.mark.deep
-def test_a_service_that_dies_after_its_start_fails_with_its_own_words(cgroup: Cgroup, tmp_path: Path) -> None:
+def test_service_that_dies_after_start_fails_with_its_own_output(cgroup: Cgroup, tmp_path: Path) -> None:
     """Another one runs, with what it requires; and what programs write beside their data is thrown away."""
     archive = Path("/var/tmp") / f"drill-{os.getpid()}"
     command = pb.CommandStep(metadata=pb.Metadata(group="web", name="units"))
-    command.spec.run.command.extend(["sh", "-ec", UNITS.format(archive=archive)])
+    command.spec.run.command.extend(["sh", "-ec", CREATE_UNITS_SCRIPT.format(archive=archive)])
     objects = [pb.Object(command=command)]
     for name in ("dies", "lives"):
         unit = pb.SystemdUnit(metadata=pb.Metadata(group="web", name=name))
@@ -70,11 +70,11 @@ def test_a_service_that_dies_after_its_start_fails_with_its_own_words(cgroup: Cg
         unit.spec.check_interval.FromMilliseconds(100)
         unit.spec.restart.start_time.FromMilliseconds(10)
         objects.append(pb.Object(systemd_unit=unit))
-    told = played(cgroup, tmp_path, *objects)
-    assert {name: step.outcome for name, step in told.items()} == {
+    steps = run_drill(cgroup, tmp_path, *objects)
+    assert {name: step.outcome for name, step in steps.items()} == {
         "units": Outcome.OK,
         "dies": Outcome.FAILED,
         "lives": Outcome.OK,
     }
-    assert "FATAL: no licence for this host" in told["dies"].message
+    assert "FATAL: no licence for this host" in steps["dies"].message
     assert not archive.exists()

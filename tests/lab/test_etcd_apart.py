@@ -7,65 +7,67 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.lab.etcds import ETCD, MEMBERS, EtcdCluster, EtcdLab
-from tests.lab.stage import Act, Stage, lab_or_skip, pause, stage_of
+from tests.lab.etcds import ETCD_NETWORK, MEMBER_NETWORKS, EtcdCluster, EtcdLab
+from tests.lab.stage import FailoverEnv, Scenario, lab_or_skip, pause, start_failover_env
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-TTL = 5.0
-WORST = 9.0
+TTL_SECONDS = 5.0
+MAX_OUTAGE_SECONDS = 9.0
 """Seconds: until the others take the lead, then a lease, then the start."""
 
 
 @pytest.fixture(scope="module", params=["w", None], ids=["with a witness", "two members"])
-def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
+def env(request: pytest.FixtureRequest) -> Iterator[FailoverEnv]:
     with lab_or_skip(EtcdLab) as lab:
-        yield stage_of(EtcdCluster(lab, networks=[ETCD], witness=request.param))
+        yield start_failover_env(EtcdCluster(lab, networks=[ETCD_NETWORK], witness=request.param))
 
 
-def cut_off_as_leader(act: Act, name: str, how: str) -> float:
-    if how == "silently" and act.stage.cluster.witness is None:
+def isolate_as_leader(act: Scenario, name: str, method: str) -> float:
+    if method == "silently" and act.env.cluster.witness is None:
         pytest.skip("of two that hear nothing of each other, nothing tells who is cut off")
-    act.stage.make_leader(name)
-    struck, machine = time.monotonic(), act.stage.machine(name)
-    if how == "silently":
-        machine.drop(networks=MEMBERS)
+    act.env.make_leader(name)
+    fault_time, machine = time.monotonic(), act.env.machine(name)
+    if method == "silently":
+        machine.drop(networks=MEMBER_NETWORKS)
     else:
-        machine.cable(plugged=False, networks=MEMBERS)
-    return struck
+        machine.cable(plugged=False, networks=MEMBER_NETWORKS)
+    return fault_time
 
 
-@pytest.mark.parametrize("how", ["silently", "by its cables"])
-def test_an_active_that_leads_and_is_cut_off_loses_the_lead_and_the_group(act: Act, how: str) -> None:
-    struck = cut_off_as_leader(act, act.active, how)
-    act.stage.wait_holder(act.standby, 3 * WORST)
-    act.stage.assert_felt_at_most(struck, WORST)
+@pytest.mark.parametrize("method", ["silently", "by its cables"])
+def test_isolated_leader_on_active_loses_leadership_and_group(scenario: Scenario, method: str) -> None:
+    fault_time = isolate_as_leader(scenario, scenario.active, method)
+    scenario.env.wait_holder(scenario.standby, 3 * MAX_OUTAGE_SECONDS)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
 
 
-@pytest.mark.parametrize("how", ["silently", "by its cables"])
-def test_a_standby_that_leads_and_is_cut_off_loses_the_lead_before_the_lease_of_the_active_ends(
-    act: Act, how: str
-) -> None:
-    term = act.stage.cluster.status()["cluster"]["term"]
-    struck = cut_off_as_leader(act, act.standby, how)
-    taken = act.stage.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", act.standby), WORST, "another leader")
-    pause(2 * TTL)
-    act.assert_unmoved(struck)
-    assert act.stage.cluster.status()["cluster"]["term"] == taken["cluster"]["term"] > term, "the lead stays there"
+@pytest.mark.parametrize("method", ["silently", "by its cables"])
+def test_isolated_leader_on_standby_is_replaced_before_active_lease_expires(scenario: Scenario, method: str) -> None:
+    term = scenario.env.cluster.status()["cluster"]["term"]
+    fault_time = isolate_as_leader(scenario, scenario.standby, method)
+    after_election = scenario.env.cluster.wait(
+        lambda s: s["cluster"]["leader"] not in ("", scenario.standby), MAX_OUTAGE_SECONDS, "another leader"
+    )
+    pause(2 * TTL_SECONDS)
+    scenario.assert_unmoved(fault_time)
+    assert scenario.env.cluster.status()["cluster"]["term"] == after_election["cluster"]["term"] > term, (
+        "the lead stays there"
+    )
 
 
-def test_an_active_that_leads_and_is_cut_from_etcd_too_loses_the_group(act: Act) -> None:
-    act.stage.make_leader(act.active)
-    struck = time.monotonic()
-    act.stage.machine(act.active).drop()
-    act.stage.wait_holder(act.standby, 3 * WORST)
-    act.stage.assert_felt_at_most(struck, WORST)
+def test_leader_on_active_loses_group_when_also_cut_off_from_etcd(scenario: Scenario) -> None:
+    scenario.env.make_leader(scenario.active)
+    fault_time = time.monotonic()
+    scenario.env.machine(scenario.active).drop()
+    scenario.env.wait_holder(scenario.standby, 3 * MAX_OUTAGE_SECONDS)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
 
 
-def test_a_member_that_is_cut_off_does_not_take_the_lead(act: Act) -> None:
-    act.stage.make_leader(act.active)
-    struck, term = time.monotonic(), act.stage.cluster.status()["cluster"]["term"]
-    act.stage.machine(act.standby).drop(networks=MEMBERS)
-    pause(2 * TTL)
-    act.assert_unmoved(struck)
-    assert act.stage.cluster.status()["cluster"]["term"] == term
+def test_isolated_member_does_not_become_leader(scenario: Scenario) -> None:
+    scenario.env.make_leader(scenario.active)
+    fault_time, term = time.monotonic(), scenario.env.cluster.status()["cluster"]["term"]
+    scenario.env.machine(scenario.standby).drop(networks=MEMBER_NETWORKS)
+    pause(2 * TTL_SECONDS)
+    scenario.assert_unmoved(fault_time)
+    assert scenario.env.cluster.status()["cluster"]["term"] == term

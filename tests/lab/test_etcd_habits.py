@@ -13,9 +13,9 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed, group_manifest, group_of
 from hasys.lab.shell import LabError, until
-from tests.lab.etcds import PEERS
-from tests.lab.stage import GROUP, Act, Stage, pause, raise_stage
-from tests.lab.test_etcd import LEASE_OVER, WORST
+from tests.lab.etcds import PEER_PORT
+from tests.lab.stage import GROUP, FailoverEnv, Scenario, create_failover_env, pause
+from tests.lab.test_etcd import LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(300), proves("S1a")]
@@ -23,15 +23,15 @@ MEMBERS = ("n1", "n2", "w")
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
-    yield from raise_stage(in_etcd=True)
+def env() -> Iterator[FailoverEnv]:
+    yield from create_failover_env(use_etcd=True)
 
 
-def etcdctl(act: Act, *words: str, at: str = "w") -> str:
-    return act.stage.cluster.etcdctl(*words, at=at)
+def etcdctl(act: Scenario, *args: str, at: str = "w") -> str:
+    return act.env.cluster.etcdctl(*args, at=at)
 
 
-def is_healthy(act: Act, name: str) -> bool:
+def is_healthy(act: Scenario, name: str) -> bool:
     try:
         etcdctl(act, "endpoint", "health", at=name)
     except LabError:
@@ -39,102 +39,104 @@ def is_healthy(act: Act, name: str) -> bool:
     return True
 
 
-def assert_writes(act: Act, name: str) -> None:
+def assert_store_writable(act: Scenario, name: str) -> None:
     """A change is stored, and the nodes hear of it."""
-    cluster = act.stage.cluster
+    cluster = act.env.cluster
     cluster.hasys("apply", "-f", "-", "--wait", feed=group_manifest(name))
     assert group_of(cluster.status(), name)["phase"] == "Running"
 
 
 @pytest.mark.parametrize("name", MEMBERS)
-def test_a_server_that_accepts_connections_and_answers_nothing_holds_nothing_up(act: Act, name: str) -> None:
-    struck, machine = time.monotonic(), act.stage.machine(name)
+def test_server_that_accepts_connections_but_hangs_blocks_nothing(scenario: Scenario, name: str) -> None:
+    fault_time, machine = time.monotonic(), scenario.env.machine(name)
     frozen = machine.freeze("etcd")
     try:
-        pause(LEASE_OVER)
-        assert_writes(act, f"frozen-{name}")
+        pause(LEASE_EXPIRY_SECONDS)
+        assert_store_writable(scenario, f"frozen-{name}")
     finally:
         machine.thaw(frozen)
-    act.assert_unmoved(struck)
+    scenario.assert_unmoved(fault_time)
 
 
 @pytest.mark.parametrize("name", MEMBERS)
-def test_a_server_that_has_lost_the_others_and_still_answers_keeps_nobody_in_the_past(act: Act, name: str) -> None:
-    struck, machine = time.monotonic(), act.stage.machine(name)
-    rules = f"tcp dport {PEERS} drop; tcp sport {PEERS} drop"
+def test_partitioned_server_that_still_answers_causes_no_stale_reads(scenario: Scenario, name: str) -> None:
+    fault_time, machine = time.monotonic(), scenario.env.machine(name)
+    rules = f"tcp dport {PEER_PORT} drop; tcp sport {PEER_PORT} drop"
     machine.run("nft", f"table inet apart {{ chain in {{ type filter hook input priority 0; {rules}; }}; }}")
     try:
-        pause(LEASE_OVER)
-        assert_writes(act, f"apart-{name}")
+        pause(LEASE_EXPIRY_SECONDS)
+        assert_store_writable(scenario, f"apart-{name}")
     finally:
         machine.run("nft", "delete table inet apart")
-    act.assert_unmoved(struck)
+    scenario.assert_unmoved(fault_time)
 
 
-def test_servers_that_are_defragmented_and_restarted_one_after_the_other_are_not_felt(act: Act) -> None:
-    struck = time.monotonic()
+def test_rolling_defragmentation_and_restart_cause_no_outage(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
     for name in MEMBERS:
-        machine = act.stage.machine(name)
-        etcdctl(act, "defrag", at=name)
+        machine = scenario.env.machine(name)
+        etcdctl(scenario, "defrag", at=name)
         machine.kill("etcd", signal.SIGTERM)
         until(lambda machine=machine: not machine.processes("etcd"), 30, "etcd to end")
-        machine.spawn(*act.stage.lab.servers[name])  # type: ignore[attr-defined]
-        assert_writes(act, f"restarted-{name}")
-        until(partial(is_healthy, act, name), 30, "that server to be back")
-    act.assert_unmoved(struck)
+        machine.spawn(*scenario.env.lab.servers[name])  # type: ignore[attr-defined]
+        assert_store_writable(scenario, f"restarted-{name}")
+        until(partial(is_healthy, scenario, name), 30, "that server to be back")
+    scenario.assert_unmoved(fault_time)
 
 
-def test_a_zone_that_returns_with_its_old_active_and_its_etcd_takes_nothing_back(act: Act) -> None:
-    act.stage.make_leader(act.active)
-    act.stage.lab.partition([act.active], [act.standby, "w"])
-    act.stage.wait_holder(act.standby, 3 * WORST)
-    act.stage.probe.wait_answer(10, since=time.monotonic())
-    back = time.monotonic()
-    act.stage.lab.heal()
-    assert act.stage.cluster.wait_redundant(GROUP, 60) == act.standby
-    pause(LEASE_OVER)
-    act.stage.assert_stayed(act.standby, back)
+def test_returning_zone_with_old_active_and_etcd_does_not_take_group_back(scenario: Scenario) -> None:
+    scenario.env.make_leader(scenario.active)
+    scenario.env.lab.partition([scenario.active], [scenario.standby, "w"])
+    scenario.env.wait_holder(scenario.standby, 3 * MAX_OUTAGE_SECONDS)
+    scenario.env.probe.wait_answer(10, since=time.monotonic())
+    healed_at = time.monotonic()
+    scenario.env.lab.heal()
+    assert scenario.env.cluster.wait_redundant(GROUP, 60) == scenario.standby
+    pause(LEASE_EXPIRY_SECONDS)
+    scenario.env.assert_stayed(scenario.standby, healed_at)
 
 
-def test_a_neighbour_fills_etcd_and_everybody_is_told_while_the_group_serves_on(act: Act) -> None:
-    cluster, struck = act.stage.cluster, time.monotonic()
+def test_full_etcd_is_reported_while_group_keeps_serving(scenario: Scenario) -> None:
+    cluster, fault_time = scenario.env.cluster, time.monotonic()
 
     def is_full() -> bool:
         with suppress(LabError):
             cluster.etcdctl("put", "/neighbour", feed="x" * 1_000_000)
-        return "NOSPACE" in etcdctl(act, "alarm", "list")
+        return "NOSPACE" in etcdctl(scenario, "alarm", "list")
 
     until(is_full, 90, "etcd to reach its quota")
-    seen = cluster.wait(lambda status: not group_of(status, GROUP)["redundant"], 10, "status to say so")
-    assert "etcd is full" in group_of(seen, GROUP)["alone"]
-    checked = cluster.on_node(act.active, "check")
-    assert (checked.returncode, "etcd is full" in checked.stdout) == (1, True), checked.stdout
+    full_status = cluster.wait(lambda status: not group_of(status, GROUP)["redundant"], 10, "status to say so")
+    assert "etcd is full" in group_of(full_status, GROUP)["alone"]
+    check_result = cluster.on_node(scenario.active, "check")
+    assert (check_result.returncode, "etcd is full" in check_result.stdout) == (1, True), check_result.stdout
     with pytest.raises(CommandFailed, match="is full"):
         cluster.hasys("pause", GROUP)
-    pause(2 * LEASE_OVER)
-    revision = json.loads(etcdctl(act, "del", "/neighbour", "--write-out=json"))["header"]["revision"]
-    etcdctl(act, "compact", "--physical", str(revision))
+    pause(2 * LEASE_EXPIRY_SECONDS)
+    revision = json.loads(etcdctl(scenario, "del", "/neighbour", "--write-out=json"))["header"]["revision"]
+    etcdctl(scenario, "compact", "--physical", str(revision))
     for name in MEMBERS:
-        etcdctl(act, "defrag", at=name)
-    etcdctl(act, "alarm", "disarm")
-    assert cluster.wait_redundant(GROUP) == act.active
-    assert_writes(act, "after-full")
-    act.assert_unmoved(struck)
+        etcdctl(scenario, "defrag", at=name)
+    etcdctl(scenario, "alarm", "disarm")
+    assert cluster.wait_redundant(GROUP) == scenario.active
+    assert_store_writable(scenario, "after-full")
+    scenario.assert_unmoved(fault_time)
 
 
-def test_the_key_of_the_leader_is_deleted_by_hand_and_nobody_feels_it(act: Act) -> None:
-    (key,) = (one for one in etcdctl(act, "get", "--prefix", "--keys-only", "/hasys/").split() if "/leader" in one)
-    struck = time.monotonic()
-    etcdctl(act, "del", key)
-    pause(LEASE_OVER)
-    assert_writes(act, "after")
-    act.assert_unmoved(struck)
+def test_manual_deletion_of_leader_key_causes_no_outage(scenario: Scenario) -> None:
+    (key,) = (
+        name for name in etcdctl(scenario, "get", "--prefix", "--keys-only", "/hasys/").split() if "/leader" in name
+    )
+    fault_time = time.monotonic()
+    etcdctl(scenario, "del", key)
+    pause(LEASE_EXPIRY_SECONDS)
+    assert_store_writable(scenario, "after")
+    scenario.assert_unmoved(fault_time)
 
 
-def test_when_everything_is_deleted_nobody_begins_an_empty_cluster_and_status_says_what_to_do(act: Act) -> None:
+def test_deleting_all_keys_starts_no_empty_cluster_and_status_advises_restore(scenario: Scenario) -> None:
     """The last test: nothing of the cluster is left."""
-    etcdctl(act, "del", "--prefix", "/hasys/")
-    act.stage.wait_holder(None, 3 * LEASE_OVER)
-    said = " ".join(act.stage.cluster.on_node(act.active, "status").stdout.split())
-    assert "hasys restore" in said
-    assert f"last recorded: Running on {act.active}" in said
+    etcdctl(scenario, "del", "--prefix", "/hasys/")
+    scenario.env.wait_holder(None, 3 * LEASE_EXPIRY_SECONDS)
+    output = " ".join(scenario.env.cluster.on_node(scenario.active, "status").stdout.split())
+    assert "hasys restore" in output
+    assert f"last recorded: Running on {scenario.active}" in output

@@ -11,18 +11,18 @@ import yaml
 
 from hasys.lab.cluster import READY, address_manifest, group_manifest
 from hasys.lab.shell import until
-from tests.lab.etcds import EtcdLab, servers_for
-from tests.lab.stage import GROUP, UNFELT, VIP, lab_or_skip
+from tests.lab.etcds import EtcdLab, configure_servers
+from tests.lab.stage import GROUP, NEGLIGIBLE_OUTAGE_SECONDS, VIP, lab_or_skip
 from tests.lab.watched import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600), proves("S1a")]
 
-HOLD = "hold"
+HOLD_PROCESS = "hold"
 """A word of the command line of 'hasys store hold'."""
 
 
-def hold_all(cluster: Cluster) -> list[Path]:
+def hold_stores(cluster: Cluster) -> list[Path]:
     """The stores of all members stand still; their last states."""
     files = []
     for name in cluster.members:
@@ -37,10 +37,10 @@ def hold_all(cluster: Cluster) -> list[Path]:
     return files
 
 
-def go_on(cluster: Cluster) -> None:
+def resume_stores(cluster: Cluster) -> None:
     """Every store starts again, with the node.yaml of now."""
     for name in cluster.members:
-        cluster.machine(name).kill(HOLD, signal.SIGINT)
+        cluster.machine(name).kill(HOLD_PROCESS, signal.SIGINT)
     cluster.wait_settled(GROUP)
 
 
@@ -50,10 +50,10 @@ def restore(cluster: Cluster, files: list[Path]) -> None:
     cluster.machine("n1").run(*argv)
 
 
-def test_the_state_moves_to_etcd_and_back_while_the_group_serves() -> None:
+def test_state_migrates_to_etcd_and_back_while_group_serves() -> None:
     with lab_or_skip(EtcdLab) as lab:
         assert isinstance(lab, EtcdLab)
-        access = servers_for(lab)
+        etcd_settings = configure_servers(lab)
         cluster = Cluster(lab, profile="wan")
         cluster.start()
         cluster.wait_ready(2 * READY)
@@ -62,27 +62,27 @@ def test_the_state_moves_to_etcd_and_back_while_the_group_serves() -> None:
         watch, probe = lab.watch([VIP], cluster.nodes), lab.probe(VIP)
         probe.wait_answer(10)
         cluster.retime({"ttl": "2m"})
-        begun = time.monotonic()
+        started_at = time.monotonic()
 
-        files = hold_all(cluster)
+        files = hold_stores(cluster)
         for name in cluster.members:
             path = cluster.folder / name / "node.yaml"
-            path.write_text(yaml.safe_dump({**yaml.safe_load(path.read_text()), "etcd": access}))
+            path.write_text(yaml.safe_dump({**yaml.safe_load(path.read_text()), "etcd": etcd_settings}))
         restore(cluster, files)
-        go_on(cluster)
+        resume_stores(cluster)
         assert cluster.wait_redundant(GROUP) == active
         cluster.apply(group_manifest("later"))  # it takes changes
 
-        files = hold_all(cluster)
+        files = hold_stores(cluster)
         for name in cluster.members:
             path = cluster.folder / name / "node.yaml"
             settings = yaml.safe_load(path.read_text())
             del settings["etcd"]
             path.write_text(yaml.safe_dump(settings))
         restore(cluster, files)
-        go_on(cluster)
+        resume_stores(cluster)
         assert cluster.wait_redundant(GROUP) == active
         assert cluster.group("later")
 
-        assert probe.outage(begun).felt <= UNFELT
+        assert probe.outage(started_at).felt <= NEGLIGIBLE_OUTAGE_SECONDS
         assert watch.holders(VIP) == [active]

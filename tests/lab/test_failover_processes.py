@@ -14,268 +14,286 @@ import pytest
 from hasys.api.server.main import NICE
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
-from hasys.reconciler.watching import TELL
-from tests.lab.stage import GROUP, LEASE_OVER, UNFELT, VIP, WORST, Act, pause
+from hasys.reconciler.watching import METRICS_INTERVAL_SECONDS
+from tests.lab.stage import (
+    GROUP,
+    LEASE_EXPIRY_SECONDS,
+    MAX_OUTAGE_SECONDS,
+    NEGLIGIBLE_OUTAGE_SECONDS,
+    VIP,
+    Scenario,
+    pause,
+)
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("S1a")]
 
 
-def web_server(act: Act) -> list[int]:
+def web_server_pids(act: Scenario) -> list[int]:
     """Host pids of the group's web server on the Active."""
-    return act.stage.machine(act.active).processes("http.server")
+    return act.env.machine(act.active).processes("http.server")
 
 
-def killed(act: Act, role: str) -> float:
+def kill_and_wait_for_restart(act: Scenario, role: str) -> float:
     """SIGKILL a role on the Active and wait until the role is back; returns when it was struck."""
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
-    gone = set(machine.kill(role))
-    until(lambda: set(machine.processes(role)) - gone, 10, f"{role} to be started again")
+    machine = act.env.machine(act.active)
+    fault_time = time.monotonic()
+    killed_pids = set(machine.kill(role))
+    until(lambda: set(machine.processes(role)) - killed_pids, 10, f"{role} to be started again")
     pause(2)
-    return struck
+    return fault_time
 
 
 @proves("row-11")
 @pytest.mark.parametrize("role", ["agent", "store", "node"])
-def test_a_killed_process_of_the_active_is_not_felt(act: Act, role: str) -> None:
-    struck = killed(act, role)
-    act.stage.assert_stayed(act.active, struck)
+def test_killed_process_on_active_causes_no_outage(scenario: Scenario, role: str) -> None:
+    fault_time = kill_and_wait_for_restart(scenario, role)
+    scenario.env.assert_stayed(scenario.active, fault_time)
 
 
 @proves("L3")
 @pytest.mark.parametrize("role", ["store", "guard"])
-def test_what_keeps_a_lease_does_not_wait_for_memory_to_be_read_from_a_disk(act: Act, role: str) -> None:
-    for machine in map(act.stage.machine, (act.active, act.standby)):
+def test_lease_critical_processes_lock_their_memory(scenario: Scenario, role: str) -> None:
+    for machine in map(scenario.env.machine, (scenario.active, scenario.standby)):
         [pid] = machine.processes(role)
-        found = re.findall(r"^(Pss|Locked):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
-        sizes = {name: int(size) for name, size in found}
+        matches = re.findall(r"^(Pss|Locked):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
+        sizes = {name: int(size) for name, size in matches}
         assert sizes["Locked"] > 0.95 * sizes["Pss"], f"{role} on {machine.name}: {sizes} kB"
 
 
-def test_the_store_comes_before_ordinary_work_also_where_sessions_share_the_processors(act: Act) -> None:
-    for machine in map(act.stage.machine, (act.active, act.standby)):
+def test_store_has_raised_priority_also_with_autogroup_scheduling(scenario: Scenario) -> None:
+    for machine in map(scenario.env.machine, (scenario.active, scenario.standby)):
         [pid] = machine.processes("store")
         assert os.getpriority(os.PRIO_PROCESS, pid) == NICE
-        group = Path(f"/proc/{pid}/autogroup")
-        assert not group.exists() or group.read_text().split()[-1] == str(NICE)
+        autogroup = Path(f"/proc/{pid}/autogroup")
+        assert not autogroup.exists() or autogroup.read_text().split()[-1] == str(NICE)
 
 
 @proves("L2")
-def test_a_killed_guard_moves_nothing(act: Act) -> None:
-    struck = killed(act, "guard")
-    assert act.stage.watch.last_answer(VIP, act.standby, struck) is None
-    act.stage.assert_felt_at_most(struck, WORST)
+def test_killed_guard_causes_no_failover(scenario: Scenario) -> None:
+    fault_time = kill_and_wait_for_restart(scenario, "guard")
+    assert scenario.env.watch.last_answer(VIP, scenario.standby, fault_time) is None
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
 
 
 @proves("L2", "A28", "row-11")
-def test_a_restarted_agent_adopts_what_runs(act: Act) -> None:
-    before = web_server(act)
-    struck = killed(act, "agent")
-    act.stage.cluster.wait_running(GROUP, active=act.active)
+def test_restarted_agent_adopts_running_resources(scenario: Scenario) -> None:
+    before = web_server_pids(scenario)
+    fault_time = kill_and_wait_for_restart(scenario, "agent")
+    scenario.env.cluster.wait_running(GROUP, active=scenario.active)
     assert before
-    assert web_server(act) == before
-    assert act.stage.web.outage(struck).felt <= UNFELT
+    assert web_server_pids(scenario) == before
+    assert scenario.env.web.outage(fault_time).felt <= NEGLIGIBLE_OUTAGE_SECONDS
 
 
 @proves("S1a", "row-19")
-def test_a_frozen_node_is_muted_by_its_kernel_and_replaced(act: Act) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_frozen_node_is_blocked_by_its_kernel_and_replaced(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     frozen = machine.freeze()
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, WORST)
-    pause(LEASE_OVER)
-    assert act.stage.watch.last_answer(VIP, act.active, struck + LEASE_OVER) is None
-    thawed = time.monotonic()
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
+    pause(LEASE_EXPIRY_SECONDS)
+    assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
+    thawed_at = time.monotonic()
     machine.thaw(frozen)
-    assert act.stage.cluster.wait_redundant(GROUP) == act.standby
-    act.stage.assert_stayed(act.standby, thawed)
-    act.told("FailoverStarted", f"from {act.active} to {act.standby}", f"{act.active} is lost: no keep-alive")
+    assert scenario.env.cluster.wait_redundant(GROUP) == scenario.standby
+    scenario.env.assert_stayed(scenario.standby, thawed_at)
+    scenario.wait_for_event(
+        "FailoverStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} is lost: no keep-alive"
+    )
 
 
 @proves("S1b", "row-19")
-def test_a_frozen_node_gives_its_processes_up_when_it_wakes(act: Act) -> None:
-    machine = act.stage.machine(act.active)
+def test_frozen_node_fences_its_resources_when_thawed(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
     frozen = machine.freeze()
-    act.stage.wait_holder(act.standby)
+    scenario.env.wait_holder(scenario.standby)
     machine.thaw(frozen)
-    until(lambda: not web_server(act), 5, "the old web server to be gone")
+    until(lambda: not web_server_pids(scenario), 5, "the old web server to be gone")
     until(lambda: VIP not in machine.run("ip", "addr", "show", "eth0"), 5, "the address to be off the interface")
 
 
 @proves("L3", "row-20")
 @pytest.mark.parametrize("role", ["store", pytest.param("agent", marks=pytest.mark.deep)])
-def test_a_frozen_store_or_agent_of_the_active_moves_nothing(act: Act, role: str) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_frozen_store_or_agent_on_active_causes_no_failover(scenario: Scenario, role: str) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     frozen = machine.freeze(role)
     pause(3)
     machine.thaw(frozen)
-    act.stage.assert_stayed(act.active, struck)
+    scenario.env.assert_stayed(scenario.active, fault_time)
 
 
 @pytest.mark.deep
 @proves("L3")
-def test_an_agent_outlasts_a_store_that_stays_frozen(act: Act) -> None:
+def test_agent_survives_long_store_freeze(scenario: Scenario) -> None:
     """Longer than a report of live figures is waited for, twice."""
-    machine = act.stage.machine(act.active)
+    machine = scenario.env.machine(scenario.active)
     agent = machine.processes("agent")
-    struck = time.monotonic()
+    fault_time = time.monotonic()
     frozen = machine.freeze("store")
-    pause(2 * TELL + 1)
+    pause(2 * METRICS_INTERVAL_SECONDS + 1)
     assert machine.processes("agent") == agent
     machine.thaw(frozen)
-    act.stage.assert_stayed(act.active, struck)
+    scenario.env.assert_stayed(scenario.active, fault_time)
 
 
 @proves("row-35")
-def test_a_new_guard_fences_the_processes_of_an_isolated_node(act: Act) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_restarted_guard_fences_processes_of_isolated_node(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     machine.drop()
     machine.kill("guard")
-    until(lambda: not web_server(act), 5, "the web server to be fenced")
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, WORST)
-    act.told("FailoverStarted", f"from {act.active} to {act.standby}")
+    until(lambda: not web_server_pids(scenario), 5, "the web server to be fenced")
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
+    scenario.wait_for_event("FailoverStarted", f"from {scenario.active} to {scenario.standby}")
 
 
 @pytest.mark.deep
 @proves("row-20")
-def test_a_frozen_guard_loses_the_address(act: Act) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_frozen_guard_loses_address(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     frozen = machine.freeze("guard")
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, WORST)
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
     machine.thaw(frozen)
-    assert act.stage.cluster.wait_redundant(GROUP) == act.standby
+    assert scenario.env.cluster.wait_redundant(GROUP) == scenario.standby
 
 
 @proves("L2", "row-18")
-def test_the_death_of_the_leaders_store_moves_nothing(act: Act) -> None:
-    leader = act.stage.cluster.status()["cluster"]["leader"]
-    struck = time.monotonic()
-    act.stage.machine(leader).kill("store")
+def test_killed_leader_store_causes_no_failover(scenario: Scenario) -> None:
+    leader = scenario.env.cluster.status()["cluster"]["leader"]
+    fault_time = time.monotonic()
+    scenario.env.machine(leader).kill("store")
     pause(2.5)
-    act.stage.assert_stayed(act.active, struck)
+    scenario.env.assert_stayed(scenario.active, fault_time)
 
 
 @proves("row-9")
-def test_a_dead_application_is_restarted_in_place(act: Act) -> None:
-    struck = time.monotonic()
-    act.stage.machine(act.active).kill("http.server")
-    act.stage.web.wait_answer(10)  # asked now: it answered until it was killed
-    assert act.stage.web.outage(struck).felt < 1.5  # under 1 s, and the start time of its Python
-    act.stage.cluster.wait_running(GROUP, active=act.active)
-    act.stage.assert_stayed(act.active, struck)
+def test_dead_application_is_restarted_in_place(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    scenario.env.machine(scenario.active).kill("http.server")
+    scenario.env.web.wait_answer(10)  # asked now: it answered until it was killed
+    assert scenario.env.web.outage(fault_time).felt < 1.5  # under 1 s, and the start time of its Python
+    scenario.env.cluster.wait_running(GROUP, active=scenario.active)
+    scenario.env.assert_stayed(scenario.active, fault_time)
 
 
 @pytest.mark.deep
 @proves("A4", "row-9")
-def test_an_application_that_cannot_run_here_fails_over(act: Act) -> None:
-    machine = act.stage.machine(act.active)
+def test_application_that_cannot_restart_locally_fails_over(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
     machine.run("touch", "/run/broken")
     try:
         machine.kill("http.server")
-        act.stage.cluster.wait_running(GROUP, active=act.standby)
-        act.stage.wait_holder(act.standby)
+        scenario.env.cluster.wait_running(GROUP, active=scenario.standby)
+        scenario.env.wait_holder(scenario.standby)
     finally:
         machine.run("rm", "-f", "/run/broken")
-    act.stage.cluster.hasys("switchover", GROUP, "--to", act.active)  # forgets the failure, for the tests after this
+    scenario.env.cluster.hasys(
+        "switchover", GROUP, "--to", scenario.active
+    )  # forgets the failure, for the tests after this
 
 
 @proves("row-14")
-def test_an_address_deleted_by_hand_returns(act: Act) -> None:
-    struck = time.monotonic()
-    act.stage.machine(act.active).run("ip", "addr", "del", f"{VIP}/24", "dev", "eth0")
-    act.stage.probe.wait_answer(5, since=time.monotonic())
-    act.stage.assert_felt_at_most(struck, 1.0)
-    assert act.stage.watch.last_answer(VIP, act.standby, struck) is None
-    act.told("DriftRepaired", act.active, f"{VIP} was missing on eth0")
+def test_manually_deleted_address_is_restored(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    scenario.env.machine(scenario.active).run("ip", "addr", "del", f"{VIP}/24", "dev", "eth0")
+    scenario.env.probe.wait_answer(5, since=time.monotonic())
+    scenario.env.assert_outage_at_most(fault_time, 1.0)
+    assert scenario.env.watch.last_answer(VIP, scenario.standby, fault_time) is None
+    scenario.wait_for_event("DriftRepaired", scenario.active, f"{VIP} was missing on eth0")
 
 
 @proves("row-15")
-def test_an_address_added_on_the_standby_by_hand_stays_mute_and_is_removed(act: Act) -> None:
-    struck = time.monotonic()
-    machine = act.stage.machine(act.standby)
+def test_address_added_manually_on_standby_is_blocked_and_removed(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    machine = scenario.env.machine(scenario.standby)
     machine.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
     until(lambda: VIP not in machine.run("ip", "addr", "show", "eth0"), 5, "the address to be removed")
-    act.told("ForeignAddressRemoved", f"removed from {act.standby}", VIP)
-    act.assert_unmoved(struck)
+    scenario.wait_for_event("ForeignAddressRemoved", f"removed from {scenario.standby}", VIP)
+    scenario.assert_unmoved(fault_time)
 
 
 @proves("row-15")
-def test_neighbours_that_an_address_on_the_standby_led_astray_are_told_where_it_is(act: Act) -> None:
-    client, lost, mac = act.stage.lab.client, act.stage.machine(act.standby), act.stage.machine(act.active).mac()
-    client.run("ip", "neigh", "replace", VIP, "lladdr", lost.mac(), "dev", "eth0", "nud", "reachable")
+def test_neighbor_caches_are_corrected_after_stray_address_on_standby(scenario: Scenario) -> None:
+    client, standby, mac = (
+        scenario.env.lab.client,
+        scenario.env.machine(scenario.standby),
+        scenario.env.machine(scenario.active).mac(),
+    )
+    client.run("ip", "neigh", "replace", VIP, "lladdr", standby.mac(), "dev", "eth0", "nud", "reachable")
     pause(1.2)  # the kernel believes no announcement within a second of the last
-    lost.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
+    standby.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
     until(lambda: mac in client.run("ip", "neigh", "show", VIP), 5, "the client to know better")
-    act.stage.probe.wait_answer(2)
+    scenario.env.probe.wait_answer(2)
 
 
 @pytest.mark.deep
-def test_removed_run_time_files_do_not_keep_the_group_from_moving(act: Act) -> None:
-    act.stage.machine(act.active).run("rm", "-rf", "/run/hasys")
-    act.stage.cluster.hasys("switchover", GROUP)
-    act.stage.wait_holder(act.standby)
-    assert act.stage.cluster.wait_running(GROUP) == act.standby
+def test_switchover_works_after_runtime_files_are_removed(scenario: Scenario) -> None:
+    scenario.env.machine(scenario.active).run("rm", "-rf", "/run/hasys")
+    scenario.env.cluster.hasys("switchover", GROUP)
+    scenario.env.wait_holder(scenario.standby)
+    assert scenario.env.cluster.wait_running(GROUP) == scenario.standby
 
 
 @proves("A10")
-def test_a_switchover_moves_the_group_in_order(act: Act) -> None:
-    struck = time.monotonic()
-    act.stage.cluster.hasys("switchover", GROUP)
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, 0.5)
-    assert act.stage.cluster.wait_running(GROUP) == act.standby
+def test_switchover_moves_group_gracefully(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    scenario.env.cluster.hasys("switchover", GROUP)
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, 0.5)
+    assert scenario.env.cluster.wait_running(GROUP) == scenario.standby
 
 
-SERVER = "import socket, time; s = socket.create_server(('', 9000)); c = s.accept(); time.sleep(60)"
-IDLE = "import socket, sys; s = socket.create_connection((sys.argv[1], 9000)); print('on', flush=True); s.recv(1)"
+IDLE_SERVER_SCRIPT = "import socket, time; s = socket.create_server(('', 9000)); c = s.accept(); time.sleep(60)"
+IDLE_CLIENT_SCRIPT = (
+    "import socket, sys; s = socket.create_connection((sys.argv[1], 9000)); print('on', flush=True); s.recv(1)"
+)
 
 
-def test_who_only_waits_on_a_connection_hears_that_the_address_moved(act: Act) -> None:
+def test_idle_connection_is_reset_when_address_moves(scenario: Scenario) -> None:
     """Of a server that the group does not stop before its address."""
-    machine = act.stage.machine(act.active)
-    machine.spawn("python3", "-c", SERVER)
+    machine = scenario.env.machine(scenario.active)
+    machine.spawn("python3", "-c", IDLE_SERVER_SCRIPT)
     try:
         until(lambda: ":9000" in machine.run("ss", "-Hltn"), 5, "the server to listen")
-        client = act.stage.lab.client.spawn("python3", "-c", IDLE, VIP, output=subprocess.PIPE)
+        client = scenario.env.lab.client.spawn("python3", "-c", IDLE_CLIENT_SCRIPT, VIP, output=subprocess.PIPE)
         assert client.stdout is not None
-        with client.stdout as said:
-            assert said.readline() == b"on\n"
-            act.stage.cluster.hasys("switchover", GROUP)
+        with client.stdout as output:
+            assert output.readline() == b"on\n"
+            scenario.env.cluster.hasys("switchover", GROUP)
             assert client.wait(timeout=1) == 1, "reset by peer"
     finally:
-        machine.kill_all(SERVER)
+        machine.kill_all(IDLE_SERVER_SCRIPT)
 
 
 @pytest.mark.deep
-def test_an_orderly_stop_hands_the_group_over_first(act: Act) -> None:
-    struck = time.monotonic()
-    act.stage.lab.shutdown(act.active, "node")
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, 0.5)
+def test_graceful_shutdown_hands_group_over_first(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    scenario.env.lab.shutdown(scenario.active, "node")
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, 0.5)
 
 
 @pytest.mark.deep
-def test_a_drained_node_runs_nothing_until_it_is_undrained(act: Act) -> None:
-    act.stage.cluster.hasys("drain", act.active)
+def test_drained_node_runs_nothing_until_undrained(scenario: Scenario) -> None:
+    scenario.env.cluster.hasys("drain", scenario.active)
     try:
-        act.stage.wait_holder(act.standby)
-        group = group_of(act.stage.cluster.status(), GROUP)
+        scenario.env.wait_holder(scenario.standby)
+        group = group_of(scenario.env.cluster.status(), GROUP)
         assert not group["redundant"]
     finally:
-        act.stage.cluster.hasys("undrain", act.active)
+        scenario.env.cluster.hasys("undrain", scenario.active)
 
 
 @pytest.mark.deep
-def test_every_process_of_the_active_killed_at_once_ends_in_one_active(act: Act) -> None:
+def test_killing_all_processes_of_active_ends_with_one_active(scenario: Scenario) -> None:
     for role in ("node", "agent", "guard", "store"):
-        act.stage.machine(act.active).kill(role, signal.SIGKILL)
-    pause(LEASE_OVER)  # until then the kernel answers for the guard that is gone, and the leader counts on it
-    act.stage.probe.wait_answer(15)
-    act.stage.cluster.wait_redundant(GROUP)
+        scenario.env.machine(scenario.active).kill(role, signal.SIGKILL)
+    pause(LEASE_EXPIRY_SECONDS)  # until then the kernel answers for the guard that is gone, and the leader counts on it
+    scenario.env.probe.wait_answer(15)
+    scenario.env.cluster.wait_redundant(GROUP)

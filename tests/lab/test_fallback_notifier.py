@@ -9,10 +9,10 @@ from tests.lab.manager import Manager
 from tests.lab.stage import GROUP, VIP, WEB_SERVER, lab_or_skip
 from tests.lab.watched import Cluster
 
-ALERT_WITHIN = 15.0
+MAX_ALERT_DELAY_SECONDS = 15.0
 
 
-def test_surviving_members_send_the_alerts_of_a_manager_that_died_with_its_node() -> None:
+def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
@@ -25,23 +25,23 @@ def test_surviving_members_send_the_alerts_of_a_manager_that_died_with_its_node(
         manager.wait_notifiers("n2", "w")
         receiver, n2, witness = manager.receiver, cluster.machine("n2").address(), cluster.machine("w").address()
 
-        first = time.monotonic()
+        first_fault_time = time.monotonic()
         lab.power_off("n1")
-        failover = receiver.wait("FailoverStarted", first)
-        print(f"failover alert after {failover.received - first:.1f} s: {failover.subject}")
+        failover = receiver.wait("FailoverStarted", first_fault_time)
+        print(f"failover alert after {failover.received - first_fault_time:.1f} s: {failover.subject}")
         assert "Sent by the fallback notifier on n2." in failover.body["text"]
-        receiver.wait("ManagerUnreachable", first)
-        assert [one.sender for one in receiver.since(first, "FailoverStarted")] == [n2]
+        receiver.wait("ManagerUnreachable", first_fault_time)
+        assert [alert.sender for alert in receiver.since(first_fault_time, "FailoverStarted")] == [n2]
 
-        second = time.monotonic()
+        second_fault_time = time.monotonic()
         lab.power_off("n2")
-        outage = receiver.wait("MajorityLost", second)
-        print(f"outage alert after {outage.received - second:.1f} s: {outage.subject}")
+        outage = receiver.wait("MajorityLost", second_fault_time)
+        print(f"outage alert after {outage.received - second_fault_time:.1f} s: {outage.subject}")
         assert (outage.sender, outage.subject[:10]) == (witness, "[Critical]")
-        assert outage.received - second < ALERT_WITHIN
+        assert outage.received - second_fault_time < MAX_ALERT_DELAY_SECONDS
 
         lab.power_on("n1")
         lab.power_on("n2")
         manager.restart()
-        assert receiver.wait("MajorityRestored", second).sender == witness
-        receiver.wait("ManagerReachable", second)
+        assert receiver.wait("MajorityRestored", second_fault_time).sender == witness
+        receiver.wait("ManagerReachable", second_fault_time)

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("S1a")]
 
 VIP = "10.77.0.100"
 NODES = ("n1", "n2", "n3")
-SERVER = f"""
+SERVER_SCRIPT = f"""
 import os, socketserver
 class Answer(socketserver.BaseRequestHandler):
     def handle(self):
@@ -29,7 +29,7 @@ class Server(socketserver.ThreadingTCPServer):
     allow_reuse_address = True
 Server(("{VIP}", 8080), Answer).serve_forever()
 """
-CLIENTS = f"""
+CLIENTS_SCRIPT = f"""
 import json, socket
 found = []
 for _ in range(40):
@@ -40,7 +40,7 @@ for _ in range(40):
         found.append("")
 print(json.dumps(found))
 """
-FARM = """---
+FARM_MANIFEST = """---
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: web}
@@ -48,22 +48,22 @@ spec: {mode: Farm, nodes: [{name: n1}, {name: n2}, {name: n3}]}
 """
 
 
-def answered(lab: Lab) -> Counter[str]:
+def count_answers(lab: Lab) -> Counter[str]:
     """Who answers 40 clients, one after the other."""
-    return Counter(json.loads(lab.client.run(sys.executable, "-c", CLIENTS)))
+    return Counter(json.loads(lab.client.run(sys.executable, "-c", CLIENTS_SCRIPT)))
 
 
-def until_served_by(lab: Lab, names: set[str], seconds: float) -> float:
+def wait_served_by(lab: Lab, names: set[str], timeout: float) -> float:
     """Seconds until every client is answered, by these nodes together."""
-    begun = time.monotonic()
-    while set(found := answered(lab)) != names:
-        assert time.monotonic() < begun + seconds, f"{found} in place of {names}"
-    return time.monotonic() - begun
+    started_at = time.monotonic()
+    while set(counts := count_answers(lab)) != names:
+        assert time.monotonic() < started_at + timeout, f"{counts} in place of {names}"
+    return time.monotonic() - started_at
 
 
-def pass_multicasts(lab: Lab, node: str, on: str) -> None:
+def set_multicast_flooding(lab: Lab, node: str, state: str) -> None:
     """Whether the switch does so on the node's public port."""
-    run("bridge", "-n", lab.switch.netns, "link", "set", "dev", port_name(node, 0), "mcast_flood", on)
+    run("bridge", "-n", lab.switch.netns, "link", "set", "dev", port_name(node, 0), "mcast_flood", state)
 
 
 @pytest.fixture
@@ -72,8 +72,10 @@ def cluster(lab: Lab) -> Cluster:
     cluster = Cluster(lab, nodes=NODES, witness=None)
     cluster.start()
     cluster.wait_ready()
-    cluster.apply(FARM + address_manifest(f"{VIP}/24") + application_manifest([sys.executable, "-c", SERVER]))
-    until_served_by(lab, {*NODES}, 30)
+    cluster.apply(
+        FARM_MANIFEST + address_manifest(f"{VIP}/24") + application_manifest([sys.executable, "-c", SERVER_SCRIPT])
+    )
+    wait_served_by(lab, {*NODES}, 30)
     return cluster
 
 
@@ -82,45 +84,45 @@ def relay_of(cluster: Cluster) -> str:
 
 
 @pytest.mark.usefixtures("two_may_run")
-def test_three_nodes_serve_one_address_and_two_go_on_when_one_dies(lab: Lab, cluster: Cluster) -> None:
+def test_three_nodes_share_one_address_and_survive_loss_of_one(lab: Lab, cluster: Cluster) -> None:
     lab.machines["n2"].power_off()
-    until_served_by(lab, {"n1", "n3"}, 15)
+    wait_served_by(lab, {"n1", "n3"}, 15)
     relay = relay_of(cluster)
     lab.power_on("n2")
-    until_served_by(lab, {"n1", "n2", "n3"}, 60)
+    wait_served_by(lab, {"n1", "n2", "n3"}, 60)
     deaf = min({"n1", "n3"} - {relay})
-    pass_multicasts(lab, deaf, "off")
-    until_served_by(lab, {"n1", "n2", "n3"} - {deaf}, 20)
+    set_multicast_flooding(lab, deaf, "off")
+    wait_served_by(lab, {"n1", "n2", "n3"} - {deaf}, 20)
     assert "deaf: no frame for" in cluster.hasys("status", "-o", "json")
-    pass_multicasts(lab, deaf, "on")
-    until_served_by(lab, {"n1", "n2", "n3"}, 20)
+    set_multicast_flooding(lab, deaf, "on")
+    wait_served_by(lab, {"n1", "n2", "n3"}, 20)
     lab.machines[relay].power_off()
-    until_served_by(lab, {"n1", "n2", "n3"} - {relay}, 15)
+    wait_served_by(lab, {"n1", "n2", "n3"} - {relay}, 15)
 
 
 @pytest.mark.usefixtures("two_may_run")
-def test_a_farm_outlives_what_services_of_the_network_do_to_its_nodes(lab: Lab, cluster: Cluster) -> None:
+def test_farm_recovers_from_removed_addresses_and_recreated_interface(lab: Lab, cluster: Cluster) -> None:
     """They take away addresses that they do not know, and make interfaces anew: a node then hears clients again."""
     relay = relay_of(cluster)
     for node in NODES:
         lab.machines[node].run("ip", "address", "del", f"{VIP}/32", "dev", "lo")
     lab.machines[relay].run("ip", "address", "del", f"{VIP}/24", "dev", "eth0")
-    until_served_by(lab, {*NODES}, 5)
+    wait_served_by(lab, {*NODES}, 5)
     machine = lab.machines[next(node for node in NODES if node != relay)]
     machine.run("ip", "link", "del", "eth0")
-    until_served_by(lab, {*NODES} - {machine.name}, 10)
+    wait_served_by(lab, {*NODES} - {machine.name}, 10)
     lab.switch.connect(machine.name, 0, machine.netns, machine.mac(0))
     machine.run("ip", "address", "add", f"{machine.address()}/24", "dev", "eth0")
     machine.run("ip", "link", "set", "eth0", "up")
-    until_served_by(lab, {*NODES}, 15)
-    heard = multicast_mac(VIP).hex(":")
-    until(lambda: heard in machine.run("ip", "maddress", "show", "dev", "eth0"), 15, "the farm's multicast address")
+    wait_served_by(lab, {*NODES}, 15)
+    farm_mac = multicast_mac(VIP).hex(":")
+    until(lambda: farm_mac in machine.run("ip", "maddress", "show", "dev", "eth0"), 15, "the farm's multicast address")
 
 
 @pytest.mark.usefixtures("two_may_run")
-def test_all_nodes_of_a_farm_may_boot_at_once(lab: Lab, cluster: Cluster) -> None:
+def test_farm_recovers_when_all_nodes_boot_at_once(lab: Lab, cluster: Cluster) -> None:
     for node in NODES:
         lab.power_off(node)
     for node in NODES:
         lab.power_on(node)
-    until_served_by(lab, {*NODES}, 60)
+    wait_served_by(lab, {*NODES}, 60)

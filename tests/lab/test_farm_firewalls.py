@@ -7,54 +7,55 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.model.buckets import ALL
-from hasys.resources.greetings import Frames
-from tests.lab.farm import NAMES, PORT, THIRDS, TURNED, VIP4, VIPS, Farm, Node, outcomes
+from hasys.model.buckets import ALL_BUCKETS
+from hasys.resources.greetings import MulticastProbe
+from tests.lab.farm import NODE_NAMES, PORT, ROTATED_THIRDS, THIRDS, VIP4, VIPS, Farm, FarmNode, probe_connections
 
 pytestmark = pytest.mark.lab
 
-BEFORE_TRACKING = "chain before {{ type filter hook prerouting priority raw; {0}; }};"
-OUTPUT = "chain out {{ type filter hook output priority raw; {0}; }};"
-STATEFUL = f"""chain in {{ type filter hook input priority 0; policy drop; ct state invalid drop;
+RAW_PREROUTING_CHAIN = "chain before {{ type filter hook prerouting priority raw; {0}; }};"
+RAW_OUTPUT_CHAIN = "chain out {{ type filter hook output priority raw; {0}; }};"
+STATEFUL_INPUT_CHAIN = f"""chain in {{ type filter hook input priority 0; policy drop; ct state invalid drop;
     ct state established,related accept; meta l4proto {{ icmp, icmpv6 }} accept;
     tcp dport {PORT} tcp flags & (syn|ack) == syn accept; meta l4proto tcp reject with tcp reset; }};"""
 FIREWALLS = {
-    "stateful": STATEFUL,
-    "notrack": BEFORE_TRACKING.format(f"tcp dport {PORT} notrack") + OUTPUT.format(f"tcp sport {PORT} notrack"),
-    "notrack for incoming packets": BEFORE_TRACKING.format(f"tcp dport {PORT} notrack"),
+    "stateful": STATEFUL_INPUT_CHAIN,
+    "notrack": RAW_PREROUTING_CHAIN.format(f"tcp dport {PORT} notrack")
+    + RAW_OUTPUT_CHAIN.format(f"tcp sport {PORT} notrack"),
+    "notrack for incoming packets": RAW_PREROUTING_CHAIN.format(f"tcp dport {PORT} notrack"),
 }
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
+def shared_farm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
     with Farm(tmp_path_factory.mktemp("farm")) as farm:
         yield farm
 
 
 @pytest.fixture
-def farm(made: Farm) -> Iterator[Farm]:
-    made.begin(whole=ALL)
-    yield made
-    for node in made.nodes:
+def farm(shared_farm: Farm) -> Iterator[Farm]:
+    shared_farm.reset(exclusive=ALL_BUCKETS)
+    yield shared_farm
+    for node in shared_farm.nodes:
         node.ns.run("nft 'add table inet host; delete table inet host'")
 
 
-def assign(farm: Farm, shares: tuple[int, ...]) -> None:
+def assign_buckets(farm: Farm, shares: tuple[int, ...]) -> None:
     """Move the buckets as a leader does: a bucket is whole unless another node reports connections in it."""
     for node in farm.nodes:
-        node.share(0)
-    left = {node.name: node.filter.left(node.seat) for node in farm.nodes}
-    for node, mine in zip(farm.nodes, shares, strict=True):
-        whole = mine
-        for other in left.keys() - {node.name}:
-            whole &= ~left[other]
-        node.share(mine, whole)
+        node.open_buckets(0)
+    draining = {node.name: node.filter.draining_buckets(node.instance) for node in farm.nodes}
+    for node, share in zip(farm.nodes, shares, strict=True):
+        exclusive = share
+        for other in draining.keys() - {node.name}:
+            exclusive &= ~draining[other]
+        node.open_buckets(share, exclusive)
 
 
-def flush_and_repair(node: Node) -> None:
+def flush_and_repair(node: FarmNode) -> None:
     node.ns.run("nft flush ruleset")
-    assert node.ns.inside(node.filter.repair)
-    node.ns.inside(lambda: node.gate.repair({"eth0"}, (), time.monotonic()))
+    assert node.ns.call(node.filter.repair)
+    node.ns.call(lambda: node.address_filter.repair({"eth0"}, (), time.monotonic()))
 
 
 @pytest.mark.parametrize("firewall", FIREWALLS)
@@ -62,35 +63,35 @@ def test_connections_survive_when_their_buckets_move(farm: Farm, firewall: str) 
     for node in farm.nodes:
         node.ns.run(f"nft 'table inet host {{ {FIREWALLS[firewall]} }}'")
     clients = [client for vip in VIPS for client in farm.connect(30, vip)]
-    assert {client.name for client in clients} == set(NAMES)
-    assign(farm, TURNED)
-    assert outcomes(clients) == {"same": 60}
-    assert set(farm.shares(60)) == set(NAMES)
-    assert outcomes(clients) == {"same": 60}
+    assert {client.name for client in clients} == set(NODE_NAMES)
+    assign_buckets(farm, ROTATED_THIRDS)
+    assert probe_connections(clients) == {"same": 60}
+    assert set(farm.count_by_node(60)) == set(NODE_NAMES)
+    assert probe_connections(clients) == {"same": 60}
 
 
 @pytest.mark.parametrize("moved_first", [True, False], ids=["move, then flush", "flush, then move"])
-def test_connections_survive_a_flush_of_the_ruleset(farm: Farm, moved_first: bool) -> None:
+def test_connections_survive_ruleset_flush(farm: Farm, moved_first: bool) -> None:
     clients = farm.connect(45)
-    assign(farm, TURNED if moved_first else THIRDS)
+    assign_buckets(farm, ROTATED_THIRDS if moved_first else THIRDS)
     for node in farm.nodes:
         flush_and_repair(node)
-    assign(farm, TURNED)
-    assert outcomes(clients) == {"same": 45}
+    assign_buckets(farm, ROTATED_THIRDS)
+    assert probe_connections(clients) == {"same": 45}
 
 
-def test_connections_in_open_buckets_survive_a_flush_of_connection_tracking_during_a_drain(farm: Farm) -> None:
+def test_connections_in_open_buckets_survive_conntrack_flush_during_drain(farm: Farm) -> None:
     for node, third in zip(farm.nodes, THIRDS, strict=True):
-        node.share(third, whole=0)
+        node.open_buckets(third, exclusive=0)
     clients = farm.connect(45)
     for node in farm.nodes:
-        node.forget_connections()
-    assert outcomes(clients) == {"same": 45}
+        node.flush_conntrack()
+    assert probe_connections(clients) == {"same": 45}
 
 
-def test_a_closed_port_is_refused_during_a_drain(farm: Farm) -> None:
+def test_closed_port_is_refused_during_drain(farm: Farm) -> None:
     for node, third in zip(farm.nodes, THIRDS, strict=True):
-        node.share(third, whole=0)
+        node.open_buckets(third, exclusive=0)
     assert "refused" in farm.client.run(f"timeout 5 bash -c ': </dev/tcp/{VIP4}/9' 2>&1 || true")
 
 
@@ -107,21 +108,21 @@ def test_all_nodes_serve_on_bridges_with_br_netfilter(tmp_path_factory: pytest.T
             )
             node.start()
             node.install()
-        farm.begin(whole=ALL)
+        farm.reset(exclusive=ALL_BUCKETS)
         for vip in VIPS:
             clients = farm.connect(30, vip)
-            assert {client.name for client in clients} == set(NAMES)
-            assert outcomes(clients) == {"same": 30}
-            assert all_hear_greetings(farm, vip)
+            assert {client.name for client in clients} == set(NODE_NAMES)
+            assert probe_connections(clients) == {"same": 30}
+            assert all_nodes_receive_probes(farm, vip)
 
 
-def all_hear_greetings(farm: Farm, vip: str) -> bool:
+def all_nodes_receive_probes(farm: Farm, vip: str) -> bool:
     links = [next(link for link in node.route.links() if link.name == "eth0") for node in farm.nodes]
-    frames = [node.ns.inside(lambda node=node: Frames("eth0", vip, node.name)) for node in farm.nodes]  # type: ignore[misc]
+    probes = [node.ns.call(lambda node=node: MulticastProbe("eth0", vip, node.name)) for node in farm.nodes]  # type: ignore[misc]
     try:
-        for one, link in zip(frames, links, strict=True):
-            one.exchange(link, 10)
-        return all(one.exchange(link, 10) == 10 for one, link in zip(frames, links, strict=True))
+        for probe, link in zip(probes, links, strict=True):
+            probe.exchange(link, 10)
+        return all(probe.exchange(link, 10) == 10 for probe, link in zip(probes, links, strict=True))
     finally:
-        for one in frames:
-            one.close()
+        for probe in probes:
+            probe.close()

@@ -8,13 +8,13 @@ import pytest
 
 from hasys.lab.powerswitch import PowerSwitch
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, Act
+from tests.lab.stage import GROUP, Scenario
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("S1b", "A27")]
 
-SERVER = "http.server"
-FENCING = """apiVersion: hasys/v1
+SERVER_PROCESS = "http.server"
+FENCING_MANIFEST = """apiVersion: hasys/v1
 kind: Fencing
 metadata: {{name: {node}}}
 spec:
@@ -26,29 +26,31 @@ spec:
 """
 
 
-def test_programs_of_a_frozen_node_start_elsewhere_once_a_power_switch_has_it_off(act: Act, tmp_path: Path) -> None:
-    stage, lab = act.stage, act.stage.lab
-    lost, other = stage.machine(act.active), stage.machine(act.standby)
-    two_at_once = []
+def test_programs_start_elsewhere_only_after_frozen_node_is_powered_off(scenario: Scenario, tmp_path: Path) -> None:
+    stage, lab = scenario.env, scenario.env.lab
+    lost, other = stage.machine(scenario.active), stage.machine(scenario.standby)
+    overlaps = []
 
-    def power(plug: str, on: bool) -> None:
-        assert (plug, on) == (act.active, False)
-        two_at_once.append(bool(other.processes(SERVER)))
+    def set_power(plug: str, on: bool) -> None:
+        assert (plug, on) == (scenario.active, False)
+        overlaps.append(bool(other.processes(SERVER_PROCESS)))
         lab.power_off(plug)
 
-    with PowerSwitch(tmp_path, power, lambda plug: stage.machine(plug).on) as switch:
-        stage.cluster.apply(FENCING.format(node=act.active, agent=switch.agent))
+    with PowerSwitch(tmp_path, set_power, lambda plug: stage.machine(plug).on) as switch:
+        stage.cluster.apply(FENCING_MANIFEST.format(node=scenario.active, agent=switch.agent))
         try:
             lost.freeze("guard")
             lost.drop()
             until(lambda: not lost.on, 20, "the power switch")
-            stage.wait_holder(act.standby, 30)
-            until(lambda: other.processes(SERVER), 20, "the programs elsewhere")
-            told = act.told("NodeFenced", act.active, f"{act.standby}: {switch.agent}: off ", "status ")
+            stage.wait_holder(scenario.standby, 30)
+            until(lambda: other.processes(SERVER_PROCESS), 20, "the programs elsewhere")
+            message = scenario.wait_for_event(
+                "NodeFenced", scenario.active, f"{scenario.standby}: {switch.agent}: off ", "status "
+            )
         finally:
-            stage.cluster.hasys("delete", "fencing", act.active)
-    assert switch.asked == [("off", act.active), ("status", act.active)]
-    assert two_at_once == [False], "until then the programs ran on the lost node alone"
-    act.told("FenceStarted", act.active)
-    assert " s" in told
-    assert stage.cluster.wait_running(GROUP) == act.standby
+            stage.cluster.hasys("delete", "fencing", scenario.active)
+    assert switch.asked == [("off", scenario.active), ("status", scenario.active)]
+    assert overlaps == [False], "until then the programs ran on the lost node alone"
+    scenario.wait_for_event("FenceStarted", scenario.active)
+    assert " s" in message
+    assert stage.cluster.wait_running(GROUP) == scenario.standby

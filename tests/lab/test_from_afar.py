@@ -24,36 +24,36 @@ pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="nee
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with lab_or_skip() as lab:
-        made = Cluster(lab)
-        made.start()
-        made.wait_ready()
-        made.apply(group_manifest("web") + address_manifest("10.77.0.100/24"))
-        made.wait_redundant("web")
-        yield made
+        new_cluster = Cluster(lab)
+        new_cluster.start()
+        new_cluster.wait_ready()
+        new_cluster.apply(group_manifest("web") + address_manifest("10.77.0.100/24"))
+        new_cluster.wait_redundant("web")
+        yield new_cluster
 
 
 @proves("C8")
-def test_every_machine_says_what_it_has_and_what_hasys_writes_there(cluster: Cluster) -> None:
+def test_inventory_and_logs_are_available_for_every_member(cluster: Cluster) -> None:
     for name in cluster.members:
-        found = json.loads(cluster.hasys("node", "inventory", name, "/bin/sh", "-o", "json"))
-        assert found["node"] == name
-        own = [address for interface in found["interfaces"] for address in interface["addresses"]]
-        assert any(address.startswith("10.77.0.") for address in own)
-        assert found["paths"] == [{"path": "/bin/sh", "kind": "file", "executable": True}]
+        inventory = json.loads(cluster.hasys("node", "inventory", name, "/bin/sh", "-o", "json"))
+        assert inventory["node"] == name
+        addresses = [address for interface in inventory["interfaces"] for address in interface["addresses"]]
+        assert any(address.startswith("10.77.0.") for address in addresses)
+        assert inventory["paths"] == [{"path": "/bin/sh", "kind": "file", "executable": True}]
         assert "store | " in cluster.hasys("logs", name, "-n", "5000")
 
 
-def test_a_monitor_looks_before_it_is_stored_and_heartbeats_pass_on_every_network(cluster: Cluster) -> None:
+def test_monitor_can_be_tried_before_apply_and_all_network_paths_are_healthy(cluster: Cluster) -> None:
     monitor = {
         "apiVersion": "hasys/v1", "kind": "Monitor", "metadata": {"name": "api", "group": "web"},
         "spec": {"tcp": {"host": "10.77.0.1", "port": 7411}, "on": "All"},
     }  # fmt: skip
-    seen = json.loads(cluster.hasys("try", "-f", "-", "-o", "json", feed=json.dumps(monitor)))
-    assert [(one["node"], one["trouble"]) for one in seen] == [("n1", ""), ("n2", "")]
-    assert {way["state"] for way in json.loads(cluster.hasys("networks", "-o", "json"))} == {"Well"}
+    results = json.loads(cluster.hasys("try", "-f", "-", "-o", "json", feed=json.dumps(monitor)))
+    assert [(result["node"], result["trouble"]) for result in results] == [("n1", ""), ("n2", "")]
+    assert {path["state"] for path in json.loads(cluster.hasys("networks", "-o", "json"))} == {"Well"}
 
 
-def test_the_file_for_a_helper_tells_of_every_machine(cluster: Cluster, tmp_path: Path) -> None:
+def test_support_bundle_covers_every_member(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "help.tar.gz"
     cluster.hasys("support", str(file), timeout=60)
     with tarfile.open(file) as archive:
@@ -63,16 +63,16 @@ def test_the_file_for_a_helper_tells_of_every_machine(cluster: Cluster, tmp_path
 
 
 @proves("A10", "A13")
-def test_a_move_is_made_at_its_time_and_a_pause_ends_at_its_own(cluster: Cluster) -> None:
-    before = cluster.wait_redundant("web")
-    far = cluster.hasys("switchover", "web", "--at", "2h").split("'hasys cancel ")[1].split("'")[0]
+def test_scheduled_switchover_and_timed_pause_take_effect_on_time(cluster: Cluster) -> None:
+    active = cluster.wait_redundant("web")
+    operation_id = cluster.hasys("switchover", "web", "--at", "2h").split("'hasys cancel ")[1].split("'")[0]
     group = json.loads(cluster.hasys("status", "web", "-o", "json"))["groups"][0]
-    assert [one["operation"] for one in group["planned"]] == [far]
-    cluster.hasys("cancel", far)
+    assert [planned["operation"] for planned in group["planned"]] == [operation_id]
+    cluster.hasys("cancel", operation_id)
     soon = datetime.now(UTC) + timedelta(seconds=4)
     cluster.hasys("switchover", "web", "--at", soon.isoformat(timespec="seconds"))
     cluster.hasys("pause", "web", "--for", "3s")
-    other = next(name for name in ("n1", "n2") if name != before)
+    other = next(name for name in ("n1", "n2") if name != active)
     cluster.wait_running("web", other)
     cluster.wait(lambda status: not status["groups"][0]["paused"], 10, "the pause to end")
     events = json.loads(cluster.hasys("events", "web", "--reason", "GroupResumed", "-o", "json"))
@@ -80,17 +80,17 @@ def test_a_move_is_made_at_its_time_and_a_pause_ends_at_its_own(cluster: Cluster
     assert not json.loads(cluster.hasys("status", "web", "-o", "json"))["groups"][0]["planned"]
 
 
-def test_the_example_of_a_program_moves_a_group_and_says_where_it_runs(cluster: Cluster) -> None:
+def test_example_program_moves_group_and_prints_its_node(cluster: Cluster) -> None:
     """On a machine that is no node, with the client alone."""
     active = cluster.wait_redundant("web")
     other = next(node for node in cluster.nodes if node != active)
     example = Path(__file__).parents[2] / "examples/python/moves.py"
     settings = f"HASYS_CONTEXT={cluster.client_settings}"
-    running = cluster.lab.client.spawn(
+    process = cluster.lab.client.spawn(
         "env", settings, sys.executable, str(example), "web", other, output=subprocess.PIPE
     )
-    assert running.stdout is not None
-    with running.stdout as output:
-        said = next(line for line in output if other.encode() in line)  # at first it may see where the group was
-        running.kill()
-    assert said.decode().strip() == f"web runs on {other}"
+    assert process.stdout is not None
+    with process.stdout as output:
+        target_line = next(line for line in output if other.encode() in line)  # at first it may see where the group was
+        process.kill()
+    assert target_line.decode().strip() == f"web runs on {other}"

@@ -14,57 +14,59 @@ from hasys.lab.lab import missing
 from hasys.procfs import stat
 from hasys.resources import process, service
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import Temporary
-from tests.lab.application_bench import Bench, raise_bench, until
+from hasys.resources.port import TemporaryError
+from tests.lab.application_bench import ApplicationHarness, create_harness, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing()), reason="needs root")]
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
-    yield from raise_bench(tmp_path)
+def harness(tmp_path: Path) -> Iterator[ApplicationHarness]:
+    yield from create_harness(tmp_path)
 
 
 @pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Path]:
+def frozen_disk(tmp_path: Path) -> Iterator[Path]:
     """Nothing can be written to it."""
-    image, point = tmp_path / "disk.img", tmp_path / "disk"
-    point.mkdir()
-    for words in (
+    image, mount_point = tmp_path / "disk.img", tmp_path / "disk"
+    mount_point.mkdir()
+    for argv in (
         ("truncate", "-s", "16M", image),
         ("mkfs.ext4", "-q", image),
-        ("mount", "-o", "loop", image, point),
-        ("fsfreeze", "-f", point),
+        ("mount", "-o", "loop", image, mount_point),
+        ("fsfreeze", "-f", mount_point),
     ):
-        subprocess.run(words, check=True)
+        subprocess.run(argv, check=True)
     try:
-        yield point
+        yield mount_point
     finally:
-        thaw(point)
-        subprocess.run(["umount", point], check=True)
+        thaw(mount_point)
+        subprocess.run(["umount", mount_point], check=True)
 
 
-def thaw(point: Path) -> None:
-    subprocess.run(["fsfreeze", "-u", point], check=False, stderr=subprocess.DEVNULL)
+def thaw(mount_point: Path) -> None:
+    subprocess.run(["fsfreeze", "-u", mount_point], check=False, stderr=subprocess.DEVNULL)
 
 
-async def test_a_program_whose_disk_hangs_is_left_and_no_second_one_runs_beside_it(
-    bench: Bench, disk: Path, monkeypatch: pytest.MonkeyPatch
+async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
+    harness: ApplicationHarness, frozen_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "KILL_DEADLINE", 0.2)
-    spec = bench.sh(f"exec touch {disk}/file")
-    app = bench.agent(spec)
+    monkeypatch.setattr(service, "KILL_TIMEOUT_SECONDS", 0.2)
+    spec = harness.shell_spec(f"exec touch {frozen_disk}/file")
+    app = harness.new_agent(spec)
     async with app.running():
         await until(lambda: bool(app.cgroup.pids()))
         [pid] = app.cgroup.pids()
-        await until(lambda: (found := stat(pid)) is not None and found.state == "D")
+        await until(lambda: (process_stat := stat(pid)) is not None and process_stat.state == "D")
     with anyio.fail_after(5):
         await app.driver.stop(force=True)
-    assert app.cgroup.populated()
-    assert not cgroup.alive(app.cgroup.path)  # so the guard lets the group go
-    with pytest.raises(Temporary, match=rf"still there: process {pid} \(touch, state D\)"):
-        await app.cgroup.empty(0.1)
-    thaw(disk)
-    await until(lambda: not app.cgroup.populated())
-    await process.bury(await process.start(process.Command(("true",)), Cgroup(app.cgroup.path), Path("/dev/null")))
+    assert app.cgroup.is_populated()
+    assert not cgroup.has_live_processes(app.cgroup.path)  # so the guard lets the group go
+    with pytest.raises(TemporaryError, match=rf"still there: process {pid} \(touch, state D\)"):
+        await app.cgroup.destroy(0.1)
+    thaw(frozen_disk)
+    await until(lambda: not app.cgroup.is_populated())
+    await process.reap_killed(
+        await process.start(process.CommandSpec(("true",)), Cgroup(app.cgroup.path), Path("/dev/null"))
+    )
     assert stat(pid) is None

@@ -15,7 +15,7 @@ from tests.proofs import proves
 
 pytestmark = pytest.mark.lab
 
-READ = """
+HTTP_GET_SCRIPT = """
 import sys, urllib.error, urllib.request
 try:
     with urllib.request.urlopen(sys.argv[1], timeout=2) as answer:
@@ -23,7 +23,7 @@ try:
 except urllib.error.HTTPError as refused:
     print(refused.code, refused.read().decode())
 """
-SAY_WHERE = """
+NODE_NAME_SERVER_SCRIPT = """
 import http.server, os
 class Page(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -32,7 +32,7 @@ class Page(http.server.BaseHTTPRequestHandler):
         self.wfile.write(os.environ["HASYS_NODE"].encode())
 http.server.HTTPServer(("", 8080), Page).serve_forever()
 """
-BALANCER = """\
+HAPROXY_CONFIG = """\
 defaults
   mode http
   timeout connect 1s
@@ -46,10 +46,10 @@ listen web
 """
 
 
-def read(lab: Lab, url: str) -> str:
+def http_get(lab: Lab, url: str) -> str:
     """Status and text, as the client machine gets them; empty: no answer."""
     try:
-        return lab.client.run(sys.executable, "-c", READ, url).strip()
+        return lab.client.run(sys.executable, "-c", HTTP_GET_SCRIPT, url).strip()
     except LabError:
         return ""
 
@@ -57,16 +57,14 @@ def read(lab: Lab, url: str) -> str:
 @pytest.mark.deep
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs haproxy")
 @proves("E5")
-def test_haproxy_takes_a_node_out_whose_lease_has_ended_though_its_agent_hangs_and_back_in(
-    lab: Lab, tmp_path: Path
-) -> None:
+def test_haproxy_drops_node_with_expired_lease_and_hung_agent_then_readds_it(lab: Lab, tmp_path: Path) -> None:
     cluster = Cluster(lab)
     for node in cluster.nodes:
         with (cluster.folder / node / "node.yaml").open("a") as file:
             file.write("health: {}\n")
     cluster.start()
     cluster.wait_ready()
-    program = application_manifest([sys.executable, "-c", SAY_WHERE])
+    program = application_manifest([sys.executable, "-c", NODE_NAME_SERVER_SCRIPT])
     cluster.apply(group_manifest() + address_manifest("10.77.0.100/24") + program)
     active = cluster.wait_redundant("web")
     (standby,) = set(cluster.nodes) - {active}
@@ -74,23 +72,27 @@ def test_haproxy_takes_a_node_out_whose_lease_has_ended_though_its_agent_hangs_a
 
     config = tmp_path / "haproxy.cfg"
     servers = (f"  server {node} {cluster.machine(node).address()}:8080\n" for node in cluster.nodes)
-    config.write_text(BALANCER + "".join(servers))
+    config.write_text(HAPROXY_CONFIG + "".join(servers))
     balancer = lab.client.spawn("haproxy", "-db", "-f", str(config))
     try:
-        until(lambda: read(lab, "http://127.0.0.1:8000") == f"200 {active}", 10, "the balancer to find the Active")
-        assert read(lab, health[active]) == f"200 web serves on {active}"
-        assert read(lab, health[standby]) == f"503 web does not serve on {standby}: it does not run here"
+        until(lambda: http_get(lab, "http://127.0.0.1:8000") == f"200 {active}", 10, "the balancer to find the Active")
+        assert http_get(lab, health[active]) == f"200 web serves on {active}"
+        assert http_get(lab, health[standby]) == f"503 web does not serve on {standby}: it does not run here"
 
         frozen = cluster.machine(active).freeze("agent")
         lab.partition([active], [name for name in cluster.members if name != active])
-        until(lambda: read(lab, "http://127.0.0.1:8000") == f"200 {standby}", 20, "the balancer to follow the group")
-        assert read(lab, health[active]).startswith(f"503 web does not serve on {active}: this node may not")
+        until(
+            lambda: http_get(lab, "http://127.0.0.1:8000") == f"200 {standby}", 20, "the balancer to follow the group"
+        )
+        assert http_get(lab, health[active]).startswith(f"503 web does not serve on {active}: this node may not")
 
         lab.heal()
         cluster.machine(active).thaw(frozen)
         cluster.wait_redundant("web")
         cluster.hasys("switchover", "web", "--to", active)
-        until(lambda: read(lab, "http://127.0.0.1:8000") == f"200 {active}", 10, "the balancer to take the node back")
+        until(
+            lambda: http_get(lab, "http://127.0.0.1:8000") == f"200 {active}", 10, "the balancer to take the node back"
+        )
     finally:
         balancer.kill()
         balancer.wait()

@@ -17,7 +17,7 @@ from tests.lab.stage import GROUP, VIP, lab_or_skip
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
-LINE = re.compile(r"^  on (\S+): +hasys (join \S+)$", re.MULTILINE)
+JOIN_COMMAND_PATTERN = re.compile(r"^  on (\S+): +hasys (join \S+)$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -27,27 +27,29 @@ def machines() -> Iterator[dict[str, Machine]]:
         yield {name: booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w", "n3"), start=1)}
 
 
-def hasys(machine: Machine, *words: str, feed: str | None = None) -> str:
+def hasys(machine: Machine, *args: str, feed: str | None = None) -> str:
     """What a command prints that its machine's root types, with nothing in the environment. Fails with it."""
-    return machine.run("env", "-u", "HASYS_CONTEXT", *hasys_command(), *words, feed=feed, timeout=200)
+    return machine.run("env", "-u", "HASYS_CONTEXT", *hasys_command(), *args, feed=feed, timeout=200)
 
 
 def status(machine: Machine) -> dict[str, Any]:
-    found = json.loads(hasys(machine, "status", "-o", "json"))
-    assert isinstance(found, dict)
-    return found
+    parsed = json.loads(hasys(machine, "status", "-o", "json"))
+    assert isinstance(parsed, dict)
+    return parsed
 
 
 @pytest.mark.deep
-def test_from_bare_machines_to_a_service_that_outlives_a_member_that_leaves(machines: dict[str, Machine]) -> None:
+def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machines: dict[str, Machine]) -> None:
     n1, n2, n3, w = (machines[name] for name in ("n1", "n2", "n3", "w"))
     members = [f"--node=n1={n1.address()},{n1.address(1)}", f"--node=n2={n2.address()},{n2.address(1)}"]
-    lines = dict(LINE.findall(hasys(n1, "init", "--cluster", "shop", *members, f"--witness=w={w.address()}")))
-    assert lines.keys() == {"n2", "w"}
+    join_commands = dict(
+        JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster", "shop", *members, f"--witness=w={w.address()}"))
+    )
+    assert join_commands.keys() == {"n2", "w"}
     with pytest.raises(LabError, match="this machine has no address of n2"):
-        hasys(w, *lines["n2"].split())
-    assert "does not serve yet: w does not run yet" in hasys(n2, *lines["n2"].split())
-    assert "cluster shop serves: n1, n2, w run" in hasys(w, *lines["w"].split())
+        hasys(w, *join_commands["n2"].split())
+    assert "does not serve yet: w does not run yet" in hasys(n2, *join_commands["n2"].split())
+    assert "cluster shop serves: n1, n2, w run" in hasys(w, *join_commands["w"].split())
 
     manifest = group_manifest(GROUP) + address_manifest(f"{VIP}/24")
     hasys(n2, "apply", "-f", "-", "--wait", feed=manifest)  # a server that joined may change things
@@ -56,9 +58,11 @@ def test_from_bare_machines_to_a_service_that_outlives_a_member_that_leaves(mach
     with pytest.raises(LabError, match="ask for"):
         hasys(w, "drain", "n1")
 
-    [(name, line)] = LINE.findall(hasys(n1, "member", "add", "n3", "--role", "Observer", "--address", n3.address()))
+    [(name, join_command)] = JOIN_COMMAND_PATTERN.findall(
+        hasys(n1, "member", "add", "n3", "--role", "Observer", "--address", n3.address())
+    )
     assert name == "n3"
-    assert "cluster shop serves" in hasys(n3, *line.split())
+    assert "cluster shop serves" in hasys(n3, *join_command.split())
 
     with pytest.raises(LabError, match="n3 has no administrator's certificate: type 'hasys member remove n3'"):
         hasys(n3, "leave", "--yes")

@@ -19,51 +19,51 @@ from hasys.lab.lab import missing
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(150)]
 
-IN_TIME = 90.0
+MAX_DURATION_SECONDS = 90.0
 """Seconds."""
 
 
 @pytest.fixture(autouse=True)
-def root() -> None:
-    lack = missing()
-    if lack:
-        pytest.skip(lack)
+def require_lab() -> None:
+    reason = missing()
+    if reason:
+        pytest.skip(reason)
 
 
-def left_by(pid: int) -> list[str]:
+def labs_left_by(pid: int) -> list[str]:
     """Labs that a process made and that are still there; other labs may come and go meanwhile."""
     owners = {p.parent.name: p.read_text() for p in registry.ROOT.glob("*/owner")}
     return [name for name, owner in owners.items() if owner.split()[:1] == [str(pid)]]
 
 
 @dataclass(frozen=True)
-class Played:
+class DemoResult:
     """A demo that has ended."""
 
     pid: int
     status: int
-    said: str
-    took: float
+    output: str
+    duration: float
     page: str
     """The response from the URL that the demo printed."""
 
 
-def demo(*options: str) -> Played:
+def run_demo(*options: str) -> DemoResult:
     began = time.monotonic()
     with subprocess.Popen(
         [*hasys_command(), "demo", *options], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    ) as played:
-        assert played.stdout is not None
-        said = page = ""
+    ) as process:
+        assert process.stdout is not None
+        output = page = ""
         try:
-            for line in played.stdout:
-                said += line
-                if found := re.search(r"http://127\.0\.0\.1:(\d+)", line):
-                    page = fetch(int(found[1]))
+            for line in process.stdout:
+                output += line
+                if url_match := re.search(r"http://127\.0\.0\.1:(\d+)", line):
+                    page = fetch(int(url_match[1]))
         except BaseException:
-            played.terminate()
+            process.terminate()
             raise
-    return Played(played.pid, played.returncode, said, time.monotonic() - began, page)
+    return DemoResult(process.pid, process.returncode, output, time.monotonic() - began, page)
 
 
 def fetch(port: int) -> str:
@@ -73,33 +73,33 @@ def fetch(port: int) -> str:
 
 
 @pytest.fixture
-def kept() -> Iterator[tuple[Played, Path]]:
+def kept_demo() -> Iterator[tuple[DemoResult, Path]]:
     """A demo that was asked to stay, and its script; removed whatever the test finds."""
-    played = demo("--keep")
-    left = [registry.Record(name) for name in left_by(played.pid)]
-    yield played, left[0].folder / "lab" if left else Path()
-    for record in left:
+    result = run_demo("--keep")
+    records = [registry.Record(name) for name in labs_left_by(result.pid)]
+    yield result, records[0].folder / "lab" if records else Path()
+    for record in records:
         record.remove()
 
 
-def test_the_demo_shows_a_failover_and_ends_well_in_time() -> None:
-    played = demo()
-    assert played.status == 0, played.said
-    assert played.took < IN_TIME
-    assert re.search(r"lost its power, n\d took over; the client missed the address for", played.said)
-    assert re.findall(r"https?://([^:/\s]+)", played.said) == ["127.0.0.1"], "a lab address may be another machine"
-    assert played.page in ("n1\n", "n2\n")
-    assert "never did two machines hold the address" in played.said
-    assert left_by(played.pid) == []
+def test_demo_shows_failover_and_succeeds_in_time() -> None:
+    result = run_demo()
+    assert result.status == 0, result.output
+    assert result.duration < MAX_DURATION_SECONDS
+    assert re.search(r"lost its power, n\d took over; the client missed the address for", result.output)
+    assert re.findall(r"https?://([^:/\s]+)", result.output) == ["127.0.0.1"], "a lab address may be another machine"
+    assert result.page in ("n1\n", "n2\n")
+    assert "never did two machines hold the address" in result.output
+    assert labs_left_by(result.pid) == []
 
 
 @pytest.mark.deep
-def test_a_kept_demo_can_be_used_and_removed(kept: tuple[Played, Path]) -> None:
-    played, script = kept
-    assert played.status == 0, played.said
-    assert str(script) in played.said
+def test_kept_demo_can_be_used_and_removed(kept_demo: tuple[DemoResult, Path]) -> None:
+    result, script = kept_demo
+    assert result.status == 0, result.output
+    assert str(script) in result.output
     status = subprocess.run([script, "client", "hasys", "status"], capture_output=True, text=True, check=False)
     assert status.returncode == 0, status.stderr
     assert "web" in status.stdout
     subprocess.run([script, "remove"], check=True)
-    assert left_by(played.pid) == []
+    assert labs_left_by(result.pid) == []

@@ -15,15 +15,15 @@ import pytest
 from hasys.lab import registry
 from hasys.lab.shell import LabError, in_netns, until
 from hasys.lab.switch import Direction
-from hasys.model.icmp import echo_request
+from hasys.model.icmp import build_echo_request
 from tests.lab.watched import Lab
 
 pytestmark = pytest.mark.lab
 
-IDLER = ("tail", "-f", "/dev/null")
+IDLE_COMMAND = ("tail", "-f", "/dev/null")
 
 
-def reaches(lab: Lab, source: str, address: str) -> bool:
+def can_ping(lab: Lab, source: str, address: str) -> bool:
     """One echo answered within half a second."""
     v6 = ":" in address
     family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if v6 else (socket.AF_INET, socket.IPPROTO_ICMP)
@@ -31,9 +31,9 @@ def reaches(lab: Lab, source: str, address: str) -> bool:
     with in_netns(lab.machines[source].netns, lambda: socket.socket(family, socket.SOCK_RAW, protocol)) as s:
         deadline = time.monotonic() + 0.5
         try:
-            s.sendto(echo_request(128 if v6 else 8, ident, 1), (address, 0))
-            while (left := deadline - time.monotonic()) > 0:
-                s.settimeout(left)
+            s.sendto(build_echo_request(128 if v6 else 8, ident, 1), (address, 0))
+            while (remaining := deadline - time.monotonic()) > 0:
+                s.settimeout(remaining)
                 data = s.recv(512)
                 message = data if v6 else data[(data[0] & 15) * 4 :]
                 if message[0] == (129 if v6 else 0) and message[4:6] == ident.to_bytes(2, "big"):
@@ -47,11 +47,11 @@ def test_machines_reach_each_other_on_both_networks(lab: Lab) -> None:
     lab.machine("n1", 1)
     lab.machine("n2", 2)
     for address in ("10.77.0.2", "10.78.0.2", "fd77::2", "fd78::2"):
-        assert reaches(lab, "n1", address), address
+        assert can_ping(lab, "n1", address), address
 
 
-def test_a_machine_has_its_own_name_processes_run_folder_and_cgroups(lab: Lab) -> None:
-    n1 = lab.machine("n1", 1, IDLER)
+def test_machine_has_own_hostname_processes_run_directory_and_cgroups(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND)
     assert n1.run("hostname").strip() == "n1"
     assert n1.run("cat", "/run/hostname", "/etc/hostname").split() == ["n1", "n1"]
     assert n1.run("cat", "/proc/self/cgroup").splitlines()[-1] == "0::/"
@@ -60,8 +60,8 @@ def test_a_machine_has_its_own_name_processes_run_folder_and_cgroups(lab: Lab) -
     assert "1" in n1.run("ps", "-e", "-o", "pid=").split()
 
 
-def test_power_off_ends_every_process_and_forgets_the_kernel_state(lab: Lab) -> None:
-    n1 = lab.machine("n1", 1, IDLER)
+def test_power_off_kills_all_processes_and_clears_kernel_state(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND)
     n1.run("ip", "addr", "add", "10.77.0.100/24", "dev", "eth0")
     n1.run("nft", "add", "table", "inet", "mine")
     (n1.disk / "kept").write_text("x")
@@ -74,69 +74,69 @@ def test_power_off_ends_every_process_and_forgets_the_kernel_state(lab: Lab) -> 
     assert (n1.disk / "kept").exists()
 
 
-def test_the_boot_command_is_started_again_when_it_dies(lab: Lab) -> None:
-    n1 = lab.machine("n1", 1, IDLER)
+def test_boot_command_is_restarted_when_it_dies(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND)
     first = until(lambda: n1.processes("tail"), 2, "the boot command")
     n1.kill("tail")
     until(lambda: n1.processes("tail") not in ([], first), 2, "its restart")
 
 
-def test_a_program_counts_once_while_its_child_has_not_become_another_program_and_both_are_killed(lab: Lab) -> None:
+def test_forked_child_is_not_listed_separately_but_is_killed(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     with n1.spawn("sh", "-c", "(echo forked; sleep 4711; :); :", "twins", output=subprocess.PIPE) as twins:
         assert twins.stdout is not None
         assert twins.stdout.readline()
         until(lambda: n1.processes("4711"), 10, "the child's child")
-        found, killed = n1.processes("twins"), n1.kill("twins")
-    assert (len(found), len(killed)) == (1, 2)
+        listed, killed = n1.processes("twins"), n1.kill("twins")
+    assert (len(listed), len(killed)) == (1, 2)
 
 
-def test_an_orderly_shutdown_does_not_start_it_again(lab: Lab) -> None:
-    n1 = lab.machine("n1", 1, IDLER)
+def test_graceful_shutdown_does_not_restart_boot_command(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND)
     until(lambda: n1.processes("tail"), 2, "the boot command")
     n1.shutdown("tail", timeout=5)
     assert not n1.on
 
 
-def test_a_boot_command_that_is_pid_1_takes_the_machine_with_it(lab: Lab) -> None:
-    n1 = lab.machine("n1", 1, IDLER, pid1=True)
+def test_machine_stops_when_boot_command_running_as_pid_1_dies(lab: Lab) -> None:
+    n1 = lab.machine("n1", 1, IDLE_COMMAND, pid1=True)
     until(lambda: n1.run("cat", "/proc/1/comm").strip() == "tail", 5, "init to become the boot command")
     os.kill(n1.init, signal.SIGKILL)
     until(lambda: not n1.on, 2, "the machine's end")
 
 
-def test_a_pulled_cable_shows_as_no_carrier(lab: Lab) -> None:
+def test_unplugged_cable_shows_as_no_carrier(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     n1.cable(plugged=False, networks=[0])
     assert "NO-CARRIER" in n1.run("ip", "link", "show", "eth0")
     assert "NO-CARRIER" not in n1.run("ip", "link", "show", "eth1")
     n1.cable(plugged=True)
-    until(lambda: reaches(lab, "client", "10.77.0.1"), 3, "the network to return")
+    until(lambda: can_ping(lab, "client", "10.77.0.1"), 3, "the network to return")
 
 
-def test_silent_loss_has_a_direction_a_network_and_an_end(lab: Lab) -> None:
+def test_packet_drop_affects_one_network_keeps_carrier_and_can_be_healed(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     lab.machine("n2", 2)
-    assert reaches(lab, "n2", "10.77.0.1")
+    assert can_ping(lab, "n2", "10.77.0.1")
     n1.drop(Direction.OUT, networks=[0])
-    assert not reaches(lab, "n2", "10.77.0.1")
-    assert reaches(lab, "n2", "10.78.0.1")
+    assert not can_ping(lab, "n2", "10.77.0.1")
+    assert can_ping(lab, "n2", "10.78.0.1")
     assert "NO-CARRIER" not in n1.run("ip", "link")
     lab.heal()
-    assert reaches(lab, "n2", "10.77.0.1")
+    assert can_ping(lab, "n2", "10.77.0.1")
 
 
-def test_one_way_loss_lets_the_other_way_pass(lab: Lab) -> None:
+def test_one_way_loss_passes_packets_in_other_direction(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     n2 = lab.machine("n2", 2)
-    assert reaches(lab, "n1", "10.77.0.2")
+    assert can_ping(lab, "n1", "10.77.0.2")
     n1.drop(Direction.IN)
-    n2.run("nft", "-f", "-", feed=_COUNT_ECHO)
-    assert not reaches(lab, "n1", "10.77.0.2")
+    n2.run("nft", "-f", "-", feed=_COUNT_ECHO_RULES)
+    assert not can_ping(lab, "n1", "10.77.0.2")
     assert "packets 1 " in n2.run("nft", "list", "table", "inet", "count")
 
 
-_COUNT_ECHO = """
+_COUNT_ECHO_RULES = """
 table inet count {
   chain in {
     type filter hook input priority 0
@@ -146,17 +146,17 @@ table inet count {
 """
 
 
-def test_a_partition_cuts_sides_and_leaves_each_side_whole(lab: Lab) -> None:
+def test_partition_cuts_only_traffic_between_its_sides(lab: Lab) -> None:
     for host, name in enumerate(("n1", "n2", "w"), start=1):
         lab.machine(name, host)
     lab.partition(["n1"], ["n2"])
-    assert not reaches(lab, "n1", "10.77.0.2")
-    assert not reaches(lab, "n2", "10.78.0.1")
-    assert reaches(lab, "n1", "10.77.0.3")
-    assert reaches(lab, "n2", "10.77.0.3")
+    assert not can_ping(lab, "n1", "10.77.0.2")
+    assert not can_ping(lab, "n2", "10.78.0.1")
+    assert can_ping(lab, "n1", "10.77.0.3")
+    assert can_ping(lab, "n2", "10.77.0.3")
 
 
-def test_usage_grows_with_work(lab: Lab) -> None:
+def test_cpu_usage_grows_with_work(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     before = n1.usage()
     n1.run("sh", "-c", "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done")
@@ -164,24 +164,24 @@ def test_usage_grows_with_work(lab: Lab) -> None:
     assert after.cpu - before.cpu > 0.02
 
 
-def test_two_labs_live_side_by_side(lab: Lab) -> None:
+def test_two_labs_run_side_by_side(lab: Lab) -> None:
     lab.machine("n1", 1)
     with Lab() as other:
         other.machine("n1", 1)
         other.machine("n2", 2)
-        assert not reaches(lab, "n1", "10.77.0.2")
-        assert reaches(other, "n1", "10.77.0.2")
+        assert not can_ping(lab, "n1", "10.77.0.2")
+        assert can_ping(other, "n1", "10.77.0.2")
     assert lab.machines["n1"].on
 
 
-def test_a_lab_leaves_nothing_behind() -> None:
+def test_lab_leaves_nothing_behind() -> None:
     with Lab() as lab:
-        lab.machine("n1", 1, IDLER)
+        lab.machine("n1", 1, IDLE_COMMAND)
         record = lab.record
-    assert left_of(record) == []
+    assert leftovers_of(record) == []
 
 
-def test_a_killed_lab_is_cleared_away_by_the_next(lab: Lab) -> None:
+def test_killed_lab_is_cleaned_up_by_next_lab(lab: Lab) -> None:
     script = (
         "from hasys.lab.lab import Lab\n"
         "import signal\n"
@@ -194,19 +194,19 @@ def test_a_killed_lab_is_cleared_away_by_the_next(lab: Lab) -> None:
         assert victim.stdout is not None
         record = registry.Record(victim.stdout.readline().strip())
         victim.kill()
-    assert left_of(record)
+    assert leftovers_of(record)
     registry.clear_stale()
-    assert left_of(record) == []
+    assert leftovers_of(record) == []
     assert lab.client.on, "a living lab must not be touched"
 
 
-def left_of(record: registry.Record) -> list[str]:
+def leftovers_of(record: registry.Record) -> list[str]:
     """Everything that a lab could have left."""
     namespaces = [str(p) for p in Path("/run/netns").glob(f"hl-{record.id}-*")]
     return namespaces + [str(p) for p in (record.folder, record.cgroup, record.data) if p.exists()]
 
 
-def test_a_switched_off_machine_cannot_be_switched_off_again(lab: Lab) -> None:
+def test_powered_off_machine_cannot_be_powered_off_again(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     lab.power_off("n1")
     with pytest.raises(LabError, match="off already"):

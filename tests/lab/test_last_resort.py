@@ -12,7 +12,7 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed, group_manifest
 from hasys.lab.shell import run, until
-from tests.lab.disks import DiskOfTwo
+from tests.lab.disks import TwoKernelDisk
 from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Cluster, disk_manifest
 from tests.proofs import proves
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.lab, proves("S1b")]
 
 
 @dataclass
-class Stage:
+class StuckDiskCluster:
     """A group with a disk. The image on it is attached as a loop device, which no kill ends; and XFS cannot be made to
     stop writing, for it writes at its unmount."""
 
@@ -30,46 +30,46 @@ class Stage:
     loop: str
 
     @property
-    def other(self) -> str:
+    def standby(self) -> str:
         return next(n for n in self.cluster.nodes if n != self.active)
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def env() -> Iterator[StuckDiskCluster]:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
-        disk = DiskOfTwo(lab.record.data / "disk.img", [cluster.machine(n) for n in cluster.nodes], "xfs", 400)
+        disk = TwoKernelDisk(lab.record.data / "disk.img", [cluster.machine(n) for n in cluster.nodes], "xfs", 400)
         lab.on_close(disk.close)
-        point = lab.record.data / "shared"
+        mount_point = lab.record.data / "shared"
         settings = {"fsType": "xfs", "options": ["nouuid"], "unmountTimeout": "1s", "killAfter": "100ms"}
-        cluster.apply(group_manifest(failover={"stopTimeout": "3s"}) + _disk(disk, point, settings))
+        cluster.apply(group_manifest(failover={"stopTimeout": "3s"}) + _disk_manifest(disk, mount_point, settings))
         active = cluster.wait_redundant("web")
         machine = cluster.machine(active)
-        machine.run("truncate", "-s", "1M", f"{point}/in.img")
-        loop = machine.run("losetup", "--find", "--show", f"{point}/in.img").strip()
+        machine.run("truncate", "-s", "1M", f"{mount_point}/in.img")
+        loop = machine.run("losetup", "--find", "--show", f"{mount_point}/in.img").strip()
         lab.on_close(lambda: run("losetup", "--detach", loop))
-        yield Stage(cluster, active, loop)
+        yield StuckDiskCluster(cluster, active, loop)
 
 
-def _disk(disk: DiskOfTwo, point: Path, settings: dict[str, object]) -> str:
-    return disk_manifest(disk.device, str(point), extra=settings)
+def _disk_manifest(disk: TwoKernelDisk, mount_point: Path, settings: dict[str, object]) -> str:
+    return disk_manifest(disk.device, str(mount_point), extra=settings)
 
 
 @pytest.mark.deep
-def test_a_switchover_that_the_disk_does_not_leave_goes_back_and_says_what_to_end(stage: Stage) -> None:
-    with pytest.raises(CommandFailed, match=f"losetup -d {stage.loop}"):
-        stage.cluster.hasys("switchover", "web")
-    assert stage.cluster.wait_running("web") == stage.active
-    assert "MoveTurnedBack" in stage.cluster.hasys("events", "-g", "web")
+def test_switchover_with_stuck_disk_is_rolled_back_and_names_the_holder(env: StuckDiskCluster) -> None:
+    with pytest.raises(CommandFailed, match=f"losetup -d {env.loop}"):
+        env.cluster.hasys("switchover", "web")
+    assert env.cluster.wait_running("web") == env.active
+    assert "MoveTurnedBack" in env.cluster.hasys("events", "-g", "web")
 
 
-def test_a_machine_that_is_cut_off_ends_itself_before_the_other_one_mounts(stage: Stage) -> None:
-    stage.cluster.lab.partition([stage.active], [stage.other, "w"])
-    until(lambda: not stage.cluster.machine(stage.active).on, 20, f"{stage.active} to end itself")
-    ended = datetime.now(UTC)
-    until(lambda: stage.cluster.group("web").get("active") == stage.other, 20, f"{stage.other} to run it")
-    events = json.loads(stage.cluster.hasys("events", "-g", "web", "-o", "json"))
-    granted = max(e["time"] for e in events if e["reason"] == "GroupGranted" and e["node"] == stage.other)
-    assert datetime.fromisoformat(granted) > ended, "the other one waits for a second longer"
+def test_isolated_node_resets_itself_before_standby_mounts_disk(env: StuckDiskCluster) -> None:
+    env.cluster.lab.partition([env.active], [env.standby, "w"])
+    until(lambda: not env.cluster.machine(env.active).on, 20, f"{env.active} to end itself")
+    reset_at = datetime.now(UTC)
+    until(lambda: env.cluster.group("web").get("active") == env.standby, 20, f"{env.standby} to run it")
+    events = json.loads(env.cluster.hasys("events", "-g", "web", "-o", "json"))
+    granted_at = max(e["time"] for e in events if e["reason"] == "GroupGranted" and e["node"] == env.standby)
+    assert datetime.fromisoformat(granted_at) > reset_at, "the other one waits for a second longer"

@@ -17,7 +17,7 @@ from tests.lab.lifecycle.world import running_world
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
 
-def test_no_kind_of_data_is_lost_by_offline_work_or_a_blackout() -> None:
+def test_offline_work_and_blackout_lose_no_data_of_any_workload() -> None:
     script = ("offline-edit", "offline-promotion", "blackout")
     records = Path("out/lifecycle-witness")
     with running_world(TOPOLOGIES["witness"], list(WORKLOADS), print) as world:
@@ -25,19 +25,19 @@ def test_no_kind_of_data_is_lost_by_offline_work_or_a_blackout() -> None:
 
 
 @pytest.mark.deep
-def test_the_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> None:
-    chance = Random(1)
+def test_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> None:
+    rng = Random(1)
     with running_world(TOPOLOGIES["dr-site"], ["directory", "postgresql"], print) as world:
-        steps.restore(world, chance)
+        steps.restore(world, rng)
         for workload in world.workloads:
             assert world.command("n1", "switchover", workload.name, "--to", DR_NODE, "--timeout", "90s").status == 0
-        steps.restore(world, chance)
-        steps.split_and_yield(world, chance, DR_SITE)
+        steps.restore(world, rng)
+        steps.split_and_yield(world, rng, DR_SITE)
         steps.observe(world)
 
 
 @pytest.mark.deep
-def test_a_directory_starts_again_after_a_planned_shutdown_of_the_first_site() -> None:
+def test_directory_restarts_after_planned_shutdown_of_primary_site() -> None:
     with running_world(TOPOLOGIES["dr-site"], ["directory"], print) as world:
         steps.restore(world, Random(1))
         for node in ("n2", "n1"):

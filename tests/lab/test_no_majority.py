@@ -21,13 +21,13 @@ from tests.proofs import proves
 pytestmark = [pytest.mark.lab, proves("A11", "A12")]
 
 MANIFEST = group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER)
-LEASE_OVER = 2.0
+LEASE_EXPIRY_SECONDS = 2.0
 """Seconds after which what a node held without a majority must have ended (TTL 1 s, and the fence)."""
-NOBODY_ANSWERED = 1.3
+OVERRIDE_DELAY_SECONDS = 1.3
 """Seconds after the loss of the majority from which a guard takes an operator's word (TTL 1 s)."""
 
 
-class House:
+class SharedCluster:
     """Two nodes and a witness, for all tests of this file."""
 
     def __init__(self, lab: Lab) -> None:
@@ -41,258 +41,275 @@ class House:
         self.web: Probe = lab.http_probe(VIP, PORT)
 
 
-class Day:
-    """Everything runs and is redundant; then only ``alone``, the Standby, is left."""
+class Scenario:
+    """Everything runs and is redundant; then only ``survivor``, the Standby, is left."""
 
-    def __init__(self, house: House) -> None:
-        self.lab, self.cluster, self.watch, self.web = house.lab, house.cluster, house.watch, house.web
+    def __init__(self, shared_cluster: SharedCluster) -> None:
+        self.lab, self.cluster, self.watch, self.web = (
+            shared_cluster.lab,
+            shared_cluster.cluster,
+            shared_cluster.watch,
+            shared_cluster.web,
+        )
         self.cluster.settle(GROUP)
         until(self._has_settled, 10, "the Standby to keep what it knows of the group as it is")
         self.web.wait_answer(10)
-        self.began, self.clock = time.monotonic(), datetime.now(UTC)
+        self.began, self.began_utc = time.monotonic(), datetime.now(UTC)
 
     def _has_settled(self) -> bool:
         """What the Standby would run on its operator's word is the group as it is: the day before may still move it."""
         status = self.cluster.wait(lambda s: runs(s, GROUP) and group_of(s, GROUP)["redundant"], 30, "redundancy")
         self.lost, self.epoch = group_of(status, GROUP)["active"], group_of(status, GROUP)["epoch"]
-        self.alone = next(name for name in self.cluster.nodes if name != self.lost)
-        kept = lastknown.read(self.cluster.folder / self.alone / "data" / "last-known")
-        groups = [obj.group for obj, _ in (kept.changes if kept else ()) if obj.WhichOneof("kind") == "group"]
+        self.survivor = next(name for name in self.cluster.nodes if name != self.lost)
+        last_known = lastknown.read(self.cluster.folder / self.survivor / "data" / "last-known")
+        groups = [
+            obj.group for obj, _ in (last_known.changes if last_known else ()) if obj.WhichOneof("kind") == "group"
+        ]
         return any(g.metadata.name == GROUP and g.status.assignment.epoch == self.epoch for g in groups)
 
-    def on_node(self, *argv: str) -> subprocess.CompletedProcess[str]:
+    def on_survivor(self, *argv: str) -> subprocess.CompletedProcess[str]:
         """A command typed on the node that is left."""
-        return self.cluster.on_node(self.alone, *argv)
+        return self.cluster.on_node(self.survivor, *argv)
 
-    def lose_the_others(self) -> None:
+    def lose_majority(self) -> None:
         """The witness first: with it the Standby, once the Active is off, would still be given the group."""
         for name in reversed(self.cluster.members):
-            if name != self.alone:
+            if name != self.survivor:
                 self.lab.power_off(name)
         until(lambda: not self.watch.holders(VIP), 10, "the address to be silent")
-        pause(NOBODY_ANSWERED)
+        pause(OVERRIDE_DELAY_SECONDS)
 
     def events(self) -> list[dict[str, str]]:
         """What was recorded since the day began."""
-        found = json.loads(self.cluster.hasys("events", "--limit", "500", "-o", "json"))
-        return [e for e in found if datetime.fromisoformat(e["time"]) >= self.clock]
+        recorded = json.loads(self.cluster.hasys("events", "--limit", "500", "-o", "json"))
+        return [e for e in recorded if datetime.fromisoformat(e["time"]) >= self.began_utc]
 
-    def reasons(self) -> set[str]:
+    def event_reasons(self) -> set[str]:
         return {e["reason"] for e in self.events()}
 
-    def wait_told(self, reason: str, by: str) -> None:
-        """Wait for an event. Raises :class:`TimeoutError` with the day's events and the end of the log of ``by``."""
+    def wait_event(self, reason: str, node: str) -> None:
+        """Wait for an event. Raises :class:`TimeoutError` with the day's events and the end of the log of ``node``."""
         try:
-            until(lambda: reason in self.reasons(), 10, f"{reason} to be recorded")
+            until(lambda: reason in self.event_reasons(), 10, f"{reason} to be recorded")
         except TimeoutError as e:
-            raise TimeoutError(f"{e}\n{self.account(by)}") from None
+            raise TimeoutError(f"{e}\n{self.diagnostics(node)}") from None
 
-    def account(self, node: str) -> str:
+    def diagnostics(self, node: str) -> str:
         """The day's events and the end of the log of a node."""
         events = "\n".join(f"{e['time']} {e['reason']}: {e['message']}" for e in self.events())
         return f"{events}\n--- log of {node}\n{self.lab.machines[node].tail(40)}"
 
-    def swear(self) -> None:
-        self.swear_alone()
-        until(lambda: self.watch.holders(VIP) == [self.alone], 5, f"{self.alone} to hold the address")
+    def override_and_wait(self) -> None:
+        self.start_override()
+        until(lambda: self.watch.holders(VIP) == [self.survivor], 5, f"{self.survivor} to hold the address")
         self.web.wait_answer(10, since=time.monotonic())
 
-    def swear_alone(self) -> None:
-        done = self.on_node("failover", GROUP, "--force", "--to", self.alone, "--yes", "--reason", "fire")
-        assert done.returncode == 0, done.stderr
-        assert "WARNING" in done.stderr
+    def start_override(self) -> None:
+        result = self.on_survivor("failover", GROUP, "--force", "--to", self.survivor, "--yes", "--reason", "fire")
+        assert result.returncode == 0, result.stderr
+        assert "WARNING" in result.stderr
 
 
 @pytest.fixture(scope="module")
-def house() -> Iterator[House]:
-    with lab_or_skip() as made:
-        yield House(made)
+def shared_cluster() -> Iterator[SharedCluster]:
+    with lab_or_skip() as empty_lab:
+        yield SharedCluster(empty_lab)
 
 
 @pytest.fixture
-def settled(house: House) -> Day:
+def unchecked_scenario(shared_cluster: SharedCluster) -> Scenario:
     """A day on which two may serve: that is what the test is about."""
-    return Day(house)
+    return Scenario(shared_cluster)
 
 
 @pytest.fixture
-def day(settled: Day) -> Iterator[Day]:
-    yield settled
-    settled.watch.assert_never_two(settled.began)
+def scenario(unchecked_scenario: Scenario) -> Iterator[Scenario]:
+    yield unchecked_scenario
+    unchecked_scenario.watch.assert_never_two(unchecked_scenario.began)
 
 
 @pytest.mark.deep
-def test_status_is_answered_from_what_the_member_knows_and_changes_are_refused_at_once(day: Day) -> None:
-    day.lose_the_others()
-    asked = day.on_node("status", "-o", "json")
-    assert asked.returncode == 0, asked.stderr
-    assert "no majority" in asked.stderr
-    status = json.loads(asked.stdout)
+def test_status_uses_local_knowledge_and_changes_are_refused_immediately(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    result = scenario.on_survivor("status", "-o", "json")
+    assert result.returncode == 0, result.stderr
+    assert "no majority" in result.stderr
+    status = json.loads(result.stdout)
     assert status["cluster"]["quorum"] is False
-    assert {n["name"]: n["state"] for n in status["nodes"]} == {day.lost: "Lost", day.alone: "NotReady", "w": "Lost"}
+    assert {n["name"]: n["state"] for n in status["nodes"]} == {
+        scenario.lost: "Lost",
+        scenario.survivor: "NotReady",
+        "w": "Lost",
+    }
     group = group_of(status, GROUP)
-    assert (group["epoch"], group["active"], group["phase"]) == (day.epoch, "", "Blocked")
-    assert group["reason"].endswith(f"on {day.lost}")
-    begun = time.monotonic()
-    assert "no quorum" in day.on_node("status").stdout
-    answered = time.monotonic()
-    refused = day.on_node("pause", GROUP)
-    assert time.monotonic() - answered < answered - begun + 3.0
+    assert (group["epoch"], group["active"], group["phase"]) == (scenario.epoch, "", "Blocked")
+    assert group["reason"].endswith(f"on {scenario.lost}")
+    started_at = time.monotonic()
+    assert "no quorum" in scenario.on_survivor("status").stdout
+    answered_at = time.monotonic()
+    refused = scenario.on_survivor("pause", GROUP)
+    assert time.monotonic() - answered_at < answered_at - started_at + 3.0
     assert refused.returncode == 1, refused.stderr
     assert refused.stderr.startswith("hasys: no majority: ")
 
 
 @pytest.mark.deep
 @proves("L3")
-def test_an_operators_word_holds_the_group_and_the_returning_majority_keeps_it_there_without_a_stop(day: Day) -> None:
-    day.lose_the_others()
-    day.swear()
-    node = day.lab.machines[day.alone]
-    server = node.processes("http.server")
-    back = time.monotonic()
-    day.lab.power_on("w")
-    day.cluster.wait_running(GROUP, active=day.alone)
+def test_returning_majority_adopts_override_without_stopping_group(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    node = scenario.lab.machines[scenario.survivor]
+    server_pids = node.processes("http.server")
+    powered_on_at = time.monotonic()
+    scenario.lab.power_on("w")
+    scenario.cluster.wait_running(GROUP, active=scenario.survivor)
     pause(2)
-    assert node.processes("http.server") == server, f"the program was started again\n{day.account(day.alone)}"
-    assert day.web.outage(back).felt < 0.3
+    assert node.processes("http.server") == server_pids, (
+        f"the program was started again\n{scenario.diagnostics(scenario.survivor)}"
+    )
+    assert scenario.web.outage(powered_on_at).felt < 0.3
     for reason in ("OathSworn", "OathAdopted"):
-        day.wait_told(reason, by=day.alone)
-    assert any("fire" in e["message"] for e in day.events())
-    day.lab.power_on(day.lost)
-    day.cluster.wait_redundant(GROUP)
-    assert day.watch.holders(VIP) == [day.alone]
+        scenario.wait_event(reason, node=scenario.survivor)
+    assert any("fire" in e["message"] for e in scenario.events())
+    scenario.lab.power_on(scenario.lost)
+    scenario.cluster.wait_redundant(GROUP)
+    assert scenario.watch.holders(VIP) == [scenario.survivor]
 
 
 @pytest.mark.deep
-def test_the_word_is_refused_while_a_leader_answers(day: Day) -> None:
+def test_resolve_starts_no_override_while_leader_is_reachable(scenario: Scenario) -> None:
     with pytest.raises(CommandFailed) as refused:
-        day.cluster.hasys("resolve", GROUP, "--node", "n9", "--role", "active", "--yes")
+        scenario.cluster.hasys("resolve", GROUP, "--node", "n9", "--role", "active", "--yes")
     assert refused.value.status == 1
-    done = day.on_node("resolve", GROUP, "--node", day.alone, "--role", "active", "--yes")
-    assert done.returncode == 0, done.stderr  # an operation of the cluster, as always
-    assert "WARNING" not in done.stderr
+    result = scenario.on_survivor("resolve", GROUP, "--node", scenario.survivor, "--role", "active", "--yes")
+    assert result.returncode == 0, result.stderr  # an operation of the cluster, as always
+    assert "WARNING" not in result.stderr
 
 
 @pytest.mark.deep
-def test_without_a_yes_and_away_from_the_node_nothing_is_done(day: Day) -> None:
-    day.lose_the_others()
-    unconfirmed = day.on_node("resolve", GROUP, "--node", day.alone, "--role", "active")
+def test_override_requires_confirmation_and_must_run_on_target_node(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    unconfirmed = scenario.on_survivor("resolve", GROUP, "--node", scenario.survivor, "--role", "active")
     assert unconfirmed.returncode == 1
     assert "--yes" in unconfirmed.stderr
-    elsewhere = day.on_node("resolve", GROUP, "--node", day.lost, "--role", "active", "--yes")
+    elsewhere = scenario.on_survivor("resolve", GROUP, "--node", scenario.lost, "--role", "active", "--yes")
     assert elsewhere.returncode == 1
-    assert f"on {day.lost} itself" in elsewhere.stderr
+    assert f"on {scenario.lost} itself" in elsewhere.stderr
     pause(1)
-    assert day.watch.holders(VIP) == []
+    assert scenario.watch.holders(VIP) == []
 
 
 @pytest.mark.deep
-def test_status_on_the_node_shows_what_it_holds_on_its_operators_word(day: Day) -> None:
-    day.lose_the_others()
-    day.swear()
-    group = group_of(json.loads(day.on_node("status", "-o", "json").stdout), GROUP)
-    assert (group["active"], group["epoch"], group["phase"]) == (day.alone, day.epoch + 1, "Degraded")
+def test_local_status_shows_group_held_by_override(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    group = group_of(json.loads(scenario.on_survivor("status", "-o", "json").stdout), GROUP)
+    assert (group["active"], group["epoch"], group["phase"]) == (scenario.survivor, scenario.epoch + 1, "Degraded")
     assert "on its operator's word" in group["reason"]
 
 
 @pytest.mark.deep
-def test_the_former_active_that_returns_first_does_not_take_the_group_back(day: Day) -> None:
+def test_former_active_that_returns_first_does_not_take_group_back(scenario: Scenario) -> None:
     """The store still names it; what serves goes on, under an epoch above the oath's."""
-    day.lose_the_others()
-    day.swear()
-    back = time.monotonic()
-    day.lab.power_on(day.lost)
-    day.cluster.wait_running(GROUP, active=day.alone)
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    powered_on_at = time.monotonic()
+    scenario.lab.power_on(scenario.lost)
+    scenario.cluster.wait_running(GROUP, active=scenario.survivor)
     pause(3)
-    assert day.watch.holders(VIP) == [day.alone]
-    assert day.web.outage(back).felt < 0.3
-    assert group_of(day.cluster.status(), GROUP)["epoch"] > day.epoch + 1
+    assert scenario.watch.holders(VIP) == [scenario.survivor]
+    assert scenario.web.outage(powered_on_at).felt < 0.3
+    assert group_of(scenario.cluster.status(), GROUP)["epoch"] > scenario.epoch + 1
 
 
 @pytest.mark.deep
 @pytest.mark.usefixtures("two_may_run")
-def test_when_the_word_was_wrong_the_majority_wins_at_once(settled: Day) -> None:
+def test_majority_wins_immediately_when_override_was_wrong(unchecked_scenario: Scenario) -> None:
     """The others were alive behind a cut cable. Two served: that is what the warning says."""
-    day, lost = settled, settled.lost
-    day.lab.partition([day.alone], [lost, "w"])
-    pause(LEASE_OVER)
-    day.swear_alone()
-    until(lambda: day.watch.holders(VIP) == list(day.cluster.nodes), 10, "both to hold the address")
-    server = day.lab.machines[lost].processes("http.server")
-    day.lab.heal()
-    until(lambda: day.watch.holders(VIP) == [lost], 5, "the majority's node to be the only one")
-    until(lambda: not day.lab.machines[day.alone].processes("http.server"), 5, "the other program to be gone")
-    assert day.lab.machines[lost].processes("http.server") == server
-    day.cluster.wait_redundant(GROUP)
-    until(lambda: {"OathSworn", "OathEnded"} <= day.reasons(), 10, "the store to know of it")
+    partitioned, lost = unchecked_scenario, unchecked_scenario.lost
+    partitioned.lab.partition([partitioned.survivor], [lost, "w"])
+    pause(LEASE_EXPIRY_SECONDS)
+    partitioned.start_override()
+    until(lambda: partitioned.watch.holders(VIP) == list(partitioned.cluster.nodes), 10, "both to hold the address")
+    server_pids = partitioned.lab.machines[lost].processes("http.server")
+    partitioned.lab.heal()
+    until(lambda: partitioned.watch.holders(VIP) == [lost], 5, "the majority's node to be the only one")
+    until(
+        lambda: not partitioned.lab.machines[partitioned.survivor].processes("http.server"),
+        5,
+        "the other program to be gone",
+    )
+    assert partitioned.lab.machines[lost].processes("http.server") == server_pids
+    partitioned.cluster.wait_redundant(GROUP)
+    until(lambda: {"OathSworn", "OathEnded"} <= partitioned.event_reasons(), 10, "the store to know of it")
 
 
 @pytest.mark.deep
-def test_standby_lets_go_in_order(day: Day) -> None:
-    day.lose_the_others()
-    day.swear()
-    done = day.on_node("resolve", GROUP, "--node", day.alone, "--role", "standby")
-    assert done.returncode == 0, done.stderr
-    ended = time.monotonic()
-    assert not day.lab.machines[day.alone].processes("http.server")
+def test_resolve_as_standby_releases_group_gracefully(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    result = scenario.on_survivor("resolve", GROUP, "--node", scenario.survivor, "--role", "standby")
+    assert result.returncode == 0, result.stderr
+    released_at = time.monotonic()
+    assert not scenario.lab.machines[scenario.survivor].processes("http.server")
     pause(1)
-    assert day.watch.last_answer(VIP, day.alone, since=ended) is None
+    assert scenario.watch.last_answer(VIP, scenario.survivor, since=released_at) is None
 
 
 @pytest.mark.deep
-def test_a_frozen_node_loses_its_operators_word(day: Day) -> None:
+def test_frozen_node_loses_its_override(scenario: Scenario) -> None:
     """Its kernel mutes it, and when it wakes it does not go on: nobody knows what happened meanwhile."""
-    day.lose_the_others()
-    day.swear()
-    node = day.lab.machines[day.alone]
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    node = scenario.lab.machines[scenario.survivor]
     frozen = node.freeze()
-    pause(LEASE_OVER)
-    assert day.watch.holders(VIP) == []
+    pause(LEASE_EXPIRY_SECONDS)
+    assert scenario.watch.holders(VIP) == []
     node.thaw(frozen)
     until(lambda: not node.processes("http.server"), 10, "the program to be gone")
     pause(2)
-    assert day.watch.holders(VIP) == []
+    assert scenario.watch.holders(VIP) == []
 
 
 @pytest.mark.deep
 @pytest.mark.parametrize("role", ["agent", "store"])
-def test_a_killed_agent_or_store_is_not_felt_under_an_oath(day: Day, role: str) -> None:
-    day.lose_the_others()
-    day.swear()
-    node = day.lab.machines[day.alone]
-    server = node.processes("http.server")
-    struck = time.monotonic()
-    gone = set(node.kill(role))
-    until(lambda: set(node.processes(role)) - gone, 10, f"{role} to be started again")
+def test_killed_agent_or_store_causes_no_outage_during_override(scenario: Scenario, role: str) -> None:
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    node = scenario.lab.machines[scenario.survivor]
+    server_pids = node.processes("http.server")
+    fault_time = time.monotonic()
+    killed_pids = set(node.kill(role))
+    until(lambda: set(node.processes(role)) - killed_pids, 10, f"{role} to be started again")
     pause(4)
-    assert node.processes("http.server") == server
-    assert day.web.outage(struck).felt < 0.3
-    assert day.watch.holders(VIP) == [day.alone]
+    assert node.processes("http.server") == server_pids
+    assert scenario.web.outage(fault_time).felt < 0.3
+    assert scenario.watch.holders(VIP) == [scenario.survivor]
 
 
 @pytest.mark.deep
-def test_a_killed_guard_is_back_in_time_or_gives_the_word_up(day: Day) -> None:
-    day.lose_the_others()
-    day.swear()
-    day.lab.machines[day.alone].kill("guard")
+def test_killed_guard_either_restarts_in_time_or_ends_override(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    scenario.override_and_wait()
+    scenario.lab.machines[scenario.survivor].kill("guard")
     pause(4)
-    serves = day.watch.holders(VIP) == [day.alone]
-    runs = bool(day.lab.machines[day.alone].processes("http.server"))
-    assert serves == runs
+    holds_address = scenario.watch.holders(VIP) == [scenario.survivor]
+    runs_program = bool(scenario.lab.machines[scenario.survivor].processes("http.server"))
+    assert holds_address == runs_program
 
 
 @pytest.mark.deep
-def test_a_node_that_booted_without_a_majority_runs_what_it_last_knew(day: Day) -> None:
-    day.lose_the_others()
-    day.lab.power_off(day.alone)
-    day.lab.power_on(day.alone)
-    until(lambda: day.on_node("status").returncode == 0, 20, "the node to answer")
-    day.swear()
+def test_override_after_boot_without_majority_uses_last_known_state(scenario: Scenario) -> None:
+    scenario.lose_majority()
+    scenario.lab.power_off(scenario.survivor)
+    scenario.lab.power_on(scenario.survivor)
+    until(lambda: scenario.on_survivor("status").returncode == 0, 20, "the node to answer")
+    scenario.override_and_wait()
 
 
 @pytest.mark.deep
 @proves("row-31")
-def test_an_orderly_shutdown_is_no_warning(day: Day) -> None:
-    day.lab.shutdown(day.lost, "node")
-    day.wait_told("NodeStopped", by=day.lost)
-    assert "NodeLost" not in day.reasons()
+def test_graceful_shutdown_is_not_reported_as_node_loss(scenario: Scenario) -> None:
+    scenario.lab.shutdown(scenario.lost, "node")
+    scenario.wait_event("NodeStopped", node=scenario.lost)
+    assert "NodeLost" not in scenario.event_reasons()

@@ -20,13 +20,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600), prove
 
 VOTERS = ("n1", "n2", "n3")
 OBSERVERS = tuple(f"o{i}" for i in range(1, 9))
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 """Seconds for eleven nodes to start on two cores."""
-MEASURED = 20.0
+MEASUREMENT_SECONDS = 20.0
 """Seconds during which the leader's processor time is counted."""
-MOST = 50.0
+MAX_LEADER_CPU_PERCENT = 50.0
 """Percent of one core that the leader of a hundred nodes may use; eleven must do with less."""
-CROWD = """
+ADD_MEMBERS_SCRIPT = """
 import asyncio, sys
 from hasys.api.client import Client, load_context
 from hasys.v1.objects_pb2 import NodeSpec
@@ -45,89 +45,91 @@ def address(number: int) -> str:
     return f"10.77.0.{101 + number}"
 
 
-def homes() -> dict[str, tuple[str, str]]:
+def group_nodes() -> dict[str, tuple[str, str]]:
     """Group -> the observer that it prefers, and the one beside it."""
     return {f"g{i}": (first, OBSERVERS[(i + 1) % len(OBSERVERS)]) for i, first in enumerate(OBSERVERS)}
 
 
-def running(status: Status, wanted: dict[str, str]) -> bool:
+def are_running(status: Status, placement: dict[str, str]) -> bool:
     """Each of these groups runs, with all it has, on the node named."""
-    return all(runs(status, name, home) for name, home in wanted.items())
+    return all(runs(status, name, node) for name, node in placement.items())
 
 
-def used(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     """Processor seconds of a process so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def leaders_share(cluster: Cluster) -> float:
+def leader_cpu_percent(cluster: Cluster) -> float:
     """Percent of one core that the leader's store uses while nothing happens."""
     leader = cluster.status()["cluster"]["leader"]
     (store,) = cluster.machine(leader).processes("store")
-    before, began = used(store), time.monotonic()
-    pause(MEASURED)
-    share = 100 * (used(store) - before) / (time.monotonic() - began)
+    before, began = cpu_seconds(store), time.monotonic()
+    pause(MEASUREMENT_SECONDS)
+    share = 100 * (cpu_seconds(store) - before) / (time.monotonic() - began)
     assert cluster.status()["cluster"]["leader"] == leader
     return share
 
 
-def test_a24_groups_of_eight_observers_survive_the_loss_of_one_of_them_and_never_have_two_holders(lab: Lab) -> None:
+def test_a24_groups_on_eight_observers_survive_node_loss_without_two_holders(lab: Lab) -> None:
     cluster = Cluster(lab, nodes=VOTERS, witness=None, observers=OBSERVERS)
     cluster.start()
-    status = cluster.wait_ready(PATIENCE)
+    status = cluster.wait_ready(TIMEOUT_SECONDS)
     assert {n["name"]: n["role"] for n in status["nodes"]} == (
         dict.fromkeys(VOTERS, "Voter") | dict.fromkeys(OBSERVERS, "Observer")
     )
     assert status["cluster"]["voters"] == len(VOTERS)
     cluster.apply("".join(
         group_manifest(name, {first: 100, second: 50}) + address_manifest(f"{address(i)}/24", f"{name}-ip", name)
-        for i, (name, (first, second)) in enumerate(homes().items())
+        for i, (name, (first, second)) in enumerate(group_nodes().items())
     ))  # fmt: skip
-    wanted = {name: first for name, (first, _) in homes().items()}
-    cluster.wait(lambda s: running(s, wanted), PATIENCE, "every group to run on its observer")
-    share = leaders_share(cluster)
-    print(f"\nthe leader's store uses {share:.1f} % of a core with {len(cluster.nodes)} nodes and {len(wanted)} groups")
-    assert share < MOST
+    placement = {name: first for name, (first, _) in group_nodes().items()}
+    cluster.wait(lambda s: are_running(s, placement), TIMEOUT_SECONDS, "every group to run on its observer")
+    share = leader_cpu_percent(cluster)
+    print(
+        f"\nthe leader's store uses {share:.1f} % of a core with {len(cluster.nodes)} nodes and {len(placement)} groups"
+    )
+    assert share < MAX_LEADER_CPU_PERCENT
 
     watch = lab.watch([address(0), address(1)], ["o1", "o2"])
     until(lambda: watch.holders(address(0)) == ["o1"], 10, "the watcher to see o1")
     since = time.monotonic()
     lab.power_off("o1")
-    wanted["g0"] = "o2"
-    cluster.wait(lambda s: running(s, wanted), PATIENCE, "g0 to run on o2, and every other where it was")
+    placement["g0"] = "o2"
+    cluster.wait(lambda s: are_running(s, placement), TIMEOUT_SECONDS, "g0 to run on o2, and every other where it was")
     until(lambda: watch.holders(address(0)) == ["o2"], 10, "the watcher to see o2")
     lab.power_on("o1")
-    status = cluster.wait_ready(PATIENCE)
-    assert running(status, wanted)
+    status = cluster.wait_ready(TIMEOUT_SECONDS)
+    assert are_running(status, placement)
     assert group_of(status, "g0")["nodes"] == {"o1": "Standby", "o2": "Active"}
     assert watch.holders(address(0)) == ["o2"]
     watch.assert_never_two(since)
 
 
-def test_a24_among_more_than_a_hundred_members_a_node_hears_of_its_own_groups_and_takes_them_over(lab: Lab) -> None:
+def test_a24_node_among_100_members_receives_only_its_groups_and_takes_over(lab: Lab) -> None:
     cluster = Cluster(lab, observers=("o1",))
     cluster.start()
-    cluster.wait_ready(PATIENCE)
-    homes = {"web": {"o1": 100, "n2": 50}, "other": {"n1": 100}}
+    cluster.wait_ready(TIMEOUT_SECONDS)
+    priorities = {"web": {"o1": 100, "n2": 50}, "other": {"n1": 100}}
     cluster.apply("".join(
         group_manifest(name, nodes) + address_manifest(f"{address(i)}/24", f"{name}-ip", name)
-        for i, (name, nodes) in enumerate(homes.items())
+        for i, (name, nodes) in enumerate(priorities.items())
     ))  # fmt: skip
-    cluster.wait(lambda s: running(s, {"web": "o1", "other": "n1"}), PATIENCE, "both groups to run")
+    cluster.wait(lambda s: are_running(s, {"web": "o1", "other": "n1"}), TIMEOUT_SECONDS, "both groups to run")
     watch, since = lab.watch([address(0)], ["o1", "n2"]), time.monotonic()
-    lab.client.run(sys.executable, "-c", CROWD, str(cluster.client_settings), timeout=PATIENCE)
+    lab.client.run(sys.executable, "-c", ADD_MEMBERS_SCRIPT, str(cluster.client_settings), timeout=TIMEOUT_SECONDS)
     for name in ("o1", "n2"):
         cluster.machine(name).kill("agent")
         until(
             lambda name=name: "store: 1 groups known" in cluster.machine(name).log.read_text(),
-            PATIENCE,
+            TIMEOUT_SECONDS,
             f"{name}'s new agent",
         )
     assert cluster.group("web")["epoch"] == 1
     assert cluster.hasys("run", "o1", "--", "echo", "heard").strip() == "heard"
     cluster.hasys("switchover", "web")
     lab.power_off("n2")
-    cluster.wait(lambda s: running(s, {"web": "o1", "other": "n1"}), PATIENCE, "web to be back on o1")
+    cluster.wait(lambda s: are_running(s, {"web": "o1", "other": "n1"}), TIMEOUT_SECONDS, "web to be back on o1")
     until(lambda: watch.holders(address(0)) == ["o1"], 10, "the watcher to see o1")
     watch.assert_never_two(since)

@@ -10,51 +10,62 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest
 from tests.lab import tracing
-from tests.lab.tracing import ROOT, Call
+from tests.lab.tracing import ROOT, TracedCall
 from tests.lab.watched import Cluster, Lab
 
 pytestmark = pytest.mark.lab
 
-PAGE = (ROOT / "docs" / "path.md").read_text("utf-8")
-PATH = tuple(f"{file}:{name}" for file, name in re.findall(r"^\| \d+ \| \[`(\S+)`\]\(\S+\) \| `(\S+)` \|", PAGE, re.M))
-STORED, DECIDED, MAY, PREPARED, SPEAKS = PATH[:5], PATH[5:10], PATH[10:13], PATH[13:16], PATH[16:]
-HANDS_ON = re.findall(r"`(hasys/\S+)`", PAGE[PAGE.index("hands on what it gets") :])
-PROCESS = ("hasys/__main__.py", "hasys/cancelled.py", "hasys/cli/main.py", "hasys/cli/lazy.py", "hasys/cli/run.py",
+PAGE_TEXT = (ROOT / "docs" / "path.md").read_text("utf-8")
+CALL_PATH = tuple(
+    f"{file}:{name}" for file, name in re.findall(r"^\| \d+ \| \[`(\S+)`\]\(\S+\) \| `(\S+)` \|", PAGE_TEXT, re.M)
+)
+STORE_STEPS, DECISION_STEPS, PERMIT_STEPS, PREPARE_STEPS, SERVE_STEPS = (
+    CALL_PATH[:5],
+    CALL_PATH[5:10],
+    CALL_PATH[10:13],
+    CALL_PATH[13:16],
+    CALL_PATH[16:],
+)
+PASS_THROUGH_FILES = re.findall(r"`(hasys/\S+)`", PAGE_TEXT[PAGE_TEXT.index("hands on what it gets") :])
+ENTRY_POINT_FILES = ("hasys/__main__.py", "hasys/cancelled.py", "hasys/cli/main.py", "hasys/cli/lazy.py", "hasys/cli/run.py",
            "hasys/cli/serving.py", "hasys/api/server/main.py", "hasys/guard/main.py",
            "hasys/guard/loop.py")  # fmt: skip
 """What a process is made of: on every stack of it, whatever it does."""
 
 
-def _through(calls: Iterable[Call], places: Iterable[str], since: float) -> float:
+def _reached_in_order(calls: Iterable[TracedCall], functions: Iterable[str], since: float) -> float:
     """When the last of these places was reached, each after the one before."""
-    for place in places:
-        since = next((call.at for call in calls if call.place == place and call.at >= since), float("nan"))
-        assert since == since, f"{place} was not called, or not in this order"
+    for function in functions:
+        since = next((call.at for call in calls if call.location == function and call.at >= since), float("nan"))
+        assert since == since, f"{function} was not called, or not in this order"
     return since
 
 
 @pytest.fixture
-def calls(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Call]:
+def calls(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[TracedCall]:
     """Of the places on the page, from an apply to the address on the wire."""
-    for name, value in tracing.settings(tmp_path, PATH).items():
+    for name, value in tracing.tracing_environment(tmp_path, CALL_PATH).items():
         monkeypatch.setenv(name, value)
     cluster = Cluster(lab, nodes=("n1",), witness=None)
     cluster.start(prefix=("env",))  # processes anew: only those are traced
     cluster.wait_ready()
     manifest = group_manifest(nodes={"n1": 100}) + address_manifest("10.77.0.100/24")
     super(Cluster, cluster).hasys("apply", "-f", "-", "--wait", feed=manifest)  # a process anew: only that is traced
-    return tracing.calls(tmp_path)
+    return tracing.read_calls(tmp_path)
 
 
-def test_an_apply_goes_the_way_of_the_page_and_no_other(calls: list[Call]) -> None:
-    assert len({place.split(":")[0] for place in PATH}) <= 20
-    decided = _through(calls, STORED + DECIDED, 0.0)
-    allowed, prepared = _through(calls, MAY, decided), _through(calls, PREPARED, decided)
-    hold, run, address, announce = SPEAKS
-    spoke = _through(calls, (hold, run, announce), max(allowed, prepared))
-    assert prepared < _through(calls, [address], prepared) < spoke
+def test_apply_follows_documented_call_path_and_no_other(calls: list[TracedCall]) -> None:
+    assert len({function.split(":")[0] for function in CALL_PATH}) <= 20
+    decided = _reached_in_order(calls, STORE_STEPS + DECISION_STEPS, 0.0)
+    permitted, prepared = (
+        _reached_in_order(calls, PERMIT_STEPS, decided),
+        _reached_in_order(calls, PREPARE_STEPS, decided),
+    )
+    hold, run, address, announce = SERVE_STEPS
+    announced = _reached_in_order(calls, (hold, run, announce), max(permitted, prepared))
+    assert prepared < _reached_in_order(calls, [address], prepared) < announced
 
-    named = (*(place.split(":")[0] for place in PATH), *HANDS_ON, *PROCESS)
-    began = _through(calls, PATH[:1], 0.0)
-    passed = {caller.split(":")[0] for call in calls if call.at >= began for caller in call.callers}
-    assert sorted(file for file in passed if not file.startswith(named)) == []
+    documented = (*(function.split(":")[0] for function in CALL_PATH), *PASS_THROUGH_FILES, *ENTRY_POINT_FILES)
+    began = _reached_in_order(calls, CALL_PATH[:1], 0.0)
+    caller_files = {caller.split(":")[0] for call in calls if call.at >= began for caller in call.callers}
+    assert sorted(file for file in caller_files if not file.startswith(documented)) == []

@@ -11,33 +11,35 @@ from tests.lab.watched import Cluster
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
-SERVE = "/run/serve"
+PROGRAM_PATH = "/run/serve"
 """Each machine has its own /run."""
 
 
-def install(cluster: Cluster, name: str) -> None:
+def install_program(cluster: Cluster, name: str) -> None:
     machine = cluster.machine(name)
-    machine.run("ln", "-s", "/bin/sleep", SERVE)
+    machine.run("ln", "-s", "/bin/sleep", PROGRAM_PATH)
 
 
 @pytest.mark.deep
 @proves("A30")
-def test_a30_a_group_whose_program_is_missing_on_the_standby_is_not_redundant_until_it_is_there() -> None:
+def test_a30_group_is_not_redundant_while_program_is_missing_on_standby() -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
-        install(cluster, "n1")
-        cluster.apply(group_manifest() + address_manifest("10.77.0.100/24") + application_manifest([SERVE, "infinity"]))
+        install_program(cluster, "n1")
+        cluster.apply(
+            group_manifest() + address_manifest("10.77.0.100/24") + application_manifest([PROGRAM_PATH, "infinity"])
+        )
         assert cluster.wait_running("web") == "n1"
-        why = f"n2: web-app: command {SERVE} does not exist on this node"
-        cluster.wait(lambda status: group_of(status, "web")["alone"] == why, 10, "the missing program to be told")
+        reason = f"n2: web-app: command {PROGRAM_PATH} does not exist on this node"
+        cluster.wait(lambda status: group_of(status, "web")["alone"] == reason, 10, "the missing program to be told")
         assert not cluster.group("web")["redundant"]
-        until(lambda: f"web runs on n1 alone: {why}" in cluster.hasys("events"), 20, "the alert")
+        until(lambda: f"web runs on n1 alone: {reason}" in cluster.hasys("events"), 20, "the alert")
         with pytest.raises(CommandFailed, match="does not exist on this node"):
             cluster.hasys("switchover", "web")
         assert cluster.group("web")["active"] == "n1"
-        install(cluster, "n2")
+        install_program(cluster, "n2")
         cluster.wait_redundant("web", 15)
         cluster.hasys("switchover", "web")
         assert cluster.wait_running("web") == "n2"

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.lab.cluster import hasys_command
 from tests.lab import booted
-from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, Act, Stage, lab_or_skip
+from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv, Scenario, lab_or_skip
 from tests.lab.watched import Cluster
 from tests.proofs import proves
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def env() -> Iterator[FailoverEnv]:
     """Machines that systemd runs. Leases are long: a guard is replaced here however busy this computer is."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab, profile="wan")
@@ -26,10 +26,10 @@ def stage() -> Iterator[Stage]:
         cluster.wait_ready()
         cluster.apply(MANIFEST)
         cluster.wait_running(GROUP)
-        yield Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+        yield FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
 
 
-def own_processes(cluster: Cluster) -> dict[tuple[str, str], set[int]]:
+def hasys_pids(cluster: Cluster) -> dict[tuple[str, str], set[int]]:
     """Of hasys itself, by member and role."""
     roles = [(name, role) for name in cluster.nodes for role in ("guard", "agent")]
     roles += [(name, "store") for name in cluster.members]
@@ -38,18 +38,18 @@ def own_processes(cluster: Cluster) -> dict[tuple[str, str], set[int]]:
 
 @pytest.mark.long
 @proves("S1b")
-def test_members_renewed_at_the_same_moment_take_turns_and_nothing_moves(act: Act) -> None:
-    cluster = act.stage.cluster
-    before, struck = own_processes(cluster), time.monotonic()
+def test_simultaneous_renewals_take_turns_without_moving_groups(scenario: Scenario) -> None:
+    cluster = scenario.env.cluster
+    before, started_at = hasys_pids(cluster), time.monotonic()
 
     def renew(name: str) -> str:
         return cluster.machine(name).run(*hasys_command(), "renew", timeout=300)
 
     with ThreadPoolExecutor() as pool:
-        said = list(pool.map(renew, cluster.members))
+        outputs = list(pool.map(renew, cluster.members))
 
-    assert sum(text.count(" replaced") for text in said) == len(before)
-    now = own_processes(cluster)
-    assert [who for who in before if not now[who] or now[who] & before[who]] == []
-    act.stage.settle()
-    act.assert_unmoved(struck)
+    assert sum(text.count(" replaced") for text in outputs) == len(before)
+    after = hasys_pids(cluster)
+    assert [process for process in before if not after[process] or after[process] & before[process]] == []
+    scenario.env.settle()
+    scenario.assert_unmoved(started_at)

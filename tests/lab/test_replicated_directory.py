@@ -9,94 +9,103 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import LabError, until
-from tests.lab.copied import Copied, copied
+from tests.lab.copied import DirectoryWorkload, directory_workload
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Copied]:
-    with copied() as made:
-        yield made
+def env() -> Iterator[DirectoryWorkload]:
+    with directory_workload() as environment:
+        yield environment
 
 
-def other(stage: Copied, node: str) -> str:
+def other_node(stage: DirectoryWorkload, node: str) -> str:
     return next(name for name in stage.cluster.nodes if name != node)
 
 
-def assert_whole(stage: Copied, *, since: int) -> None:
+def assert_replicas_consistent(stage: DirectoryWorkload, *, since: int) -> None:
     """The client is served, nothing that it was told is missing anywhere, and all copies are the same."""
-    until(lambda: len(stage.answered()) > since + 20, 20, "the client to be answered")
-    active = stage.wait_in_step()
-    standby = other(stage, active)
+    until(lambda: len(stage.acknowledged()) > since + 20, 20, "the client to be answered")
+    active = stage.wait_in_sync()
+    standby = other_node(stage, active)
     until(lambda: not stage.missing(standby), 10, "the other copy to have everything")
     assert not stage.missing(active)
     stage.cluster.hasys("stop", "shop", timeout=60)
-    same = ["diff", "-r", "-x", ".hasys", "-x", "local", str(stage.below(active)), str(stage.below(standby))]
-    assert subprocess.run(same, capture_output=True, text=True, check=False).stdout == ""
+    diff_command = [
+        "diff",
+        "-r",
+        "-x",
+        ".hasys",
+        "-x",
+        "local",
+        str(stage.replica_path(active)),
+        str(stage.replica_path(standby)),
+    ]
+    assert subprocess.run(diff_command, capture_output=True, text=True, check=False).stdout == ""
     stage.cluster.hasys("start", "shop", timeout=60)
 
 
 @proves("D2", "D4", "D5")
-def test_d2_a_pulled_plug_loses_nothing_that_was_answered_and_the_copy_catches_up(stage: Copied) -> None:
-    active, before = stage.wait_in_step(), len(stage.answered())
-    stage.cluster.lab.power_off(active)
-    taker = stage.cluster.wait_running("shop", other(stage, active), 20)
-    assert not stage.missing(taker)
-    until(lambda: len(stage.answered()) > before + 50, 20, "the client to go on")
-    stage.cluster.restore()
-    assert_whole(stage, since=before)
+def test_d2_power_loss_loses_no_acknowledged_write_and_replica_catches_up(env: DirectoryWorkload) -> None:
+    active, before = env.wait_in_sync(), len(env.acknowledged())
+    env.cluster.lab.power_off(active)
+    new_active = env.cluster.wait_running("shop", other_node(env, active), 20)
+    assert not env.missing(new_active)
+    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to go on")
+    env.cluster.restore()
+    assert_replicas_consistent(env, since=before)
 
 
 @pytest.mark.deep
 @proves("D2")
-def test_d2_a_node_that_is_cut_off_confirms_nothing_that_the_next_one_lacks(stage: Copied) -> None:
-    active, before = stage.wait_in_step(), len(stage.answered())
-    stage.machine(active).drop()
-    stage.cluster.wait_running("shop", other(stage, active), 20)
-    until(lambda: len(stage.answered()) > before + 50, 20, "the client to go on")
-    stage.cluster.restore()
-    assert_whole(stage, since=before)
+def test_d2_isolated_node_acknowledges_nothing_that_its_successor_lacks(env: DirectoryWorkload) -> None:
+    active, before = env.wait_in_sync(), len(env.acknowledged())
+    env.machine(active).drop()
+    env.cluster.wait_running("shop", other_node(env, active), 20)
+    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to go on")
+    env.cluster.restore()
+    assert_replicas_consistent(env, since=before)
 
 
 @pytest.mark.deep
 @proves("D2")
-def test_d2_a_killed_agent_finds_its_worker_and_a_move_loses_nothing(stage: Copied) -> None:
-    active, before = stage.wait_in_step(), len(stage.answered())
-    workers = stage.machine(active).processes("hasys.directories")
-    stage.machine(active).kill("agent")
-    until(lambda: len(stage.answered()) > before + 100, 20, "the client to go on")
-    assert stage.wait_in_step() == active
-    assert stage.machine(active).processes("hasys.directories") == workers
-    stage.cluster.hasys("switchover", "shop", timeout=60)
-    assert stage.wait_in_step() == other(stage, active)
-    assert_whole(stage, since=before)
+def test_d2_restarted_agent_adopts_worker_and_switchover_loses_nothing(env: DirectoryWorkload) -> None:
+    active, before = env.wait_in_sync(), len(env.acknowledged())
+    workers = env.machine(active).processes("hasys.directories")
+    env.machine(active).kill("agent")
+    until(lambda: len(env.acknowledged()) > before + 100, 20, "the client to go on")
+    assert env.wait_in_sync() == active
+    assert env.machine(active).processes("hasys.directories") == workers
+    env.cluster.hasys("switchover", "shop", timeout=60)
+    assert env.wait_in_sync() == other_node(env, active)
+    assert_replicas_consistent(env, since=before)
 
 
 @proves("D3", "D7")
-def test_d7_the_standby_shows_the_files_to_read_and_what_is_excluded_stays_local(stage: Copied) -> None:
-    active = stage.wait_in_step()
-    standby = other(stage, active)
-    stage.machine(active).run("sh", "-c", "echo here > /srv/local/own; echo both > /srv/report")
-    assert stage.machine(standby).run("cat", "/srv/report") == "both\n"
-    assert not (stage.below(standby) / "local/own").exists()
+def test_d7_standby_shows_files_read_only_and_excluded_files_stay_local(env: DirectoryWorkload) -> None:
+    active = env.wait_in_sync()
+    standby = other_node(env, active)
+    env.machine(active).run("sh", "-c", "echo here > /srv/local/own; echo both > /srv/report")
+    assert env.machine(standby).run("cat", "/srv/report") == "both\n"
+    assert not (env.replica_path(standby) / "local/own").exists()
     with pytest.raises(LabError, match="Read-only file system"):
-        stage.machine(standby).run("touch", "/srv/report")
+        env.machine(standby).run("touch", "/srv/report")
 
 
 @pytest.mark.deep
 @proves("D6")
-def test_d6_a_copy_that_was_left_behind_never_serves(stage: Copied) -> None:
-    active, before = stage.wait_in_step(), len(stage.answered())
-    behind, lab = other(stage, active), stage.cluster.lab
-    lab.power_off(behind)
-    until(lambda: len(stage.answered()) > before + 200, 30, "the client to go on without the other copy")
+def test_d6_stale_replica_never_serves(env: DirectoryWorkload) -> None:
+    active, before = env.wait_in_sync(), len(env.acknowledged())
+    stale, lab = other_node(env, active), env.cluster.lab
+    lab.power_off(stale)
+    until(lambda: len(env.acknowledged()) > before + 200, 30, "the client to go on without the other copy")
     lab.power_off(active)
-    lab.power_on(behind)
-    why = f"only the copy of its directories on {active} has everything"
-    stage.cluster.wait_now(lambda s: why in group_of(s, "shop")["reason"], 30, "the group to say what it waits for")
-    assert stage.missing(behind)
+    lab.power_on(stale)
+    reason = f"only the copy of its directories on {active} has everything"
+    env.cluster.wait_now(lambda s: reason in group_of(s, "shop")["reason"], 30, "the group to say what it waits for")
+    assert env.missing(stale)
     lab.power_on(active)
-    assert stage.cluster.wait_running("shop", timeout=30) == active
-    assert_whole(stage, since=before)
+    assert env.cluster.wait_running("shop", timeout=30) == active
+    assert_replicas_consistent(env, since=before)

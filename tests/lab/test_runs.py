@@ -11,11 +11,11 @@ import pytest
 
 from hasys import __version__
 from hasys.model.errors import Refused, Unavailable
-from hasys.reconciler.cluster import Report
-from hasys.reconciler.runs import PLACE, Runs
-from hasys.resources.cgroup import Cgroup, base_of
-from hasys.resources.output import Outputs
-from hasys.resources.records import Records
+from hasys.reconciler.cluster import AgentReport
+from hasys.reconciler.runs import RECORD_GROUP, CommandExecutor
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.output import OutputFiles
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
@@ -27,18 +27,18 @@ pytestmark = [
 ]
 
 
-class Bench:
+class ExecutorHarness:
     """An agent of n1, and a store that takes its reports."""
 
     def __init__(self, directory: Path) -> None:
-        self.cgroup = Cgroup(base_of(f"test-{os.getpid()}"))
-        self.records, self.outputs = Records(directory / "r"), Outputs(directory / "o")
-        self.failing = 0
+        self.cgroup = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
+        self.records, self.outputs = RuntimeRecords(directory / "r"), OutputFiles(directory / "o")
+        self.failures_left = 0
         self.results: list[pb.RunResult] = []
 
-    async def report(self, report: Report) -> Sequence[str]:
-        if self.failing:
-            self.failing -= 1
+    async def report(self, report: AgentReport) -> Sequence[str]:
+        if self.failures_left:
+            self.failures_left -= 1
             raise Unavailable("no leader")
         self.results += [run.result for run in report.runs]
         return ()
@@ -59,32 +59,34 @@ class Bench:
 
     async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:
         """What a new agent reports when it sees these operations."""
-        agent = Runs("n1", self.cgroup, self.records, self.outputs, self.report, self, self.compare, self.drill)
+        agent = CommandExecutor(
+            "n1", self.cgroup, self.records, self.outputs, self.report, self, self.compare, self.drill
+        )
 
-        async def told() -> AsyncIterator[pb.Operation]:
+        async def watch_operations() -> AsyncIterator[pb.Operation]:
             for operation in operations:
                 yield operation
             await anyio.sleep_forever()
 
         with anyio.fail_after(20):
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(agent.follow, told())
+                tasks.start_soon(agent.run, watch_operations())
                 while len(self.results) < results:  # noqa: ASYNC110  # a report is a call, not an event
                     await anyio.sleep(0.01)
                 tasks.cancel_scope.cancel()
-        found, self.results = self.results, []
-        return found
+        reported, self.results = self.results, []
+        return reported
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
-    made = Bench(tmp_path)
-    yield made
-    made.cgroup.kill()
-    made.cgroup.remove()
+def harness(tmp_path: Path) -> Iterator[ExecutorHarness]:
+    executor_harness = ExecutorHarness(tmp_path)
+    yield executor_harness
+    executor_harness.cgroup.kill()
+    executor_harness.cgroup.remove()
 
 
-def operation(*command: str, node: str = "n1", state: str = "Running", name: str = "run-a") -> pb.Operation:
+def run_operation(*command: str, node: str = "n1", state: str = "Running", name: str = "run-a") -> pb.Operation:
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=command, actor="admin")
     spec.timeout.FromMilliseconds(400)
     return pb.Operation(
@@ -92,73 +94,81 @@ def operation(*command: str, node: str = "n1", state: str = "Running", name: str
     )  # fmt: skip
 
 
-async def test_exit_status_and_the_end_of_the_output_are_reported_until_the_store_takes_them(bench: Bench) -> None:
-    bench.failing = 1
-    (result,) = await bench.run(operation("sh", "-c", "yes | head -c 9000; echo end; exit 3"))
+async def test_exit_status_and_output_tail_are_reported_until_store_accepts_them(harness: ExecutorHarness) -> None:
+    harness.failures_left = 1
+    (result,) = await harness.run(run_operation("sh", "-c", "yes | head -c 9000; echo end; exit 3"))
     assert (result.outcome, result.exited, result.exit_code) == ("exit status 3", True, 3)
     assert result.output.endswith("y\nend\n")
     assert len(result.output) <= 4096
-    assert not list(bench.outputs.directory.glob("*/*"))
+    assert not list(harness.outputs.directory.glob("*/*"))
 
 
-async def test_hasys_is_that_of_the_agent_whatever_the_path_has(bench: Bench) -> None:
-    asked = operation("hasys", "version")
-    asked.spec.timeout.FromSeconds(15)
-    (result,) = await bench.run(asked)
+async def test_hasys_command_runs_agent_installation_regardless_of_path(harness: ExecutorHarness) -> None:
+    request = run_operation("hasys", "version")
+    request.spec.timeout.FromSeconds(15)
+    (result,) = await harness.run(request)
     assert result.output.startswith(f"hasys {__version__}"), result
 
 
 @proves("D5")
-async def test_copies_of_directories_are_compared_by_the_agent_itself(bench: Bench) -> None:
-    (same,) = await bench.run(operation("hasys", "directory", "compare", "same"))
-    (other,) = await bench.run(operation("hasys", "directory", "compare", "other", name="run-b"))
-    assert [(one.exit_code, one.output) for one in (same, other)] == [(0, "looked at same"), (1, "looked at other")]
+async def test_directory_replicas_are_compared_by_agent_itself(harness: ExecutorHarness) -> None:
+    (same,) = await harness.run(run_operation("hasys", "directory", "compare", "same"))
+    (other,) = await harness.run(run_operation("hasys", "directory", "compare", "other", name="run-b"))
+    assert [(result.exit_code, result.output) for result in (same, other)] == [
+        (0, "looked at same"),
+        (1, "looked at other"),
+    ]
 
 
-async def test_what_takes_too_long_is_killed_with_its_children(bench: Bench) -> None:
-    (result,) = await bench.run(operation("sh", "-c", "sleep 600 & sleep 600"))
+async def test_command_and_its_children_are_killed_on_timeout(harness: ExecutorHarness) -> None:
+    (result,) = await harness.run(run_operation("sh", "-c", "sleep 600 & sleep 600"))
     assert (result.outcome, result.exited) == ("did not end within 0.4 s", False)
-    assert not bench.cgroup.populated()
+    assert not harness.cgroup.is_populated()
 
 
-async def test_only_this_nodes_begun_commands_run_and_each_once(bench: Bench, tmp_path: Path) -> None:
-    mark = ("sh", "-c", f"echo x >> {tmp_path}/ran")
-    await bench.run(
-        operation(*mark, node="n2", name="run-b"), operation(*mark, state="Pending"), operation(*mark), operation(*mark)
+async def test_only_started_commands_for_this_node_run_and_each_runs_once(
+    harness: ExecutorHarness, tmp_path: Path
+) -> None:
+    append_command = ("sh", "-c", f"echo x >> {tmp_path}/ran")
+    await harness.run(
+        run_operation(*append_command, node="n2", name="run-b"),
+        run_operation(*append_command, state="Pending"),
+        run_operation(*append_command),
+        run_operation(*append_command),
     )
-    (again,) = await bench.run(operation(*mark))  # an agent that restarted before the end was stored
-    assert "how it ended is not known" in again.outcome
+    (repeated,) = await harness.run(run_operation(*append_command))  # an agent that restarted before the end was stored
+    assert "how it ended is not known" in repeated.outcome
     assert (tmp_path / "ran").read_text() == "x\n"
 
 
-async def test_what_has_ended_is_forgotten(bench: Bench) -> None:
-    await bench.run(operation("true"))
-    assert bench.records.read(PLACE, "run-a") is not None
-    await bench.run(operation("true", state="Succeeded"), operation("true", name="run-c"))
-    assert bench.records.read(PLACE, "run-a") is None
+async def test_record_of_finished_command_is_deleted(harness: ExecutorHarness) -> None:
+    await harness.run(run_operation("true"))
+    assert harness.records.read(RECORD_GROUP, "run-a") is not None
+    await harness.run(run_operation("true", state="Succeeded"), run_operation("true", name="run-c"))
+    assert harness.records.read(RECORD_GROUP, "run-a") is None
 
 
-async def test_a_command_that_is_not_there_says_so(bench: Bench) -> None:
-    (result,) = await bench.run(operation("/no/such"))
+async def test_missing_command_is_reported(harness: ExecutorHarness) -> None:
+    (result,) = await harness.run(run_operation("/no/such"))
     assert (result.outcome, result.exited) == ("command /no/such does not exist on this node", False)
 
 
-def restart(role: str) -> pb.Operation:
+def restart_operation(role: str) -> pb.Operation:
     spec = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node="n1", role=role, actor="admin")
     return pb.Operation(
         metadata=pb.Metadata(name=f"restart-{role}"), spec=spec, status=pb.OperationStatus(state="Running")
     )  # fmt: skip
 
 
-async def test_the_restart_of_a_process_is_told_and_that_of_the_agent_by_the_next_one(bench: Bench) -> None:
-    (guard,) = await bench.run(restart("guard"))
+async def test_process_restart_is_reported_and_agent_restart_by_next_agent(harness: ExecutorHarness) -> None:
+    (guard,) = await harness.run(restart_operation("guard"))
     assert (guard.outcome, guard.exited, guard.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
-    (store,) = await bench.run(restart("store"))
+    (store,) = await harness.run(restart_operation("store"))
     assert (store.outcome, store.exited) == ("no store runs here", False)
-    bench.records.write(PLACE, "restart-agent", {"command": [], "pid": 1})  # by the agent that is gone
-    (agent,) = await bench.run(restart("agent"))
+    harness.records.write(RECORD_GROUP, "restart-agent", {"command": [], "pid": 1})  # by the agent that is gone
+    (agent,) = await harness.run(restart_operation("agent"))
     assert (agent.outcome, agent.exited, agent.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
-    bench.records.forget(PLACE, "restart-guard")
-    bench.records.write(PLACE, "restart-guard", {"command": [], "pid": 1})  # and the guard is still the same
-    (guard,) = await bench.run(restart("guard"))
+    harness.records.delete(RECORD_GROUP, "restart-guard")
+    harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # and the guard is still the same
+    (guard,) = await harness.run(restart_operation("guard"))
     assert (guard.outcome, guard.exited) == ("the agent ended while it ran: how it ended is not known", False)

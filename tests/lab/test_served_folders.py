@@ -20,7 +20,7 @@ pytestmark = [
 
 ADDRESS = "10.77.0.100"
 GROUP = "files"
-FILES = f"""
+RESOURCES_MANIFEST = f"""
 apiVersion: hasys/v1
 kind: ConfigFile
 metadata: {{name: settings, group: {GROUP}}}
@@ -33,16 +33,16 @@ spec: {{path: /srv/plans, protocol: SMB, clients: [10.77.0.0/24], options: [gues
 """
 
 
-def samba(machine: Machine, folder: Path) -> None:
+def start_samba(machine: Machine, directory: Path) -> None:
     """A server as a distribution runs it, with the one line that hasys asks for."""
-    own = folder / machine.name
-    own.mkdir()
-    settings = own / "smb.conf"
-    places = "".join(f"{kind} = {own}\n" for kind in (
+    state_dir = directory / machine.name
+    state_dir.mkdir()
+    settings = state_dir / "smb.conf"
+    path_settings = "".join(f"{kind} = {state_dir}\n" for kind in (
         "private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir",
     ))  # fmt: skip
     settings.write_text(
-        f"[global]\n{places}log file = {own}/log\nmap to guest = bad user\ninclude = /run/hasys/smb.conf\n"
+        f"[global]\n{path_settings}log file = {state_dir}/log\nmap to guest = bad user\ninclude = /run/hasys/smb.conf\n"
     )
     machine.run("mount", "--bind", str(settings), "/etc/samba/smb.conf")
     machine.run("mount", "-t", "tmpfs", "tmpfs", "/srv")
@@ -54,27 +54,29 @@ def samba(machine: Machine, folder: Path) -> None:
 
 @pytest.mark.deep
 @proves("D8", "D9")
-def test_a_folder_of_samba_and_its_settings_follow_the_group(tmp_path: Path) -> None:
+def test_samba_share_and_config_file_follow_group(tmp_path: Path) -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
         for node in cluster.nodes:
-            samba(lab.machines[node], tmp_path)
-        cluster.apply(group_manifest(GROUP) + address_manifest(f"{ADDRESS}/24", group=GROUP) + "---" + FILES)
+            start_samba(lab.machines[node], tmp_path)
+        cluster.apply(
+            group_manifest(GROUP) + address_manifest(f"{ADDRESS}/24", group=GROUP) + "---" + RESOURCES_MANIFEST
+        )
         first = cluster.wait_running(GROUP)
         second = next(node for node in cluster.nodes if node != first)
 
-        def served(address: str) -> str:
+        def read_share(address: str) -> str:
             return lab.client.run("smbclient", f"//{address}/plans", "-N", "-c", "get who -", timeout=10)
 
-        assert first in served(ADDRESS)
+        assert first in read_share(ADDRESS)
         with pytest.raises(LabError, match="BAD_NETWORK_NAME"):
-            served(lab.machines[second].address())
+            read_share(lab.machines[second].address())
 
         lab.machines[first].run("sh", "-c", "echo 'port = 2' > /srv/etc/app.conf")
         until(lambda: "port = 2" in cluster.hasys("get", "configfile", "-o", "yaml"), 10, "the edit to be shared")
         lab.power_off(first)
         cluster.wait_running(GROUP, second)
-        assert second in served(ADDRESS)
+        assert second in read_share(ADDRESS)
         assert lab.machines[second].run("cat", "/srv/etc/app.conf") == "port = 2\n"

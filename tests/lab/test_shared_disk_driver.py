@@ -14,19 +14,19 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from hasys.disks.device import in_use, number_of
-from hasys.disks.family import shows
+from hasys.disks.device import is_in_use, number_of
+from hasys.disks.family import is_mount_of
 from hasys.guard.entries import MountEntry
 from hasys.guard.fence import LinuxMachine
-from hasys.netlink import Route
+from hasys.netlink import RouteNetlink
 from hasys.resources import shared_disk
-from hasys.resources.cgroup import Cgroup, base_of
-from hasys.resources.mounts import Mounts
-from hasys.resources.output import Outputs
-from hasys.resources.port import MountTrace, Place, State, Surroundings, Temporary
-from hasys.resources.records import Records
-from hasys.resources.service import Home
-from hasys.resources.shared_disk import SharedDisk
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.mounts import MountManager
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import DriverContext, MountTarget, ResourceInstance, State, TemporaryError
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.service import ServicePaths
+from hasys.resources.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.disks import SharedDisk as Loop
 from tests.proofs import proves
@@ -39,30 +39,32 @@ pytestmark = [
 ]
 
 
-class Bench:
+class DiskHarness:
     """A disk, a place to mount it, and drivers for it."""
 
     def __init__(self, directory: Path) -> None:
         self.loop = Loop(directory / "disk.img")
         self.device = self.loop.device
-        self.point = str(directory / "mnt")
-        self.base = Cgroup(base_of(f"test-{os.getpid()}"))
-        self.outputs = Outputs(directory / "output")
-        self.records = Records(directory / "resources")
+        self.mount_point = str(directory / "mnt")
+        self.base = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
+        self.outputs = OutputFiles(directory / "output")
+        self.records = RuntimeRecords(directory / "resources")
         self.events: list[str] = []
         self.permit = anyio.Event()
         self.permit.set()
         self.users: list[subprocess.Popen[bytes]] = []
 
-    def driver(self, **changes: object) -> SharedDisk:
-        spec = pb.SharedDiskSpec(device=self.device, mount_point=self.point, **changes)  # type: ignore[arg-type]
-        place = Place("n1", "web", "disk", 1)
-        around = Surroundings(place, self._permitted, lambda: None, lambda r, c: self.events.append(f"{r}: {c}"))
+    def driver(self, **changes: object) -> SharedDiskDriver:
+        spec = pb.SharedDiskSpec(device=self.device, mount_point=self.mount_point, **changes)  # type: ignore[arg-type]
+        instance = ResourceInstance("n1", "web", "disk", 1)
+        context = DriverContext(
+            instance, self._wait_for_permit, lambda: None, lambda r, c: self.events.append(f"{r}: {c}")
+        )
         helpers = Cgroup(self.base.path / "agent" / "web.disk")
-        home = Home(place, Cgroup(self.base.path / "groups/web/disk"), helpers, self.records, self.outputs)
-        return SharedDisk(around, spec, home, Mounts())
+        paths = ServicePaths(instance, Cgroup(self.base.path / "groups/web/disk"), helpers, self.records, self.outputs)
+        return SharedDiskDriver(context, spec, paths, MountManager())
 
-    async def _permitted(self) -> None:
+    async def _wait_for_permit(self) -> None:
         await self.permit.wait()
 
     def format(self, fs: str) -> None:
@@ -73,42 +75,42 @@ class Bench:
         sh(f"mkfs.{fs}", "-q", self.device)
 
     @property
-    def mounted(self) -> bool:
-        there = [m for m in Mounts().table() if m.point == os.path.realpath(self.point)]
-        return any(shows(m, {number_of(self.device)}, number_of) for m in there)
+    def is_mounted(self) -> bool:
+        mounts = [m for m in MountManager().table() if m.point == os.path.realpath(self.mount_point)]
+        return any(is_mount_of(m, {number_of(self.device)}, number_of) for m in mounts)
 
     @asynccontextmanager
-    async def running(self, driver: SharedDisk) -> AsyncIterator[SharedDisk]:
+    async def running(self, driver: SharedDiskDriver) -> AsyncIterator[SharedDiskDriver]:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(driver.run)
             await until(lambda: driver.condition.state in (State.RUNNING, State.FAILED))
             yield driver
             tasks.cancel_scope.cancel()
 
-    def user(self) -> subprocess.Popen[bytes]:
+    def start_user(self) -> subprocess.Popen[bytes]:
         """A process outside of every cgroup of hasys that has a file open on the mount."""
-        with Path(self.point, "held").open("wb") as held:
+        with Path(self.mount_point, "held").open("wb") as held:
             self.users.append(subprocess.Popen(["sleep", "600"], stdout=held))  # returns when that is what it runs
         return self.users[-1]
 
-    def options(self) -> str:
-        return next(line for line in Path("/proc/self/mounts").read_text().splitlines() if self.point in line)
+    def mount_options(self) -> str:
+        return next(line for line in Path("/proc/self/mounts").read_text().splitlines() if self.mount_point in line)
 
-    def bystander(self) -> subprocess.Popen[bytes]:
+    def start_bystander(self) -> subprocess.Popen[bytes]:
         """A process whose directory is next to the mount."""
-        self.users.append(subprocess.Popen(["sleep", "600"], cwd=Path(self.point).parent))
+        self.users.append(subprocess.Popen(["sleep", "600"], cwd=Path(self.mount_point).parent))
         return self.users[-1]
 
-    def _gone(self) -> bool:
-        if self.mounted:
-            subprocess.run(["umount", self.point], check=False, capture_output=True)
-        return not in_use(number_of(self.device))
+    def _try_unmount(self) -> bool:
+        if self.is_mounted:
+            subprocess.run(["umount", self.mount_point], check=False, capture_output=True)
+        return not is_in_use(number_of(self.device))
 
     def close(self) -> None:
         for user in self.users:
             user.kill()
             user.wait()
-        wait_for(lambda: self._gone())
+        wait_for(lambda: self._try_unmount())
         self.loop.close()
         self.base.kill()
         self.base.remove()
@@ -132,193 +134,195 @@ def wait_for(condition: Callable[[], bool]) -> None:
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
-    made = Bench(tmp_path)
-    yield made
-    made.close()
+def harness(tmp_path: Path) -> Iterator[DiskHarness]:
+    disk_harness = DiskHarness(tmp_path)
+    yield disk_harness
+    disk_harness.close()
 
 
-async def test_it_is_mounted_only_when_permitted_and_gone_after_a_stop(bench: Bench) -> None:
-    bench.permit = anyio.Event()
-    driver = bench.driver(options=["noatime"])
-    assert driver.traces() == (MountTrace(bench.device, bench.point),)
+async def test_disk_is_mounted_only_when_permitted_and_unmounted_on_stop(harness: DiskHarness) -> None:
+    harness.permit = anyio.Event()
+    driver = harness.driver(options=["noatime"])
+    assert driver.fence_targets() == (MountTarget(harness.device, harness.mount_point),)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(driver.run)
         await until(lambda: driver.condition.state is State.STARTING)
-        assert not bench.mounted
-        bench.permit.set()
+        assert not harness.is_mounted
+        harness.permit.set()
         await until(lambda: driver.condition.state is State.RUNNING)
         tasks.cancel_scope.cancel()
-    assert bench.mounted
-    assert "noatime" in bench.options()
+    assert harness.is_mounted
+    assert "noatime" in harness.mount_options()
     await driver.stop(force=False)
-    assert not bench.mounted
-    assert not in_use(number_of(bench.device))
+    assert not harness.is_mounted
+    assert not is_in_use(number_of(harness.device))
 
 
-async def test_a_new_agent_finds_what_is_mounted(bench: Bench) -> None:
-    async with bench.running(bench.driver()):
+async def test_new_agent_adopts_existing_mount(harness: DiskHarness) -> None:
+    async with harness.running(harness.driver()):
         pass
-    again = bench.driver()
-    assert await again.adopt()
-    await again.stop(force=False)
-    assert not await again.adopt()
+    next_driver = harness.driver()
+    assert await next_driver.adopt()
+    await next_driver.stop(force=False)
+    assert not await next_driver.adopt()
 
 
-async def test_who_uses_it_is_named_and_killed_only_after_the_grace_time(bench: Bench) -> None:
-    driver = bench.driver()
+async def test_process_using_mount_is_named_and_killed_only_after_grace_period(harness: DiskHarness) -> None:
+    driver = harness.driver()
     driver._kill_after = 600.0  # longer than the first attempt takes on any machine
-    async with bench.running(driver):
+    async with harness.running(driver):
         pass
-    user, bystander = bench.user(), bench.bystander()
-    with pytest.raises(Temporary, match=rf"n1 still uses {bench.device}: process {user.pid} \(sleep\)"):
+    user, bystander = harness.start_user(), harness.start_bystander()
+    with pytest.raises(TemporaryError, match=rf"n1 still uses {harness.device}: process {user.pid} \(sleep\)"):
         await driver.stop(force=False)
     assert user.poll() is None
     driver._kill_after = 0.0
     await driver.stop(force=False)
-    assert not bench.mounted
+    assert not harness.is_mounted
     assert user.wait() == -9
     assert bystander.poll() is None
-    assert bench.events == [f"MountUsersKilled: {bench.point} is used by process {user.pid} (sleep)"]
+    assert harness.events == [f"MountUsersKilled: {harness.mount_point} is used by process {user.pid} (sleep)"]
 
 
-async def test_a_stop_with_force_does_not_wait_for_users(bench: Bench) -> None:
-    driver = bench.driver()
-    async with bench.running(driver):
+async def test_forced_stop_does_not_wait_for_processes_using_mount(harness: DiskHarness) -> None:
+    driver = harness.driver()
+    async with harness.running(driver):
         pass
-    user = bench.user()
+    user = harness.start_user()
     await driver.stop(force=True)
-    assert not bench.mounted
+    assert not harness.is_mounted
     assert user.wait() == -9
 
 
-async def test_a_second_mount_is_refused(bench: Bench, tmp_path: Path) -> None:
+async def test_second_mount_is_refused(harness: DiskHarness, tmp_path: Path) -> None:
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
-    sh("mount", bench.device, str(elsewhere))
+    sh("mount", harness.device, str(elsewhere))
     try:
-        driver = bench.driver()
+        driver = harness.driver()
         driver._spec.mount_timeout.FromMilliseconds(300)
-        async with bench.running(driver):
+        async with harness.running(driver):
             assert driver.condition.state is State.FAILED
             assert f"in use on this machine (mounted on {elsewhere}): a second mount is refused" in (
                 driver.condition.message
             )
-            assert not bench.mounted
+            assert not harness.is_mounted
     finally:
         sh("umount", str(elsewhere))
 
 
-async def test_a_mount_that_was_taken_away_by_hand_is_made_again(bench: Bench) -> None:
-    async with bench.running(bench.driver()) as driver:
-        sh("umount", bench.point)
-        await until(lambda: bench.events != [])
-        await until(lambda: bench.mounted and driver.condition.state is State.RUNNING)
-    assert bench.events == [f"DriftRepaired: {bench.device} was unmounted from {bench.point}"]
+async def test_manually_unmounted_disk_is_mounted_again(harness: DiskHarness) -> None:
+    async with harness.running(harness.driver()) as driver:
+        sh("umount", harness.mount_point)
+        await until(lambda: harness.events != [])
+        await until(lambda: harness.is_mounted and driver.condition.state is State.RUNNING)
+    assert harness.events == [f"DriftRepaired: {harness.device} was unmounted from {harness.mount_point}"]
 
 
-async def test_a_file_system_that_became_read_only_has_failed(bench: Bench) -> None:
-    async with bench.running(bench.driver()) as driver:
-        sh("mount", "-o", "remount,ro", bench.point)
+async def test_file_system_that_became_read_only_fails_resource(harness: DiskHarness) -> None:
+    async with harness.running(harness.driver()) as driver:
+        sh("mount", "-o", "remount,ro", harness.mount_point)
         await until(lambda: driver.condition.state is State.FAILED)
         assert "became read-only" in driver.condition.message
-    async with bench.running(driver):  # tried again where it is: checked and mounted anew
+    async with harness.running(driver):  # tried again where it is: checked and mounted anew
         await until(lambda: driver.condition.state is State.RUNNING)
 
 
-async def test_a_disk_that_came_back_under_another_name_is_still_let_go_of(
-    bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_original_disk_is_released_after_its_link_points_to_another_device(
+    harness: DiskHarness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A path to the storage was lost and returned, or a copy of the disk was shown to this machine: the link below
     /dev/disk leads to sdc now, and sdb is still mounted."""
-    monkeypatch.setattr(shared_disk, "WATCH_PERIOD", 0.01)
-    first, bench.device = bench.device, str(tmp_path / "by-id")
-    sh("ln", "-s", first, bench.device)
-    again = sh("losetup", "--find", "--show", "--read-only", str(bench.loop.image))
+    monkeypatch.setattr(shared_disk, "POLL_SECONDS", 0.01)
+    first, harness.device = harness.device, str(tmp_path / "by-id")
+    sh("ln", "-s", first, harness.device)
+    second_device = sh("losetup", "--find", "--show", "--read-only", str(harness.loop.image))
     try:
-        async with bench.running(bench.driver()) as driver:
-            sh("ln", "-sf", again, bench.device)
-            anew = bench.driver()
-            assert await anew.adopt()
-            assert anew.traces()[0].number == number_of(first)
+        async with harness.running(harness.driver()) as driver:
+            sh("ln", "-sf", second_device, harness.device)
+            next_driver = harness.driver()
+            assert await next_driver.adopt()
+            assert next_driver.fence_targets()[0].number == number_of(first)
             await until(lambda: "another disk" in driver.condition.message)
             assert driver.condition.state is State.RUNNING
-        await anew.stop(force=False)
-        assert not in_use(number_of(first))
+        await next_driver.stop(force=False)
+        assert not is_in_use(number_of(first))
     finally:
-        sh("losetup", "--detach", again)
-        bench.device = first
+        sh("losetup", "--detach", second_device)
+        harness.device = first
 
 
-async def test_a_disk_that_was_enlarged_on_another_node_is_no_damaged_one(bench: Bench) -> None:
+async def test_disk_enlarged_on_another_node_is_not_treated_as_damaged(harness: DiskHarness) -> None:
     """This kernel still has the size of its boot."""
-    os.truncate(bench.loop.image, 96 << 20)
-    sh("mkfs.ext4", "-q", "-F", str(bench.loop.image))
-    sh("blockdev", "--flushbufs", bench.device)
-    told = [f"DriftRepaired: {bench.device} has another size: {96 << 20} bytes"]
-    async with bench.running(bench.driver()) as driver:
-        assert (driver.condition.state, bench.events) == (State.RUNNING, told)
+    os.truncate(harness.loop.image, 96 << 20)
+    sh("mkfs.ext4", "-q", "-F", str(harness.loop.image))
+    sh("blockdev", "--flushbufs", harness.device)
+    expected_events = [f"DriftRepaired: {harness.device} has another size: {96 << 20} bytes"]
+    async with harness.running(harness.driver()) as driver:
+        assert (driver.condition.state, harness.events) == (State.RUNNING, expected_events)
     await driver.stop(force=False)
 
 
-async def test_a_damaged_file_system_is_not_mounted_and_what_fsck_said_is_kept(bench: Bench) -> None:
-    sh("dd", "if=/dev/zero", f"of={bench.device}", "bs=64k", "count=1")
-    async with bench.running(bench.driver()) as driver:
+async def test_damaged_file_system_is_not_mounted_and_fsck_output_is_kept(harness: DiskHarness) -> None:
+    sh("dd", "if=/dev/zero", f"of={harness.device}", "bs=64k", "count=1")
+    async with harness.running(harness.driver()) as driver:
         assert driver.condition.state is State.FAILED
         assert driver.condition.message.startswith("fsck.ext4 exit status 8")
         assert "superblock" in driver.condition.output
-        assert not bench.mounted
+        assert not harness.is_mounted
 
 
-async def test_a_mount_point_that_is_a_link_is_the_folder_it_leads_to(bench: Bench, tmp_path: Path) -> None:
+async def test_symlinked_mount_point_is_resolved(harness: DiskHarness, tmp_path: Path) -> None:
     (tmp_path / "real").mkdir()
-    os.symlink(tmp_path / "real", bench.point)
-    async with bench.running(bench.driver()) as driver:
+    os.symlink(tmp_path / "real", harness.mount_point)
+    async with harness.running(harness.driver()) as driver:
         assert driver.condition.state is State.RUNNING
-        assert bench.mounted
-    assert await bench.driver().adopt()
+        assert harness.is_mounted
+    assert await harness.driver().adopt()
     await driver.stop(force=False)
-    assert not bench.mounted
+    assert not harness.is_mounted
 
 
-async def test_a_type_with_device_numbers_of_its_own_is_found_and_unmounted(bench: Bench) -> None:
-    bench.format("btrfs")
-    async with bench.running(bench.driver(fs_type="btrfs")) as driver:
+async def test_btrfs_with_its_own_device_numbers_is_found_and_unmounted(harness: DiskHarness) -> None:
+    harness.format("btrfs")
+    async with harness.running(harness.driver(fs_type="btrfs")) as driver:
         assert driver.condition.state is State.RUNNING
     await driver.stop(force=False)
-    assert not in_use(number_of(bench.device))
+    assert not is_in_use(number_of(harness.device))
 
 
-async def test_xfs_that_was_shut_down_has_failed_though_the_table_does_not_say_so(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+async def test_shut_down_xfs_fails_although_mount_table_looks_normal(
+    harness: DiskHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.resources.shared_disk.WATCH_PERIOD", 0.02)
-    bench.format("xfs")
-    async with bench.running(bench.driver(fs_type="xfs")) as driver:
+    monkeypatch.setattr("hasys.resources.shared_disk.POLL_SECONDS", 0.02)
+    harness.format("xfs")
+    async with harness.running(harness.driver(fs_type="xfs")) as driver:
         assert driver.condition.state is State.RUNNING
-        sh("xfs_io", "-x", "-c", "shutdown", bench.point)
+        sh("xfs_io", "-x", "-c", "shutdown", harness.mount_point)
         await until(lambda: driver.condition.state is State.FAILED)
         assert "became read-only" in driver.condition.message
     await driver.stop(force=False)
-    async with bench.running(bench.driver(fs_type="xfs", check="Full")) as driver:  # its journal was not replayed yet
+    async with harness.running(
+        harness.driver(fs_type="xfs", check="Full")
+    ) as driver:  # its journal was not replayed yet
         assert driver.condition.state is State.RUNNING
 
 
-async def test_a_lazy_unmount_is_mended_and_a_stop_ends_who_still_uses_what_it_hid(bench: Bench) -> None:
-    driver = bench.driver()
+async def test_lazy_unmount_is_repaired_and_stop_kills_users_of_detached_mount(harness: DiskHarness) -> None:
+    driver = harness.driver()
     driver._kill_after = 0.0
-    async with bench.running(driver):
-        user = bench.user()
-        sh("umount", "--lazy", bench.point)
-        await until(lambda: bench.events != [])
-        await until(lambda: bench.mounted and driver.condition.state is State.RUNNING)
+    async with harness.running(driver):
+        user = harness.start_user()
+        sh("umount", "--lazy", harness.mount_point)
+        await until(lambda: harness.events != [])
+        await until(lambda: harness.is_mounted and driver.condition.state is State.RUNNING)
         assert user.poll() is None
     await driver.stop(force=False)
-    assert not in_use(number_of(bench.device))
+    assert not is_in_use(number_of(harness.device))
     assert user.wait() == -9
 
 
-WRITTEN = """
+OTHER_NODE_SCRIPT = """
 mount $1 $2; for i in $(seq 50); do echo $i >$2/f$i; done; sync
 dd if=$3 of=/dev/null bs=1M
 rm $2/f*; mkdir $2/d; for i in $(seq 200); do echo $i >$2/d/$i; done; umount $2
@@ -326,42 +330,52 @@ rm $2/f*; mkdir $2/d; for i in $(seq 200); do echo $i >$2/d/$i; done; umount $2
 """By another node, with this one's look at the raw disk in the middle: the journal that it saw is old by then."""
 
 
-async def test_what_this_machine_had_read_of_the_raw_disk_does_not_come_back(bench: Bench, tmp_path: Path) -> None:
+async def test_stale_page_cache_of_raw_disk_is_not_used_on_mount(harness: DiskHarness, tmp_path: Path) -> None:
     """Another node writes to it meanwhile: here a second loop device on the same image, with a cache of its own."""
-    other = sh("losetup", "--find", "--show", str(bench.loop.image))
+    other_device = sh("losetup", "--find", "--show", str(harness.loop.image))
     try:
         (tmp_path / "other").mkdir()
-        sh("unshare", "--mount", "sh", "-ec", WRITTEN, "write", other, str(tmp_path / "other"), bench.device)
-        async with bench.running(bench.driver()):
-            assert len(os.listdir(f"{bench.point}/d")) == 200
+        sh(
+            "unshare",
+            "--mount",
+            "sh",
+            "-ec",
+            OTHER_NODE_SCRIPT,
+            "write",
+            other_device,
+            str(tmp_path / "other"),
+            harness.device,
+        )
+        async with harness.running(harness.driver()):
+            assert len(os.listdir(f"{harness.mount_point}/d")) == 200
     finally:
-        sh("losetup", "--detach", other)
+        sh("losetup", "--detach", other_device)
 
 
-async def test_what_would_keep_the_disk_here_is_said_while_it_runs(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+async def test_obstacle_to_release_is_reported_while_running(
+    harness: DiskHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.resources.shared_disk.WATCH_PERIOD", 0.02)
-    async with bench.running(bench.driver()) as driver:
+    monkeypatch.setattr("hasys.resources.shared_disk.POLL_SECONDS", 0.02)
+    async with harness.running(harness.driver()) as driver:
         attach = "truncate -s 8M $1/in.img; losetup --find --show $1/in.img"
-        loop = sh("sh", "-ec", attach, "attach", bench.point)
+        loop = sh("sh", "-ec", attach, "attach", harness.mount_point)
         try:
-            said = f"in.img on this disk is {loop}: losetup -d {loop}"
-            await until(lambda: driver.condition.message == f"runs; a move would fail: {said}")
-            assert bench.events == [f"CannotLetGo: {said}"]
+            advice = f"in.img on this disk is {loop}: losetup -d {loop}"
+            await until(lambda: driver.condition.message == f"runs; a move would fail: {advice}")
+            assert harness.events == [f"CannotLetGo: {advice}"]
         finally:
             sh("losetup", "--detach", loop)
         await until(lambda: driver.condition.message == "")
 
 
-async def test_the_guard_unmounts_though_somebody_uses_it_and_without_waiting_for_it(bench: Bench) -> None:
-    async with bench.running(bench.driver()):
+async def test_guard_unmounts_busy_disk_without_blocking(harness: DiskHarness) -> None:
+    async with harness.running(harness.driver()):
         pass
-    user = bench.user()
-    entry = MountEntry(bench.device, bench.point, "disk")
-    machine = LinuxMachine(cast(Route, None))  # no address is looked at
-    assert machine.mounted(entry)
-    assert not machine.let_go(entry).done
-    await until(lambda: machine.let_go(entry).done)
-    await until(lambda: not machine.mounted(entry))
+    user = harness.start_user()
+    entry = MountEntry(harness.device, harness.mount_point, "disk")
+    machine = LinuxMachine(cast(RouteNetlink, None))  # no address is looked at
+    assert machine.is_disk_in_use(entry)
+    assert not machine.release_disk(entry).done
+    await until(lambda: machine.release_disk(entry).done)
+    await until(lambda: not machine.is_disk_in_use(entry))
     assert user.wait() == -9

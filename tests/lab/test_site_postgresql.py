@@ -11,7 +11,7 @@ import pytest
 
 from hasys.lab import database
 from hasys.lab.shell import until
-from tests.lab.faraway import HOME
+from tests.lab.faraway import PRIMARY_SITE_MEMBERS
 from tests.lab.stage import VIP
 from tests.lab.watched import Cluster, Lab
 from tests.proofs import proves
@@ -39,7 +39,7 @@ def assert_all_rows_are_served(rows: database.Writer) -> None:
     assert rows.lost() == 0
 
 
-def test_postgresql_moves_to_the_recovery_site_and_home_and_a_recovery_announces_its_loss(lab: Lab) -> None:
+def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss(lab: Lab) -> None:
     cluster = Cluster(lab, observers=("dr1",), options=("--site", "dr1=busan"), profile="wan")
     cluster.start()
     lab.record.data.chmod(0o711)  # the database's user must reach its data directory
@@ -71,7 +71,7 @@ def test_postgresql_moves_to_the_recovery_site_and_home_and_a_recovery_announces
     rows.ask("insert into t values (-1)")
     query = ("su", "postgres", "-c", "cd /; psql -qXtA -c 'select n from t where n = -1'")
     until(lambda: cluster.machine("dr1").run(*query).strip(), 30, "dr1 to replay the row")
-    for name in reversed(HOME):
+    for name in reversed(PRIMARY_SITE_MEMBERS):
         lab.power_off(name)
     disaster = time.time()
     recover = ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")

@@ -11,13 +11,13 @@ import pytest
 
 from hasys.guard import protocol
 from hasys.guard.protocol import Hello
-from tests.lab.standin import StandInGuard
+from tests.lab.standin import FakeGuard
 
 pytestmark = pytest.mark.anyio
 
 
-async def test_an_agent_that_is_killed_with_answers_unread_ends_its_connection_and_nothing_else(tmp_path: Path) -> None:
-    guard = StandInGuard()
+async def test_agent_killed_with_unread_responses_only_ends_its_connection(tmp_path: Path) -> None:
+    guard = FakeGuard()
     ended = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -28,6 +28,6 @@ async def test_an_agent_that_is_killed_with_answers_unread_ends_its_connection_a
         with socket.socket(socket.AF_UNIX) as agent:
             agent.connect(str(tmp_path / "guard.sock"))
             agent.sendall(json.dumps({"id": 1, **protocol.request_to_json(Hello(1, "/agent"))}).encode() + b"\n")
-            await guard.news.wait()
+            await guard.changed.wait()
         async with asyncio.timeout(10):
             await ended.wait()

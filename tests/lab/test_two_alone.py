@@ -12,102 +12,102 @@ import yaml
 
 from hasys.lab.shell import until
 from tests.lab.stage import GROUP, VIP, lab_or_skip, pause
-from tests.lab.two import ALONE, LEASE_OVER, Two
+from tests.lab.two import LEASE_EXPIRY_SECONDS, SOLO_START_SECONDS, TwoNodeEnv
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, proves("A26")]
 
 
 @pytest.fixture(scope="module")
-def staged() -> Iterator[Two]:
+def shared_pair() -> Iterator[TwoNodeEnv]:
     with lab_or_skip() as lab:
-        yield Two(lab, "--policy", "alone-allowed")
+        yield TwoNodeEnv(lab, "--policy", "alone-allowed")
 
 
 @pytest.fixture
-def two(staged: Two) -> Two:
-    staged.settle()
-    return staged
+def pair(shared_pair: TwoNodeEnv) -> TwoNodeEnv:
+    shared_pair.settle()
+    return shared_pair
 
 
 @pytest.mark.deep
 @proves("alone-1")
 @pytest.mark.usefixtures("two_may_run")
-def test_a_cut_link_lets_both_serve_and_on_healing_one_stops_at_once_and_keeps_aside_what_it_did(two: Two) -> None:
-    assert two.cluster.status()["cluster"]["policy"] == "alone-allowed"
-    server, struck = two.servers("n1"), time.monotonic()
-    two.lab.partition(["n1"], ["n2"])
-    two.wait_holder(["n1", "n2"], ALONE)
-    assert time.monotonic() - struck > 5.0, "ten TTLs are waited for a sign of the peer"
-    until(lambda: two.servers("n2"), 10, "the program to run on n2 too")
-    assert "policy alone-allowed" in two.alone_on("n2")["reason"]
-    two.lab.heal()
-    two.wait_holder(["n1"], 5)
-    until(lambda: not two.servers("n2"), 5, "the loser's program to be gone")
-    two.cluster.wait_running(GROUP, active="n1")
-    assert two.servers("n1") == server, "the winner is not touched"
-    aside = two.cluster.folder / "n2" / "data" / "aside"
-    until(lambda: aside.exists() and [*aside.glob("web-*.yaml")], 10, "the loser's history to be kept aside")
-    kept = yaml.safe_load(next(aside.glob("web-*.yaml")).read_text())
-    assert (kept["group"], kept["node"]) == ("web", "n2")
-    assert "nothing was heard" in kept["cause"]
-    assert "revoked" in kept["end"]
-    assert {obj["kind"] for obj in kept["objects"]} == {"Group", "VirtualIP", "Application"}
-    until(lambda: str(aside) in two.cluster.hasys("events"), 10, "an event to say where it lies")
+def test_both_serve_while_link_is_cut_and_loser_stops_and_is_quarantined_on_heal(pair: TwoNodeEnv) -> None:
+    assert pair.cluster.status()["cluster"]["policy"] == "alone-allowed"
+    server_pids, fault_time = pair.server_pids("n1"), time.monotonic()
+    pair.lab.partition(["n1"], ["n2"])
+    pair.wait_holder(["n1", "n2"], SOLO_START_SECONDS)
+    assert time.monotonic() - fault_time > 5.0, "ten TTLs are waited for a sign of the peer"
+    until(lambda: pair.server_pids("n2"), 10, "the program to run on n2 too")
+    assert "policy alone-allowed" in pair.group_status_on("n2")["reason"]
+    pair.lab.heal()
+    pair.wait_holder(["n1"], 5)
+    until(lambda: not pair.server_pids("n2"), 5, "the loser's program to be gone")
+    pair.cluster.wait_running(GROUP, active="n1")
+    assert pair.server_pids("n1") == server_pids, "the winner is not touched"
+    quarantine = pair.cluster.folder / "n2" / "data" / "aside"
+    until(lambda: quarantine.exists() and [*quarantine.glob("web-*.yaml")], 10, "the loser's history to be kept aside")
+    record = yaml.safe_load(next(quarantine.glob("web-*.yaml")).read_text())
+    assert (record["group"], record["node"]) == ("web", "n2")
+    assert "nothing was heard" in record["cause"]
+    assert "revoked" in record["end"]
+    assert {obj["kind"] for obj in record["objects"]} == {"Group", "VirtualIP", "Application"}
+    until(lambda: str(quarantine) in pair.cluster.hasys("events"), 10, "an event to say where it lies")
 
 
 @proves("alone-2")
 @pytest.mark.long
-def test_a_lost_active_is_taken_over_and_returns_as_standby(two: Two) -> None:
+def test_lost_active_is_taken_over_and_returns_as_standby(pair: TwoNodeEnv) -> None:
     began = time.monotonic()
-    two.assert_a_lost_active_is_taken_over_and_returns_as_standby("policy alone-allowed")
-    two.watch.assert_never_two(began)
+    pair.assert_failover_and_return_as_standby("policy alone-allowed")
+    pair.watch.assert_never_two(began)
 
 
 @proves("alone-4")
 @pytest.mark.long
-def test_after_a_cold_start_only_the_last_active_starts_alone_also_when_it_was_alone_before(two: Two) -> None:
+def test_only_last_active_starts_alone_after_cold_start_even_if_it_ran_alone(pair: TwoNodeEnv) -> None:
     began = time.monotonic()
-    two.lose("n1")
-    two.wait_holder(["n2"], ALONE)
+    pair.power_off("n1")
+    pair.wait_holder(["n2"], SOLO_START_SECONDS)
     pause(2)
-    two.lose("n2")
-    two.lab.power_on("n2")
-    two.wait_holder(["n2"], ALONE)
-    two.lab.power_on("n1")
-    two.cluster.wait_running(GROUP, active="n2")
-    two.wait_standby("n1")
+    pair.power_off("n2")
+    pair.lab.power_on("n2")
+    pair.wait_holder(["n2"], SOLO_START_SECONDS)
+    pair.lab.power_on("n1")
+    pair.cluster.wait_running(GROUP, active="n2")
+    pair.wait_standby("n1")
     pause(2)
-    two.lose("n2")
-    two.lose("n1")
-    two.lab.power_on("n1")
-    pause(ALONE)
-    assert two.watch.holders(VIP) == [], "it was Standby, and has not seen its peer since it was started"
-    two.lab.power_on("n2")
-    two.cluster.wait_running(GROUP, active="n2")
-    two.watch.assert_never_two(began)
+    pair.power_off("n2")
+    pair.power_off("n1")
+    pair.lab.power_on("n1")
+    pause(SOLO_START_SECONDS)
+    assert pair.watch.holders(VIP) == [], "it was Standby, and has not seen its peer since it was started"
+    pair.lab.power_on("n2")
+    pair.cluster.wait_running(GROUP, active="n2")
+    pair.watch.assert_never_two(began)
 
 
 @proves("alone-3")
 @pytest.mark.long
-def test_both_that_boot_at_once_end_in_the_last_active(two: Two) -> None:
+def test_simultaneous_boot_runs_group_on_last_active(pair: TwoNodeEnv) -> None:
     began = time.monotonic()
-    two.assert_both_that_boot_end_in_the_last_active()
-    two.watch.assert_never_two(began)
+    pair.assert_last_active_wins_cold_start()
+    pair.watch.assert_never_two(began)
 
 
 @proves("alone-5")
 @pytest.mark.long
-def test_a_standby_that_serves_nobody_stays_out(two: Two) -> None:
+def test_standby_that_can_reach_no_client_does_not_take_over(pair: TwoNodeEnv) -> None:
     """Its own cable is out: what it does not hear proves nothing about the peer."""
     began = time.monotonic()
-    server = two.servers("n1")
-    two.lab.machines["n2"].cable(plugged=False)
-    pause(ALONE)
-    assert two.watch.holders(VIP) == ["n1"]
-    assert not two.servers("n2")
-    two.lab.machines["n2"].cable(plugged=True)
-    two.cluster.wait_running(GROUP, active="n1")
-    pause(LEASE_OVER)
-    assert two.servers("n1") == server
-    two.watch.assert_never_two(began)
+    server_pids = pair.server_pids("n1")
+    pair.lab.machines["n2"].cable(plugged=False)
+    pause(SOLO_START_SECONDS)
+    assert pair.watch.holders(VIP) == ["n1"]
+    assert not pair.server_pids("n2")
+    pair.lab.machines["n2"].cable(plugged=True)
+    pair.cluster.wait_running(GROUP, active="n1")
+    pause(LEASE_EXPIRY_SECONDS)
+    assert pair.server_pids("n1") == server_pids
+    pair.watch.assert_never_two(began)

@@ -16,17 +16,17 @@ import yaml
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
 from hasys.lab.instruments import Probe, Watch
-from tests.lab.old_version import STEP, UpgradableCluster, install_old_version
-from tests.lab.stage import PORT, UNFELT, VIP, WEB_SERVER, WORST, lab_or_skip
+from tests.lab.old_version import STEP_TIMEOUT_SECONDS, UpgradableCluster, install_old_version
+from tests.lab.stage import MAX_OUTAGE_SECONDS, NEGLIGIBLE_OUTAGE_SECONDS, PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.lab.watched import Lab
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
 
 OTHER_VIP = "10.77.0.101"
-MOVED = 0.5
+MAX_SWITCHOVER_SECONDS = 0.5
 """Seconds that a client may miss a group that is handed over."""
-GUARDED = ("store", "guard", "agent")
+NODE_ROLES = ("store", "guard", "agent")
 
 MANIFEST = (
     group_manifest("web", {"n1": 100, "n2": 50})
@@ -37,7 +37,7 @@ MANIFEST = (
 )
 
 
-class Upgrade:
+class UpgradeHarness:
     """Two nodes and a witness of the old version, two groups (``web`` on n1, ``other`` on n2), and who asks them."""
 
     def __init__(self, lab: Lab, old: Path) -> None:
@@ -45,7 +45,7 @@ class Upgrade:
         self.cluster = UpgradableCluster(lab, old)
         self.version = self.cluster.version
         self.cluster.start()
-        self.cluster.wait_ready(STEP)
+        self.cluster.wait_ready(STEP_TIMEOUT_SECONDS)
         self.cluster.apply_as_old(MANIFEST)
         for group, node in (("web", "n1"), ("other", "n2")):
             self.cluster.wait_running(group, active=node)
@@ -77,62 +77,62 @@ class Upgrade:
 
     def switchover(self, group: str, to: str) -> None:
         """A planned move, which a client hardly feels."""
-        assert self.cluster.group(group)["active"] != to, f"{group} moved by itself\n{self.cluster.standing()}"
-        asked = time.monotonic()
+        assert self.cluster.group(group)["active"] != to, f"{group} moved by itself\n{self.cluster.diagnostics()}"
+        requested_at = time.monotonic()
         self.cluster.hasys("switchover", group, "--to", to)
         self.settle()
-        self.active(group, to)
-        self.assert_felt(group, asked, MOVED)
+        self.assert_active(group, to)
+        self.assert_outage_at_most(group, requested_at, MAX_SWITCHOVER_SECONDS)
 
-    def lead(self, wanted: str) -> None:
-        """Kill the leader's store until ``wanted`` leads."""
+    def make_leader(self, member: str) -> None:
+        """Kill the leader's store until ``member`` leads."""
         for _ in range(10):
-            if (leader := str(self.cluster.status()["cluster"]["leader"])) == wanted:
+            if (leader := str(self.cluster.status()["cluster"]["leader"])) == member:
                 return
             self.lab.machines[leader].kill("store")
-            self._another_leader(leader)
+            self._wait_new_leader(leader)
             self.settle()
-        raise AssertionError(f"{wanted} never led")
+        raise AssertionError(f"{member} never led")
 
-    def _another_leader(self, old: str) -> None:
-        self.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", old), STEP, "another leader")
+    def _wait_new_leader(self, old: str) -> None:
+        self.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", old), STEP_TIMEOUT_SECONDS, "another leader")
 
-    def lose(self, name: str) -> None:
+    def power_cycle(self, name: str) -> None:
         """Pull a node's plug; what it ran is taken over. It boots again with the code that it had."""
         began = time.monotonic()
         moved = [group for group in self.probes if group_of(self.cluster.status(), group)["active"] == name]
         self.lab.power_off(name)
         for group in moved:
-            self.assert_felt(group, began, WORST)
+            self.assert_outage_at_most(group, began, MAX_OUTAGE_SECONDS)
         self.lab.power_on(name)
         self.settle()
 
     def settle(self) -> None:
         """Wait until every group could fail over and every voter has rejoined: the next step may kill a store."""
         for group in self.probes:
-            self.cluster.wait_settled(group, timeout=STEP)
+            self.cluster.wait_settled(group, timeout=STEP_TIMEOUT_SECONDS)
 
     # ------------------------------------------------------------ what must hold
 
-    def active(self, group: str, node: str) -> None:
+    def assert_active(self, group: str, node: str) -> None:
         assert group_of(self.cluster.status(), group)["active"] == node
 
-    def assert_felt(self, group: str, since: float, seconds: float) -> None:
+    def assert_outage_at_most(self, group: str, since: float, seconds: float) -> None:
         self.probes[group].wait_answer(10)
-        felt = self.probes[group].outage(since).felt
-        print(f"{group}: away for {felt * 1000:.0f} ms")
-        assert felt <= seconds
+        outage_seconds = self.probes[group].outage(since).felt
+        print(f"{group}: away for {outage_seconds * 1000:.0f} ms")
+        assert outage_seconds <= seconds
 
     def assert_stayed(self, group: str, node: str, since: float) -> None:
         """No question about the group's address was lost, and nobody but the node answered one."""
         address = VIP if group == "web" else OTHER_VIP
-        self.active(group, node)
+        self.assert_active(group, node)
         assert self.lab.addresses.events(address, since) == [], "no kernel saw the address come or go"
         self.probes[group].wait_answer(10)
-        seen = self.probes[group].outage(since, time.monotonic() - 1)  # what is under way is not lost
-        assert seen.asked
-        assert seen.lost == 0, f"{group}: {seen.lost} of {seen.asked} questions were lost"
-        assert seen.felt <= UNFELT
+        outage = self.probes[group].outage(since, time.monotonic() - 1)  # what is under way is not lost
+        assert outage.asked
+        assert outage.lost == 0, f"{group}: {outage.lost} of {outage.asked} questions were lost"
+        assert outage.felt <= NEGLIGIBLE_OUTAGE_SECONDS
         others = [n for n in self.cluster.nodes if n != node and self.watch.last_answer(address, n, since) is not None]
         assert not others
 
@@ -145,37 +145,39 @@ class Upgrade:
             f"metadata: {{name: {name}, group: other}}\nspec: {{duration: {self._written}ms, after: [other-ip]}}\n"
         )
         for member in self.cluster.members:
-            found = self._read("delays", member)
+            delays = self._read("delays", member)
             expected = {f"settle-{n}": f"{n}ms" for n in range(1, self._written + 1)}
-            assert {d["metadata"]["name"]: d["spec"]["duration"] for d in found} == expected
+            assert {d["metadata"]["name"]: d["spec"]["duration"] for d in delays} == expected
             assert {g["metadata"]["name"] for g in self._read("groups", member)} == {"web", "other"}
 
     def _read(self, kind: str, member: str) -> list[dict[str, dict[str, str]]]:
         """As the server of that member answers."""
         settings = self.cluster.folder / "client" / f"only-{member}.yaml"
         if not settings.exists():
-            known = yaml.safe_load(self.cluster.client_settings.read_text("utf-8"))
-            known["servers"] = [s for s in known["servers"] if s.startswith(f"{self.lab.machines[member].address()}:")]
-            settings.write_text(yaml.safe_dump(known), "utf-8")
-        said = self.cluster.hasys("--context", str(settings), "get", kind, "-o", "json")
-        return list(json.loads(said)["items"])
+            context = yaml.safe_load(self.cluster.client_settings.read_text("utf-8"))
+            context["servers"] = [
+                s for s in context["servers"] if s.startswith(f"{self.lab.machines[member].address()}:")
+            ]
+            settings.write_text(yaml.safe_dump(context), "utf-8")
+        output = self.cluster.hasys("--context", str(settings), "get", kind, "-o", "json")
+        return list(json.loads(output)["items"])
 
 
 @pytest.fixture
-def upgrade() -> Iterator[Upgrade]:
+def upgrade() -> Iterator[UpgradeHarness]:
     with lab_or_skip() as lab:
-        made = Upgrade(lab, install_old_version())
-        made.settle()
-        made.write_and_read()
-        yield made
-        made.write_and_read()
-        made.watch.assert_never_two(made.began)
-        assert made.watch.asked(VIP, made.began), "the watcher did not watch"
-        assert {made.version(name, "store") for name in made.cluster.members} == {"new"}
+        harness = UpgradeHarness(lab, install_old_version())
+        harness.settle()
+        harness.write_and_read()
+        yield harness
+        harness.write_and_read()
+        harness.watch.assert_never_two(harness.began)
+        assert harness.watch.asked(VIP, harness.began), "the watcher did not watch"
+        assert {harness.version(name, "store") for name in harness.cluster.members} == {"new"}
 
 
 @proves("row-26")
-def test_row_26_members_are_replaced_one_after_the_other_and_mixed_ones_work_both_ways(upgrade: Upgrade) -> None:
+def test_row_26_rolling_upgrade_works_with_mixed_versions_in_both_directions(upgrade: UpgradeHarness) -> None:
     began = time.monotonic()
     upgrade.replace("w")
     upgrade.assert_stayed("web", "n1", began)
@@ -185,25 +187,25 @@ def test_row_26_members_are_replaced_one_after_the_other_and_mixed_ones_work_bot
     began = time.monotonic()
     upgrade.replace("n2")
     upgrade.assert_stayed("web", "n1", began)
-    upgrade.active("other", "n1")
-    upgrade.assert_felt("other", began, MOVED)
+    upgrade.assert_active("other", "n1")
+    upgrade.assert_outage_at_most("other", began, MAX_SWITCHOVER_SECONDS)
 
     for leader in ("n1", "n2"):  # an old one with new followers, then a new one with an old follower
         began = time.monotonic()
-        upgrade.lead(leader)
+        upgrade.make_leader(leader)
         upgrade.write_and_read()
         for node in ("n2", "n1"):
             upgrade.switchover("other", node)
         upgrade.assert_stayed("web", "n1", began)
         assert upgrade.version(leader, "store") == ("old" if leader == "n1" else "new")
 
-    upgrade.lose("n1")  # a new node takes over from an old one
-    upgrade.active("web", "n2")
-    upgrade.active("other", "n2")
+    upgrade.power_cycle("n1")  # a new node takes over from an old one
+    upgrade.assert_active("web", "n2")
+    upgrade.assert_active("other", "n2")
     upgrade.switchover("web", "n1")
-    upgrade.lead("n1")
-    upgrade.lose("n2")  # and an old one from a new one
-    upgrade.active("other", "n1")
+    upgrade.make_leader("n1")
+    upgrade.power_cycle("n2")  # and an old one from a new one
+    upgrade.assert_active("other", "n1")
 
     for group in ("web", "other"):
         upgrade.switchover(group, "n2")
@@ -215,12 +217,12 @@ def test_row_26_members_are_replaced_one_after_the_other_and_mixed_ones_work_bot
 
 
 @proves("A28", "row-26")
-def test_processes_are_replaced_in_place_and_no_question_is_lost(upgrade: Upgrade) -> None:
+def test_in_place_upgrade_loses_no_probe(upgrade: UpgradeHarness) -> None:
     """Also the Active's: what runs is adopted. The order does not matter."""
     began, server = time.monotonic(), upgrade.lab.machines["n1"].processes("http.server")
     upgrade.replace("w")
-    upgrade.replace_in_place("n1", *GUARDED)
-    upgrade.replace_in_place("n2", *reversed(GUARDED))
+    upgrade.replace_in_place("n1", *NODE_ROLES)
+    upgrade.replace_in_place("n2", *reversed(NODE_ROLES))
     upgrade.assert_stayed("web", "n1", began)
     upgrade.assert_stayed("other", "n2", began)
     assert upgrade.lab.machines["n1"].processes("http.server") == server

@@ -22,7 +22,7 @@ from hasys.lab import database
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import in_netns, until
 from tests.lab import copied
-from tests.lab.old_version import NEW, STEP, UpgradableCluster, hasys, install_old_version
+from tests.lab.old_version import NEW_ENVIRONMENT, STEP_TIMEOUT_SECONDS, UpgradableCluster, hasys, install_old_version
 from tests.lab.stage import lab_or_skip
 from tests.proofs import proves
 
@@ -31,7 +31,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
 GROUPS = ("db", "shop")
 DATABASE_ADDRESS = "10.77.0.101"
 PASSWORD = "correct horse battery staple"
-ACCESS = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Administrator}\n"
+ACCESS_MANIFEST = (
+    "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Administrator}\n"
+)
 
 # Both clients print each number that was acknowledged. They are slow, to leave the processors to tests that run beside.
 DIRECTORY_CLIENT = f"""
@@ -56,15 +58,17 @@ class Workload:
         self.cluster, self._lab = cluster, cluster.lab
         data, first = self._lab.record.data, cluster.machine("n1")
         data.chmod(0o711)  # the postgres user must reach its directory
-        copied.give_disks(cluster)
+        copied.mount_node_disks(cluster)
         for name in cluster.nodes:
             database.install(cluster.machine(name))
-        cluster.wait_ready(STEP)
+        cluster.wait_ready(STEP_TIMEOUT_SECONDS)
         new = cluster.old_command(
             "new", "postgresql", "--address", f"{DATABASE_ADDRESS}/24", "--out", f"{data}/db.yaml"
         )
-        first.run("env", f"HOME={first.disk}", *new, timeout=STEP)
-        cluster.apply_as_old(f"{(data / 'db.yaml').read_text()}\n{copied.manifest(exclude=['local'])}---\n{ACCESS}")
+        first.run("env", f"HOME={first.disk}", *new, timeout=STEP_TIMEOUT_SECONDS)
+        cluster.apply_as_old(
+            f"{(data / 'db.yaml').read_text()}\n{copied.manifest(exclude=['local'])}---\n{ACCESS_MANIFEST}"
+        )
         self.settle()
         connection = f"host={DATABASE_ADDRESS} user=postgres connect_timeout=2 passfile={first.disk}/.pgpass"
         self._psql = (str(database.PROGRAMS / database.version() / "bin/psql"), "-qXtA", connection, "-c")
@@ -86,23 +90,28 @@ class Workload:
     def settle(self) -> None:
         """Wait until every member is ready and both groups could fail over."""
         for group in GROUPS:
-            self.cluster.wait_settled(group, timeout=STEP)
+            self.cluster.wait_settled(group, timeout=STEP_TIMEOUT_SECONDS)
 
     def check(self, active: str) -> None:
         """Assert that both groups accept writes on this node, and that they have every acknowledged write."""
         for group in GROUPS:
-            self.cluster.wait_running(group, active, STEP)
+            self.cluster.wait_running(group, active, STEP_TIMEOUT_SECONDS)
             acknowledged = self._wait_for_new_writes(group)
             assert acknowledged - self._stored(group, active) == set(), f"{group} on {active} lost these writes"
 
     def _wait_for_new_writes(self, group: str) -> set[int]:
         before = len(self._acknowledged(group))
-        until(lambda: len(self._acknowledged(group)) > before + 3, STEP, f"{group} to accept writes", every=0.1)
+        until(
+            lambda: len(self._acknowledged(group)) > before + 3,
+            STEP_TIMEOUT_SECONDS,
+            f"{group} to accept writes",
+            every=0.1,
+        )
         return self._acknowledged(group)
 
     def switchover(self, to: str) -> None:
         for group in GROUPS:
-            self.cluster.hasys("switchover", group, "--to", to, timeout=STEP)
+            self.cluster.hasys("switchover", group, "--to", to, timeout=STEP_TIMEOUT_SECONDS)
         self.check(to)
         self.settle()
 
@@ -116,13 +125,13 @@ class Manager:
 
     def __init__(self, cluster: UpgradableCluster) -> None:
         self._machine, data = cluster.lab.client, cluster.lab.record.data
-        self._home, self._log = data / "manager", data / "manager.log"
+        self._data_dir, self._log = data / "manager", data / "manager.log"
         self._session: dict[str, str] = {}
-        shutil.copytree(cluster.client_settings.parent, self._home / "clusters" / "demo")
+        shutil.copytree(cluster.client_settings.parent, self._data_dir / "clusters" / "demo")
         self._start(cluster.old)
 
     def _start(self, environment: Path) -> None:
-        command = (*hasys(environment), "manager", "run", "--data", str(self._home), "--listen", "127.0.0.1:7443")
+        command = (*hasys(environment), "manager", "run", "--data", str(self._data_dir), "--listen", "127.0.0.1:7443")
         self._process = self._machine.spawn("sh", "-c", f'exec "$@" >{self._log} 2>&1', "sh", *command)
 
     def _wait_serving(self) -> None:
@@ -133,15 +142,15 @@ class Manager:
                 return True
             return False
 
-        until(is_serving, STEP, "the manager to serve", every=0.2)
+        until(is_serving, STEP_TIMEOUT_SECONDS, "the manager to serve", every=0.2)
 
     def call(self, method: str, **request: Any) -> dict[str, Any]:
         return in_netns(self._machine.netns, lambda: self._post(method, request))
 
     def _post(self, method: str, request: dict[str, Any]) -> dict[str, Any]:
-        tls = ssl.create_default_context(cafile=self._home / "page.crt")
+        tls = ssl.create_default_context(cafile=self._data_dir / "page.crt")
         tls.check_hostname = False
-        with closing(HTTPSConnection("127.0.0.1", 7443, timeout=STEP, context=tls)) as connection:
+        with closing(HTTPSConnection("127.0.0.1", 7443, timeout=STEP_TIMEOUT_SECONDS, context=tls)) as connection:
             headers = {"Content-Type": "application/json", **self._session}
             connection.request("POST", f"/api/hasys.manager.v1.{method}", json.dumps(request), headers)
             response = connection.getresponse()
@@ -151,7 +160,7 @@ class Manager:
             self._session = {"Cookie": cookie.partition(";")[0], "Hasys-Token": body.get("token", "")}
         return body
 
-    def fill(self) -> None:
+    def populate(self) -> None:
         """Create a user with preferences, a contact and a rule, and wait until events are recorded."""
         self._wait_serving()
         token = self._log.read_text().partition("/enter#")[2].split()[0]
@@ -161,7 +170,7 @@ class Manager:
         settings = self.call("Notifications/PutContact", name="night", off=True, language="en", webhook=webhook)
         (contact,) = settings["contacts"]
         self.call("Notifications/PutRule", contacts=[contact["id"]], grade="Critical", groups=["db"])
-        until(self._events, STEP, "the manager to record events", every=0.5)
+        until(self._events, STEP_TIMEOUT_SECONDS, "the manager to record events", every=0.5)
 
     def _events(self) -> list[dict[str, Any]]:
         return list(self.call("Past/Events", text="reason:GroupRunning", limit=200).get("events", ()))
@@ -170,8 +179,8 @@ class Manager:
         """Restart the manager with the new version, and assert that it kept everything."""
         settings, events = self.call("Notifications/Get"), self._events()
         self._machine.kill("manager", signal.SIGTERM)
-        self._process.wait(STEP)
-        self._start(NEW)
+        self._process.wait(STEP_TIMEOUT_SECONDS)
+        self._start(NEW_ENVIRONMENT)
         self._wait_serving()
         assert self.call("Door/Look").get("name") == "kim", "the session did not survive"
         self._session = {}
@@ -186,23 +195,23 @@ def contains(new: Any, old: Any) -> bool:
     if isinstance(old, dict):
         return all(key in new and contains(new[key], value) for key, value in old.items())
     if isinstance(old, list):
-        return all(any(contains(item, wanted) for item in new) for wanted in old)
+        return all(any(contains(item, old_item) for item in new) for old_item in old)
     return bool(new == old)
 
 
 @pytest.fixture
 def cluster() -> Iterator[UpgradableCluster]:
     with lab_or_skip() as lab:
-        made = UpgradableCluster(lab, install_old_version())
-        made.start()
-        yield made
+        new_cluster = UpgradableCluster(lab, install_old_version())
+        new_cluster.start()
+        yield new_cluster
 
 
 @proves("A28", "row-26", "J4")
 def test_rolling_upgrade_keeps_database_directory_and_manager_data(cluster: UpgradableCluster) -> None:
     manager = Manager(cluster)
     workload = Workload(cluster)
-    manager.fill()
+    manager.populate()
     workload.check("n1")
 
     for name in ("w", "n2"):
@@ -251,7 +260,7 @@ def test_upgrade_in_place_adopts_the_running_database_and_directory_worker(clust
 
 
 @pytest.mark.long
-def test_new_version_starts_from_the_disks_that_a_power_loss_left(cluster: UpgradableCluster) -> None:
+def test_new_version_starts_from_disks_left_by_power_loss(cluster: UpgradableCluster) -> None:
     workload = Workload(cluster)
     workload.check("n1")
     for name in ("w", "n2", "n1"):

@@ -22,10 +22,10 @@ import yaml
 
 from hasys.lab.booted import UNIT
 
-_IN_USE = ("/sys/fs/ext4/{}", "/sys/fs/xfs/{}", "/proc/fs/jbd2/{}-8")
+_IN_USE_PATHS = ("/sys/fs/ext4/{}", "/sys/fs/xfs/{}", "/proc/fs/jbd2/{}-8")
 """By the kernel's name of a device; 8 is the inode of an ext4's own journal."""
 
-SETTLED = 2.0
+SETTLE_SECONDS = 2.0
 """Seconds after which a process that is no program of a group will not become one: it has got its environment."""
 
 
@@ -44,7 +44,7 @@ class Program:
     """An application, database, command or unit of a group."""
 
     name: str
-    marks: frozenset[bytes]
+    env_entries: frozenset[bytes]
     """``NAME=value`` of its environment."""
     command: bytes = b""
     """Its command line with single spaces; empty: it is known by its environment alone."""
@@ -52,20 +52,20 @@ class Program:
     def __str__(self) -> str:
         return f"program {self.name}"
 
-    def is_it(self, environment: bytes, arguments: bytes) -> bool:
+    def matches(self, environment: bytes, arguments: bytes) -> bool:
         """By the texts in which the kernel shows them: each part ends with a zero."""
-        known = set(environment.split(b"\0"))
-        if b"HASYS_DRILL=1" in known:  # behind walls, on a clone of the data
+        entries = set(environment.split(b"\0"))
+        if b"HASYS_DRILL=1" in entries:  # behind walls, on a clone of the data
             return False
-        if self.marks <= known:
+        if self.env_entries <= entries:
             return True
         return bool(self.command) and self.command in arguments.replace(b"\0", b" ")
 
 
-Thing = Disk | Program
+ExclusiveResource = Disk | Program
 
 
-def things_of(manifest: str) -> Iterator[Thing]:
+def exclusive_resources_of(manifest: str) -> Iterator[ExclusiveResource]:
     """What a manifest puts on one node at a time."""
     for document in filter(None, yaml.safe_load_all(manifest)):
         kind, spec, meta = document.get("kind"), document.get("spec") or {}, document.get("metadata") or {}
@@ -75,59 +75,59 @@ def things_of(manifest: str) -> Iterator[Thing]:
         elif kind == "SystemdUnit":
             yield Program(name, frozenset({f"{UNIT}={spec['unit']}".encode()}))
         elif kind in ("Application", "Database", "Command"):
-            marks = {f"HASYS_GROUP={meta.get('group')}".encode(), f"HASYS_RESOURCE={meta.get('name')}".encode()}
+            env_entries = {f"HASYS_GROUP={meta.get('group')}".encode(), f"HASYS_RESOURCE={meta.get('name')}".encode()}
             command = (spec.get("run") or {}).get("command") or ()
-            yield Program(name, frozenset(marks), " ".join(command).encode())
+            yield Program(name, frozenset(env_entries), " ".join(command).encode())
 
 
-def file_system(device: str) -> Collection[int]:
+def file_system_markers(device: str) -> Collection[int]:
     """Numbers of the folders in which this kernel shows the file system on a device: others at each mount. None when it
     was made to stop writing: it lasts, and harms nobody."""
     name = os.path.basename(device)
     if "shutdown" in _read(Path("/proc/fs/ext4", name, "options")).decode().split():
         return ()
-    found = []
-    for pattern in _IN_USE:
+    inodes = []
+    for pattern in _IN_USE_PATHS:
         with suppress(OSError):
-            found.append(os.stat(pattern.format(name)).st_ino)
-    return found
+            inodes.append(os.stat(pattern.format(name)).st_ino)
+    return inodes
 
 
 @dataclass
-class Processes:
+class ProcessTracker:
     """The processes of one machine from one boot to the next, by the numbers that its own namespace gives them."""
 
     init: int
     """Its PID 1, as the host numbers it."""
-    _born: dict[str, float] = field(default_factory=dict)
+    _first_seen: dict[str, float] = field(default_factory=dict)
     """When each was first seen."""
-    _known: dict[str, Program] = field(default_factory=dict)
+    _programs: dict[str, Program] = field(default_factory=dict)
     """Once a program of a group, always one: it may write over its environment."""
 
-    def running(self, programs: Sequence[Program]) -> dict[Thing, Collection[Hashable]]:
+    def running(self, programs: Sequence[Program]) -> dict[ExclusiveResource, Collection[Hashable]]:
         """Which processes of these programs run now. Of all others only what is new is read."""
         now = time.monotonic()
-        found = defaultdict[Thing, set[Hashable]](set)
-        folder = Path(f"/proc/{self.init}/root/proc")
+        processes = defaultdict[ExclusiveResource, set[Hashable]](set)
+        proc_dir = Path(f"/proc/{self.init}/root/proc")
         try:
-            self._born = {pid: self._born.get(pid, now) for pid in os.listdir(folder) if pid.isdecimal()}
+            self._first_seen = {pid: self._first_seen.get(pid, now) for pid in os.listdir(proc_dir) if pid.isdecimal()}
         except OSError:  # its power went
             return {}
-        self._known = {pid: program for pid, program in self._known.items() if pid in self._born}
-        for pid, born in self._born.items():
-            if pid not in self._known and now - born > SETTLED:
+        self._programs = {pid: program for pid, program in self._programs.items() if pid in self._first_seen}
+        for pid, first_seen in self._first_seen.items():
+            if pid not in self._programs and now - first_seen > SETTLE_SECONDS:
                 continue
-            arguments = _read(folder / pid / "cmdline")
+            arguments = _read(proc_dir / pid / "cmdline")
             if not arguments:  # it has ended
                 continue
-            if pid not in self._known:
-                environment = _read(folder / pid / "environ")
-                program = next((p for p in programs if p.is_it(environment, arguments)), None)
+            if pid not in self._programs:
+                environment = _read(proc_dir / pid / "environ")
+                program = next((p for p in programs if p.matches(environment, arguments)), None)
                 if program is None:
                     continue
-                self._known[pid] = program
-            found[self._known[pid]].add((self.init, pid))  # the next boot counts from 1 again
-        return dict(found)
+                self._programs[pid] = program
+            processes[self._programs[pid]].add((self.init, pid))  # the next boot counts from 1 again
+        return dict(processes)
 
 
 def _read(file: Path) -> bytes:

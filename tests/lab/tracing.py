@@ -12,7 +12,7 @@ from types import CodeType, FrameType
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
-_CUSTOMIZE = """\
+_SITECUSTOMIZE = """\
 import sys
 sys.path.insert(0, {root!r})
 from tests.lab.tracing import record
@@ -21,47 +21,49 @@ record({folder!r}, {wanted!r})
 """
 
 
-class Call(NamedTuple):
+class TracedCall(NamedTuple):
     """Places are spelled ``hasys/cli/apply.py:_apply``."""
 
     at: float
     """Monotonic clock of the computer."""
-    place: str
+    location: str
     callers: tuple[str, ...]
     """The nearest first."""
 
 
-def settings(folder: Path, wanted: Sequence[str]) -> dict[str, str]:
-    """Environment under which every Python writes its calls of the ``wanted`` places below ``folder``."""
-    (folder / "calls").mkdir()
-    script = _CUSTOMIZE.format(root=str(ROOT), folder=str(folder / "calls"), wanted=tuple(wanted))
-    (folder / "sitecustomize.py").write_text(script, "utf-8")
-    return {"PYTHONPATH": str(folder)}
+def tracing_environment(directory: Path, locations: Sequence[str]) -> dict[str, str]:
+    """Environment under which every Python writes its calls of the ``locations`` places below ``directory``."""
+    (directory / "calls").mkdir()
+    script = _SITECUSTOMIZE.format(root=str(ROOT), folder=str(directory / "calls"), wanted=tuple(locations))
+    (directory / "sitecustomize.py").write_text(script, "utf-8")
+    return {"PYTHONPATH": str(directory)}
 
 
-def record(folder: str, wanted: Sequence[str]) -> None:
+def record(directory: str, locations: Sequence[str]) -> None:
     """In the traced process: from now on, in every thread."""
-    places, known = frozenset(wanted), dict[CodeType, str]()
-    out = open(f"{folder}/{os.getpid()}", "a", buffering=1, encoding="utf-8")  # noqa: SIM115  to the process's end
+    traced, cache = frozenset(locations), dict[CodeType, str]()
+    out = open(f"{directory}/{os.getpid()}", "a", buffering=1, encoding="utf-8")  # noqa: SIM115  to the process's end
 
-    def called(frame: FrameType, event: str, argument: object) -> None:
+    def on_profile_event(frame: FrameType, event: str, argument: object) -> None:
         if event != "call":
             return
         code = frame.f_code
-        if code not in known:
-            known[code] = place if (place := _place(code)) in places else ""
-        if known[code]:
-            callers = [place for one in _callers(frame) if (place := _place(one))]
-            out.write("\t".join((f"{time.monotonic():.6f}", known[code], *callers)) + "\n")
+        if code not in cache:
+            cache[code] = location if (location := _location(code)) in traced else ""
+        if cache[code]:
+            callers = [location for caller in _callers(frame) if (location := _location(caller))]
+            out.write("\t".join((f"{time.monotonic():.6f}", cache[code], *callers)) + "\n")
 
-    threading.setprofile(called)
-    sys.setprofile(called)
+    threading.setprofile(on_profile_event)
+    sys.setprofile(on_profile_event)
 
 
-def calls(folder: Path) -> list[Call]:
+def read_calls(directory: Path) -> list[TracedCall]:
     """What was written, by time."""
-    lines = [line.split("\t") for file in (folder / "calls").iterdir() for line in file.read_text("utf-8").splitlines()]
-    return sorted(Call(float(at), place, tuple(callers)) for at, place, *callers in lines)
+    lines = [
+        line.split("\t") for file in (directory / "calls").iterdir() for line in file.read_text("utf-8").splitlines()
+    ]
+    return sorted(TracedCall(float(at), location, tuple(callers)) for at, location, *callers in lines)
 
 
 def _callers(frame: FrameType) -> Iterator[CodeType]:
@@ -71,7 +73,7 @@ def _callers(frame: FrameType) -> Iterator[CodeType]:
         caller = caller.f_back
 
 
-def _place(code: CodeType) -> str:
+def _location(code: CodeType) -> str:
     """Empty for what is not hasys's own. A function inside another one counts as that one."""
     path = code.co_filename
     if not path.startswith(f"{ROOT}/hasys/"):

@@ -14,11 +14,11 @@ from hasys.lab.cluster import hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError
 from hasys.syscalls import memfd_create
-from tests.warm import Inside, warm
+from tests.warm import MachineTarget, shared_fork_server
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class CommandResult:
     """What came of a command."""
 
     status: int
@@ -26,63 +26,74 @@ class Typed:
     err: str
 
 
-def typed(machine: Machine | None, argv: Sequence[str], feed: str | None = None, timeout: float = 30.0) -> Typed:
+def run_hasys(
+    machine: Machine | None, argv: Sequence[str], feed: str | None = None, timeout: float = 30.0
+) -> CommandResult:
     """Run ``hasys`` with these words, on a machine or beside them. Raises :class:`TimeoutError`."""
-    status, its = os.pipe()
-    with open(status, "rb") as ended, _file(feed or "") as stdin, _file() as out, _file() as err:
+    status_fd, child_fd = os.pipe()
+    with (
+        open(status_fd, "rb") as status_pipe,
+        _memory_file(feed or "") as stdin,
+        _memory_file() as out,
+        _memory_file() as err,
+    ):
         try:
-            warm().fork(argv, [stdin.fileno(), out.fileno(), err.fileno()], machine and _inside(machine), its)
+            shared_fork_server().fork(
+                argv, [stdin.fileno(), out.fileno(), err.fileno()], machine and _machine_context(machine), child_fd
+            )
         finally:
-            os.close(its)
-        if not select.select([ended], [], [], timeout)[0]:
+            os.close(child_fd)
+        if not select.select([status_pipe], [], [], timeout)[0]:
             raise TimeoutError(f"no end after {timeout:g} s")
-        said = ended.read()
-        if not said:
+        exit_status = status_pipe.read()
+        if not exit_status:
             raise LabError(f"hasys {' '.join(argv)}: killed")
-        return Typed(int(said), _text(out), _text(err))
+        return CommandResult(int(exit_status), _read_text(out), _read_text(err))
 
 
-def boot(machine: Machine, argv: Sequence[str]) -> None:
+def start_at_boot(machine: Machine, argv: Sequence[str]) -> None:
     """``hasys`` with these words belongs to the machine from now on; what it writes is the machine's log."""
-    with open(os.devnull) as nothing, machine.log.open("ab") as log:
-        warm().fork(argv, [nothing.fileno(), log.fileno(), log.fileno()], _inside(machine, boots=True))
+    with open(os.devnull) as devnull, machine.log.open("ab") as log:
+        shared_fork_server().fork(
+            argv, [devnull.fileno(), log.fileno(), log.fileno()], _machine_context(machine, boots=True)
+        )
 
 
 @dataclass(frozen=True, slots=True)
-class Listened:
+class StreamingCommand:
     """A command that goes on."""
 
     stdout: IO[bytes]
 
 
-class Seat:
+class WarmSpawner:
     """Stands for a machine where only hasys is started."""
 
     def __init__(self, machine: Machine) -> None:
         self.kill_all = machine.kill_all
         self._machine = machine
 
-    def spawn(self, *argv: str, output: int = subprocess.DEVNULL) -> Listened:
+    def spawn(self, *argv: str, output: int = subprocess.DEVNULL) -> StreamingCommand:
         """A hasys command whose output is read from a pipe."""
         assert output == subprocess.PIPE
-        ours, its = os.pipe()
-        with open(os.devnull, "r+") as nothing, open(its, "wb") as out:
-            files = [nothing.fileno(), out.fileno(), nothing.fileno()]
-            warm().fork(argv[len(hasys_command()) :], files, _inside(self._machine))
-        return Listened(open(ours, "rb"))
+        read_fd, child_fd = os.pipe()
+        with open(os.devnull, "r+") as devnull, open(child_fd, "wb") as out:
+            files = [devnull.fileno(), out.fileno(), devnull.fileno()]
+            shared_fork_server().fork(argv[len(hasys_command()) :], files, _machine_context(self._machine))
+        return StreamingCommand(open(read_fd, "rb"))
 
 
-def _inside(machine: Machine, *, boots: bool = False) -> Inside:
-    return Inside(machine.init, str(machine.cgroup), boots)
+def _machine_context(machine: Machine, *, boots: bool = False) -> MachineTarget:
+    return MachineTarget(machine.init, str(machine.cgroup), boots)
 
 
-def _file(text: str = "") -> io.FileIO:
-    made = io.FileIO(memfd_create("typed"), "r+")
-    made.write(text.encode())
-    made.seek(0)
-    return made
+def _memory_file(text: str = "") -> io.FileIO:
+    file = io.FileIO(memfd_create("typed"), "r+")
+    file.write(text.encode())
+    file.seek(0)
+    return file
 
 
-def _text(file: io.FileIO) -> str:
+def _read_text(file: io.FileIO) -> str:
     file.seek(0)
     return file.readall().decode()

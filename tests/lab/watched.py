@@ -11,10 +11,10 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import TELLERS, LabError
 from hasys.lab.switch import OBSERVER
 from hasys.netlink import IFF_UP
-from tests.lab.holders import Holders
+from tests.lab.holders import HolderMonitor
 from tests.lab.lines import Line, LongSwitch, Way
-from tests.lab.things import things_of
-from tests.lab.typist import Seat, boot, typed
+from tests.lab.things import exclusive_resources_of
+from tests.lab.typist import WarmSpawner, run_hasys, start_at_boot
 
 __all__ = ["Cluster", "Lab", "disk_manifest"]
 
@@ -26,9 +26,9 @@ class Lab(lab.Lab):
         super().__init__()
         self.switch: LongSwitch = LongSwitch(self.record)
         self.on_close(self.switch.close)
-        self.holders = Holders(self.machines)
+        self.holders = HolderMonitor(self.machines)
         self.on_close(self.holders.close)
-        self._boots: dict[str, Sequence[str]] = {}
+        self._boot_arguments: dict[str, Sequence[str]] = {}
         """By machine: hasys's words that start with it."""
 
     def line(self, machine: str, way: Way) -> Line:
@@ -38,13 +38,13 @@ class Lab(lab.Lab):
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Machine:
         program = hasys_command()
         if not pid1 and list(boot[: len(program)]) == program:
-            self._boots[name], boot = boot[len(program) :], ()
+            self._boot_arguments[name], boot = boot[len(program) :], ()
         return super().machine(name, host, boot, pid1=pid1)
 
     def power_on(self, name: str) -> None:
         super().power_on(name)
-        if name in self._boots:
-            boot(self.machines[name], self._boots[name])
+        if name in self._boot_arguments:
+            start_at_boot(self.machines[name], self._boot_arguments[name])
 
 
 class Cluster(cluster.Cluster):
@@ -54,65 +54,67 @@ class Cluster(cluster.Cluster):
 
     def start(self, *, pid1: bool = False, prefix: Sequence[str] = ()) -> None:
         super().start(pid1=pid1, prefix=prefix)
-        TELLERS.append(self.standing)
-        self.lab.on_close(lambda: TELLERS.remove(self.standing))
+        TELLERS.append(self.diagnostics)
+        self.lab.on_close(lambda: TELLERS.remove(self.diagnostics))
 
-    def standing(self) -> str:
+    def diagnostics(self) -> str:
         """What an operator would look at first: status, the last events, the end of every machine's log."""
         logs = [f"--- log of {name}\n{self.machine(name).tail(5)}" for name in self.members]
-        return "\n".join([self._shown("status"), self._shown("events", "--limit", "15"), *logs])
+        return "\n".join([self._format_output("status"), self._format_output("events", "--limit", "15"), *logs])
 
-    def _shown(self, *argv: str) -> str:
+    def _format_output(self, *argv: str) -> str:
         try:
-            said = self.hasys(*argv, timeout=10)
+            output = self.hasys(*argv, timeout=10)
         except LabError as e:
-            said = str(e)
-        return f"--- hasys {' '.join(argv)}\n{said.rstrip()}"
+            output = str(e)
+        return f"--- hasys {' '.join(argv)}\n{output.rstrip()}"
 
     def wait(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
-        """As ever; who waits in vain is told :meth:`standing`."""
+        """As ever; who waits in vain is told :meth:`diagnostics`."""
         try:
             return self.feed.wait(condition, timeout, what)
         except TimeoutError as e:
-            raise TimeoutError(f"{e}\n{self.standing()}") from None
+            raise TimeoutError(f"{e}\n{self.diagnostics()}") from None
 
     def hasys(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
         """As a user on the client machine would type it. Raises :class:`CommandFailed`."""
         try:
-            done = typed(self.lab.client, ("--context", str(self.client_settings), *argv), feed, timeout)
+            result = run_hasys(self.lab.client, ("--context", str(self.client_settings), *argv), feed, timeout)
         except TimeoutError as e:
             raise LabError(f"hasys {' '.join(argv)}: {e}") from None
-        if done.status:
-            raise CommandFailed(argv, done.status, done.err or done.out)
-        return done.out
+        if result.status:
+            raise CommandFailed(argv, result.status, result.err or result.out)
+        return result.out
 
     @property
     def feed(self) -> StatusFeed:
         """The status as it changes."""
         if self._feed is None:
-            self._feed = StatusFeed(Seat(self.lab.client), self.command("status", "-w", "-o", "json", "--repeat"))
+            self._feed = StatusFeed(
+                WarmSpawner(self.lab.client), self.command("status", "-w", "-o", "json", "--repeat")
+            )
             self.lab.on_close(self._feed.close)
         return self._feed
 
-    def _make(self, *words: str) -> None:
-        done = typed(None, words)
-        if done.status:
-            raise LabError(f"hasys {' '.join(words)}: {done.err or done.out}")
+    def _run_offline(self, *words: str) -> None:
+        result = run_hasys(None, words)
+        if result.status:
+            raise LabError(f"hasys {' '.join(words)}: {result.err or result.out}")
 
     def apply(self, manifest: str) -> str:
-        self.lab.holders.follow(things_of(manifest))
+        self.lab.holders.track(exclusive_resources_of(manifest))
         return super().apply(manifest)
 
-    def _repair(self) -> None:
+    def _undo_faults(self) -> None:
         """Also what a test that failed half-way left behind: frozen processes, interfaces that it set down."""
         for machine in map(self.machine, self.members):
             if machine.on:
                 machine.thaw(machine.processes())
-                _set_up(machine)
-        super()._repair()
+                _restore_interfaces(machine)
+        super()._undo_faults()
 
 
-def _set_up(machine: Machine) -> None:
+def _restore_interfaces(machine: Machine) -> None:
     """Every interface that somebody set down, with the IPv6 address that it lost by that."""
     for network in range(machine.spec.networks):
         name = f"eth{network}"

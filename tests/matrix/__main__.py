@@ -6,14 +6,14 @@ import sys
 
 import pytest
 
-from tests.matrix.table import rows
+from tests.matrix.table import matrix_rows
 
 
-def selection() -> list[str]:
+def select_tests() -> list[str]:
     """What to hand to pytest, each test once. Those in guests are left out: make vm-test."""
-    found = (proof for row in rows() for proof in row.tests if not proof.file.startswith("tests/vm/"))
-    return list(dict.fromkeys(proof.selected() for proof in found))
+    proofs = (proof for row in matrix_rows() for proof in row.tests if not proof.file.startswith("tests/vm/"))
+    return list(dict.fromkeys(proof.node_id() for proof in proofs))
 
 
 if __name__ == "__main__":
-    raise SystemExit(pytest.main(["-q", *sys.argv[1:], *selection()]))
+    raise SystemExit(pytest.main(["-q", *sys.argv[1:], *select_tests()]))

@@ -45,12 +45,12 @@ time_t time(time_t *out) {
 """
 
 
-def build(folder: Path) -> Path | None:
+def build_clock_library(directory: Path) -> Path | None:
     """The library; None where there is no compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
         return None
-    source, library = folder / "clock.c", folder / "clock.so"
+    source, library = directory / "clock.c", directory / "clock.so"
     source.write_text(SOURCE)
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source], check=True)
     return library

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.lab.conftest import act, lab, stage
+from tests.lab.conftest import env, lab, scenario
 
-__all__ = ["act", "lab", "stage"]
+__all__ = ["env", "lab", "scenario"]

@@ -9,14 +9,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.lab.shell import run
-from tests.chaos.powercuts import Disks
+from tests.chaos.powercuts import LossyDisks
 from tests.lab.watched import Cluster
 
-SMALL = 4 * 1024 * 1024
+SMALL_DISK_BYTES = 4 * 1024 * 1024
 """Bytes of a disk that fills up."""
 
 
-def data_of(cluster: Cluster, member: str) -> Path:
+def data_dir(cluster: Cluster, member: str) -> Path:
     """Where a member keeps its log."""
     return cluster.folder / member / "data"
 
@@ -24,26 +24,26 @@ def data_of(cluster: Cluster, member: str) -> Path:
 @contextmanager
 def small_disk(cluster: Cluster, member: str) -> Iterator[Path]:
     """A member's data on a small file system of its own. Made before the member is switched on."""
-    folder = data_of(cluster, member)
-    folder.mkdir(mode=0o700)
-    run("mount", "-t", "tmpfs", "-o", f"size={SMALL},mode=700", "tmpfs", str(folder))
+    directory = data_dir(cluster, member)
+    directory.mkdir(mode=0o700)
+    run("mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_BYTES},mode=700", "tmpfs", str(directory))
     try:
-        yield folder
+        yield directory
     finally:
-        run("umount", "-l", str(folder))
+        run("umount", "-l", str(directory))
 
 
-class FlakyDisks(Disks):
+class FlakyDisks(LossyDisks):
     """A disk for each member, all served by one process. Made before the members are switched on."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster.folder)
-        for member, disk in zip(cluster.members, self.folders.values(), strict=True):
-            data_of(cluster, member).symlink_to(disk)
+        for member, disk in zip(cluster.members, self.mountpoints.values(), strict=True):
+            data_dir(cluster, member).symlink_to(disk)
 
     def hang(self) -> None:
-        """Nothing is answered until :meth:`go_on`: neither success nor an error."""
+        """Nothing is answered until :meth:`resume`: neither success nor an error."""
         os.kill(self._process.pid, signal.SIGSTOP)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         os.kill(self._process.pid, signal.SIGCONT)

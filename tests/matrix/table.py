@@ -25,25 +25,25 @@ class Row:
     """File below examples/; empty: none."""
 
 
-def rows() -> list[Row]:
+def matrix_rows() -> list[Row]:
     """Of the matrix, in the page's order."""
     proven = proofs()
     return [
         Row(id := f"row-{cells[0]}" if cells[0].isdecimal() else cells[0], tuple(proven.get(id, ())), cells[-1])
-        for cells in _lines("matrix.md", r"\| (\d|\w+-\d)")
+        for cells in _table_cells("matrix.md", r"\| (\d|\w+-\d)")
     ]
 
 
-def features() -> list[Row]:
+def feature_rows() -> list[Row]:
     """In the page's order."""
     proven = proofs()
     return [
         Row(cells[0], tuple(proven.get(cells[0], ())), cells[-1], "".join(_EXAMPLE.findall(cells[2])))
-        for cells in _lines("features.md", r"\| [A-Z]\d")
+        for cells in _table_cells("features.md", r"\| [A-Z]\d")
     ]
 
 
-def _lines(page: str, begins: str) -> Iterator[list[str]]:
+def _table_cells(page: str, row_pattern: str) -> Iterator[list[str]]:
     for line in (DOCS / page).read_text("utf-8").splitlines():
-        if re.match(begins, line):
+        if re.match(row_pattern, line):
             yield [cell.strip() for cell in line.strip("|").split("|")]

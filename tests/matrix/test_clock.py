@@ -11,34 +11,34 @@ import pytest
 
 from tests.lab.stage import GROUP, MANIFEST, VIP, cluster_or_skip, pause
 from tests.lab.watched import Cluster
-from tests.matrix.clocks import build
+from tests.matrix.clocks import build_clock_library
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-HOURS = 5 * 3600
+JUMP_SECONDS = 5 * 3600
 
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with cluster_or_skip() as made:
-        yield made
+    with cluster_or_skip() as new_cluster:
+        yield new_cluster
 
 
-def jump(cluster: Cluster, seconds: dict[str, int]) -> None:
-    for name, by in seconds.items():
-        (cluster.machine(name).root / "run/clock").write_text(f"{by}\n")
+def set_clock_offsets(cluster: Cluster, offsets: dict[str, int]) -> None:
+    for name, offset in offsets.items():
+        (cluster.machine(name).root / "run/clock").write_text(f"{offset}\n")
 
 
-def now_on(cluster: Cluster, library: Path, name: str) -> float:
+def read_wall_clock(cluster: Cluster, library: Path, name: str) -> float:
     """The machine's wall clock as its processes read it."""
     program = ("env", f"LD_PRELOAD={library}", "date", "+%s")
     return float(cluster.machine(name).run(*program))
 
 
 @proves("row-24")
-def test_row_24_a_wall_clock_that_jumps_by_hours_moves_nothing(cluster: Cluster, tmp_path: Path) -> None:
-    library = build(tmp_path)
+def test_row_24_wall_clock_jumps_of_hours_cause_no_failover(cluster: Cluster, tmp_path: Path) -> None:
+    library = build_clock_library(tmp_path)
     if library is None:
         pytest.skip("needs a C compiler, to give each machine a wall clock of its own")
     lab = cluster.lab
@@ -49,18 +49,18 @@ def test_row_24_a_wall_clock_that_jumps_by_hours_moves_nothing(cluster: Cluster,
     epoch = cluster.group(GROUP)["epoch"]
     watch, probe = lab.watch([VIP], cluster.nodes), lab.probe(VIP)
     probe.wait_answer(10)
-    struck = time.monotonic()
+    fault_time = time.monotonic()
     for forward, back in (("n1", "n2"), ("n2", "w"), ("w", "n1")):
-        jump(cluster, {forward: HOURS, back: -HOURS})
-        assert abs(now_on(cluster, library, forward) - time.time() - HOURS) < 5
+        set_clock_offsets(cluster, {forward: JUMP_SECONDS, back: -JUMP_SECONDS})
+        assert abs(read_wall_clock(cluster, library, forward) - time.time() - JUMP_SECONDS) < 5
         pause(3)
-    jump(cluster, dict.fromkeys(cluster.members, 0))
+    set_clock_offsets(cluster, dict.fromkeys(cluster.members, 0))
     pause(3)
     assert cluster.wait_redundant(GROUP) == active
     assert cluster.group(GROUP)["epoch"] == epoch
-    seen = probe.outage(struck)
-    assert seen.felt <= 0.1
-    watch.assert_never_two(struck)
+    outage = probe.outage(fault_time)
+    assert outage.felt <= 0.1
+    watch.assert_never_two(fault_time)
     cluster.hasys("switchover", GROUP)  # with a stamp of now, and everything works
     status = cluster.status()
     assert abs(datetime.fromisoformat(status["cluster"]["time"]).timestamp() - time.time()) < 30

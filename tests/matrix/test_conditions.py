@@ -18,20 +18,20 @@ from hasys.lab.cluster import CommandFailed, group_manifest, group_of, hasys_com
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import run, until
 from tests.lab.etcds import EtcdCluster, EtcdLab
-from tests.lab.stage import GROUP, IN_ETCD, LEASE_OVER, MANIFEST, VIP, WORST, Act, pause
+from tests.lab.stage import GROUP, LEASE_EXPIRY_SECONDS, MANIFEST, MAX_OUTAGE_SECONDS, USE_ETCD, VIP, Scenario, pause
 from tests.lab.watched import Cluster, Lab
 from tests.matrix.disks import FlakyDisks, small_disk
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab
 
-BLOCK = 4096
+BLOCK_BYTES = 4096
 """Bytes that a file system gives to a file at once."""
 
 # ---------------------------------------------------------------- row 23
-BUSY = "while True: pass"
-MEMORY = "import time; b = bytearray(200_000_000); time.sleep(3600)"
-FSYNC = """
+CPU_LOAD_SCRIPT = "while True: pass"
+MEMORY_LOAD_SCRIPT = "import time; b = bytearray(200_000_000); time.sleep(3600)"
+FSYNC_LOAD_SCRIPT = """
 import os
 f = os.open("{file}", os.O_CREAT | os.O_WRONLY)
 while True:
@@ -42,24 +42,28 @@ while True:
 
 @proves("row-23")
 @pytest.mark.long
-def test_row_23_a_saturated_active_keeps_its_role(act: Act) -> None:
+def test_row_23_a_saturated_active_keeps_its_role(scenario: Scenario) -> None:
     """Eight busy processes per core, memory in use, and a disk that is busy with fsync, for half a minute."""
-    machine = act.stage.machine(act.active)
+    machine = scenario.env.machine(scenario.active)
     scratch = machine.record.data / "scratch"
-    loads = [*[BUSY] * (8 * (os.cpu_count() or 1)), MEMORY, FSYNC.format(file=scratch)]
-    struck = time.monotonic()
+    loads = [
+        *[CPU_LOAD_SCRIPT] * (8 * (os.cpu_count() or 1)),
+        MEMORY_LOAD_SCRIPT,
+        FSYNC_LOAD_SCRIPT.format(file=scratch),
+    ]
+    fault_time = time.monotonic()
     started = [machine.spawn(sys.executable, "-c", load) for load in loads]
     try:
         pause(30)
         assert all(process.poll() is None for process in started)
-        for name in act.stage.cluster.nodes:
-            if name != act.active:
-                assert act.stage.watch.last_answer(VIP, name, struck) is None
-        assert act.moves() == []
+        for name in scenario.env.cluster.nodes:
+            if name != scenario.active:
+                assert scenario.env.watch.last_answer(VIP, name, fault_time) is None
+        assert scenario.move_events() == []
     finally:
         machine.kill_all("-c")
         scratch.unlink()
-    act.stage.cluster.wait_running(GROUP, active=act.active)
+    scenario.env.cluster.wait_running(GROUP, active=scenario.active)
 
 
 # ---------------------------------------------------------------- rows 25, 29, 33: disks
@@ -69,7 +73,7 @@ def cluster(lab: Lab) -> Cluster:
     return Cluster(lab)
 
 
-def serve(cluster: Cluster) -> Watch:
+def start_cluster(cluster: Cluster) -> Watch:
     """Switch everything on and wait for a settled group."""
     cluster.start()
     cluster.wait_ready()
@@ -79,14 +83,14 @@ def serve(cluster: Cluster) -> Watch:
 
 
 @pytest.fixture
-def flaky(cluster: Cluster) -> Iterator[FlakyDisks]:
+def flaky_disks(cluster: Cluster) -> Iterator[FlakyDisks]:
     disks = FlakyDisks(cluster)
     yield disks
-    disks.go_on()
+    disks.resume()
     disks.close()
 
 
-def acknowledged(output: Path) -> int:
+def last_acknowledged(output: Path) -> int:
     """The newest number that the writer was told to be safe; 0: none yet."""
     lines = output.read_text().split("\n")
     return int(lines[-2]) if len(lines) > 1 else 0
@@ -94,103 +98,105 @@ def acknowledged(output: Path) -> int:
 
 @proves("row-25")
 @pytest.mark.long
-def test_row_25_power_loss_of_everything_in_the_middle_of_writes_loses_nothing_acknowledged(
-    cluster: Cluster, flaky: FlakyDisks
+def test_row_25_power_loss_of_all_members_during_writes_loses_no_acknowledged_write(
+    cluster: Cluster, flaky_disks: FlakyDisks
 ) -> None:
-    watch = serve(cluster)
-    began, output = time.monotonic(), cluster.folder / "acknowledged"
+    watch = start_cluster(cluster)
+    start, output = time.monotonic(), cluster.folder / "acknowledged"
     with output.open("wb") as file:
-        here = ("env", "-C", str(Path(__file__).parents[2]), sys.executable, "-m", "tests.matrix.writer")
-        argv = [*here, str(cluster.client_settings), *cluster.nodes]
+        command = ("env", "-C", str(Path(__file__).parents[2]), sys.executable, "-m", "tests.matrix.writer")
+        argv = [*command, str(cluster.client_settings), *cluster.nodes]
         writer = cluster.lab.client.spawn(*argv, output=file.fileno())
-    until(lambda: acknowledged(output) >= 50, 30, "fifty acknowledged writes")
+    until(lambda: last_acknowledged(output) >= 50, 30, "fifty acknowledged writes")
     for seed in (1, 2):
-        before = acknowledged(output)
-        flaky.command("off")
+        before = last_acknowledged(output)
+        flaky_disks.command("off")
         for name in cluster.members:
             cluster.lab.power_off(name)
-        flaky.command(f"on {seed}")
+        flaky_disks.command(f"on {seed}")
         for name in cluster.members:
             cluster.lab.power_on(name)
         cluster.wait_redundant(GROUP)
-        found = json.loads(cluster.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
-        assert int(found["metadata"]["labels"]["seq"]) >= before
-        until(lambda: acknowledged(output) > before + 20, 30, "new writes")  # noqa: B023  awaited in the same round
+        resource = json.loads(cluster.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
+        assert int(resource["metadata"]["labels"]["seq"]) >= before
+        until(lambda: last_acknowledged(output) > before + 20, 30, "new writes")  # noqa: B023  awaited in the same round
     assert writer.poll() is None
-    watch.assert_never_two(began)
+    watch.assert_never_two(start)
     assert len(watch.holders(VIP)) == 1
 
 
 @proves("row-33")
 @pytest.mark.long
-def test_row_33_a_leader_whose_disk_hangs_hands_over_and_nothing_moves(cluster: Cluster) -> None:
+def test_row_33_leader_with_a_hung_disk_steps_down_without_a_failover(cluster: Cluster) -> None:
     """The journal is the only thing on that disk: the leader's fsync neither ends nor fails."""
     leader = "w"
     disks = FlakyDisks(cluster)
     try:
         for name in cluster.nodes:  # only the leader's disk is one that hangs
             (cluster.folder / name / "data").unlink()
-        watch = serve(cluster)
-        began = time.monotonic()
+        watch = start_cluster(cluster)
+        start = time.monotonic()
         cluster.make_leader(leader, GROUP)
         active = cluster.wait_redundant(GROUP)
         epoch = cluster.group(GROUP)["epoch"]
         disks.hang()
-        struck = time.monotonic()
+        fault_time = time.monotonic()
         cluster.hasys("drain", "n1" if active == "n2" else "n2")  # a write: the leader notices its disk
         cluster.wait(lambda s: s["cluster"]["leader"] not in ("", leader), 15, "another leader")
         pause(2)
         assert cluster.group(GROUP)["epoch"] == epoch
         assert watch.holders(VIP) == [active]
-        assert watch.last_answer(VIP, "n1" if active == "n2" else "n2", struck) is None
-        watch.assert_never_two(began)
+        assert watch.last_answer(VIP, "n1" if active == "n2" else "n2", fault_time) is None
+        watch.assert_never_two(start)
     finally:
-        disks.go_on()
+        disks.resume()
         disks.close()
 
 
-def fill(file: Path) -> None:
+def fill_disk(file: Path) -> None:
     """Until there is no space left."""
     with file.open("wb", buffering=0) as ballast, suppress(OSError):
-        while ballast.write(bytes(BLOCK)):
+        while ballast.write(bytes(BLOCK_BYTES)):
             pass
 
 
-def labelled(text: str) -> str:
+def labeled_group(text: str) -> str:
     """The group with a label, which changes nothing of what runs."""
     return group_manifest(GROUP).replace(f"{{name: {GROUP}}}", f"{{name: {GROUP}, labels: {{text: {text}}}}}")
 
 
 @proves("row-29")
 @pytest.mark.long
-def test_row_29_a_node_whose_disk_is_full_gives_its_groups_away_in_order_and_says_why(cluster: Cluster) -> None:
+def test_row_29_node_with_a_full_disk_hands_over_gracefully_and_reports_the_cause(cluster: Cluster) -> None:
     """Its store ends; its guard hears the other stores, so that what it serves stops in order."""
-    with small_disk(cluster, "n1") as folder:
-        watch = serve(cluster)
-        began = time.monotonic()
+    with small_disk(cluster, "n1") as directory:
+        watch = start_cluster(cluster)
+        start = time.monotonic()
         epoch = cluster.group(GROUP)["epoch"]
-        fill(folder / "ballast")
-        cluster.apply(labelled("x" * 3 * BLOCK))  # more than what is left in the last block of the log
-        full = cluster.wait(lambda s: "No space left on device" in _node(s, "n1")["message"], 20, "n1 to say why")
+        fill_disk(directory / "ballast")
+        cluster.apply(labeled_group("x" * 3 * BLOCK_BYTES))  # more than what is left in the last block of the log
+        full = cluster.wait(
+            lambda s: "No space left on device" in _node_status(s, "n1")["message"], 20, "n1 to say why"
+        )
         assert full["cluster"]["leader"] != "n1"
         assert full["cluster"]["quorum"]
-        assert _node(full, "n1")["state"] == "NotReady"
+        assert _node_status(full, "n1")["state"] == "NotReady"
         cluster.wait_running(GROUP, "n2")
-        (folder / "ballast").unlink()
-        cluster.wait(lambda s: not _node(s, "n1")["message"], 20, "n1 to be well again")
+        (directory / "ballast").unlink()
+        cluster.wait(lambda s: not _node_status(s, "n1")["message"], 20, "n1 to be well again")
         cluster.wait_redundant(GROUP)
         assert (watch.holders(VIP), cluster.group(GROUP)["epoch"]) == (["n2"], epoch + 1)
-        watch.assert_never_two(began)
+        watch.assert_never_two(start)
 
 
-def _node(status: object, name: str) -> dict[str, str]:
+def _node_status(status: object, name: str) -> dict[str, str]:
     assert isinstance(status, dict)
-    found: dict[str, str] = next(n for n in status["nodes"] if n["name"] == name)
-    return found
+    node: dict[str, str] = next(n for n in status["nodes"] if n["name"] == name)
+    return node
 
 
 # ---------------------------------------------------------------- row 30
-NOISE = """
+GARBAGE_SCRIPT = """
 import os, random, socket, sys, time
 rng = random.Random(7)
 tcp, udp = ([tuple(a.rsplit(":", 1)) for a in arg.split(",")] for arg in sys.argv[1:])
@@ -216,24 +222,24 @@ print(sent)
 
 @proves("row-30")
 @pytest.mark.long
-def test_row_30_garbage_and_a_foreign_clusters_client_on_every_port_are_refused_and_counted(
-    act: Act, tmp_path: Path
+def test_row_30_garbage_and_foreign_clients_are_refused_and_counted_on_every_port(
+    scenario: Scenario, tmp_path: Path
 ) -> None:
-    cluster, struck = act.stage.cluster, time.monotonic()
+    cluster, fault_time = scenario.env.cluster, time.monotonic()
     hosts = [cluster.machine(name).address() for name in cluster.members]
     tcp = ",".join(f"{host}:{port}" for host in hosts for port in (API_PORT, RAFT_PORT))
     udp = ",".join(f"{host}:{LEASE_PORT}" for host in hosts)
-    sent = cluster.lab.client.run(sys.executable, "-c", NOISE, tcp, udp)
+    sent = cluster.lab.client.run(sys.executable, "-c", GARBAGE_SCRIPT, tcp, udp)
     assert int(sent) > 50
     foreign = tmp_path / "foreign"
     addresses = [f"{name}={host}" for name, host in zip(cluster.members, hosts, strict=True)]
     run(*hasys_command(), "init", "--cluster", "demo", "--node", addresses[0], "--node", addresses[1], "--witness",
         addresses[2], "--out", str(foreign))  # fmt: skip
-    strange = [*hasys_command(), "--context", str(foreign / "client" / "client.yaml"), "switchover", GROUP]
-    done = subprocess.run(cluster.lab.client.command(*strange), capture_output=True, text=True, check=False)
-    assert done.returncode in (1, 3), done.stdout
-    assert "certificate" in done.stderr
-    act.assert_unmoved(struck)
+    command = [*hasys_command(), "--context", str(foreign / "client" / "client.yaml"), "switchover", GROUP]
+    result = subprocess.run(cluster.lab.client.command(*command), capture_output=True, text=True, check=False)
+    assert result.returncode in (1, 3), result.stdout
+    assert "certificate" in result.stderr
+    scenario.assert_unmoved(fault_time)
     for name in cluster.members:
         assert "refused" in cluster.machine(name).log.read_text()
 
@@ -241,13 +247,13 @@ def test_row_30_garbage_and_a_foreign_clusters_client_on_every_port_are_refused_
 # ---------------------------------------------------------------- row 38
 @pytest.mark.deep
 @proves("row-38")
-def test_row_38_a_flushed_ruleset_on_every_node_is_back_at_once_and_nobody_else_answers(act: Act) -> None:
-    struck = time.monotonic()
-    for name in act.stage.cluster.nodes:
-        machine = act.stage.machine(name)
+def test_row_38_flushed_ruleset_is_restored_at_once_and_only_the_active_answers(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    for name in scenario.env.cluster.nodes:
+        machine = scenario.env.machine(name)
         machine.run("nft", "flush", "ruleset")
         until(lambda: "hook ingress" in machine.run("nft", "list", "ruleset"), 2, "the gate to be back")  # noqa: B023
-    act.assert_unmoved(struck)
+    scenario.assert_unmoved(fault_time)
 
 
 # ---------------------------------------------------------------- row 40
@@ -258,72 +264,72 @@ def timing_profile(name: str) -> str:
 @pytest.mark.deep
 @proves("A17", "row-40")
 @pytest.mark.parametrize("profile", [pytest.param("fast", marks=pytest.mark.long), "wan"])
-def test_row_40_timings_changed_in_operation_with_a_leader_change_in_the_middle_move_nothing(
-    act: Act, profile: str
-) -> None:
-    cluster, struck = act.stage.cluster, time.monotonic()
+def test_row_40_live_timing_change_during_a_leader_change_causes_no_failover(scenario: Scenario, profile: str) -> None:
+    cluster, fault_time = scenario.env.cluster, time.monotonic()
     before, manifest = cluster.status()["cluster"], timing_profile(profile)
-    if IN_ETCD and profile == "fast":
+    if USE_ETCD and profile == "fast":
         with pytest.raises(CommandFailed, match="an election of etcd outlasts such a lease"):
             cluster.apply(manifest)
         return
     try:
-        cluster.apply(manifest.replace("wan}", "wan, timing: {ttl: 6s}}") if IN_ETCD else manifest)
-        cluster.depose(cluster.status()["cluster"]["leader"], 20, freeze=IN_ETCD)
+        cluster.apply(manifest.replace("wan}", "wan, timing: {ttl: 6s}}") if USE_ETCD else manifest)
+        cluster.depose(cluster.status()["cluster"]["leader"], 20, freeze=USE_ETCD)
         cluster.wait(lambda s: s["cluster"]["profile"] == profile, 10, "the new profile")
         cluster.wait(lambda s: s["cluster"]["failoverBound"] not in ("", before["failoverBound"]), 10, "its timing")
         pause(3)
-        act.assert_unmoved(struck)
+        scenario.assert_unmoved(fault_time)
     finally:
         cluster.apply(timing_profile(before["profile"]))
         cluster.wait(lambda s: s["cluster"]["profile"] == before["profile"], 20, "the profile from before")
     pause(6)  # grants of the longer TTL end before the next test strikes
-    act.assert_unmoved(struck)
+    scenario.assert_unmoved(fault_time)
 
 
 # ---------------------------------------------------------------- rows 17, 39: majorities
 @pytest.mark.deep
 @proves("row-17")
-def test_row_17_without_witness_and_standby_the_active_fences_itself_and_serves_again_with_one_of_them(
-    act: Act,
+def test_row_17_active_fences_itself_without_quorum_and_serves_when_it_returns(
+    scenario: Scenario,
 ) -> None:
-    act.stage.lab.power_off("w")
-    act.stage.lab.power_off(act.standby)
-    struck = time.monotonic()  # until here there was a majority
-    act.stage.wait_holder(None, timeout=LEASE_OVER)
-    pause(LEASE_OVER)
-    assert act.stage.watch.last_answer(VIP, act.active, struck + LEASE_OVER) is None
-    act.stage.lab.power_on("w")
-    act.stage.wait_holder(act.active)
-    act.told("RestartOnNode", f"starts again on {act.active}", f"the guard of {act.active} fenced it")
+    scenario.env.lab.power_off("w")
+    scenario.env.lab.power_off(scenario.standby)
+    fault_time = time.monotonic()  # until here there was a majority
+    scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS)
+    pause(LEASE_EXPIRY_SECONDS)
+    assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
+    scenario.env.lab.power_on("w")
+    scenario.env.wait_holder(scenario.active)
+    scenario.wait_for_event(
+        "RestartOnNode", f"starts again on {scenario.active}", f"the guard of {scenario.active} fenced it"
+    )
 
 
 @proves("row-36")
 @pytest.mark.long
-def test_row_36_a_voter_that_restarts_as_the_leading_active_is_cut_off_gives_nothing_away_early(act: Act) -> None:
-    act.stage.make_leader(act.active)
-    witness = act.stage.machine("w")
-    act.stage.machine(act.active).drop()
+def test_row_36_voter_restarted_while_the_leading_active_is_cut_off_grants_no_sooner(scenario: Scenario) -> None:
+    scenario.env.make_leader(scenario.active)
+    witness = scenario.env.machine("w")
+    scenario.env.machine(scenario.active).drop()
     witness.kill("store")
-    if isinstance(act.stage.lab, EtcdLab):
+    if isinstance(scenario.env.lab, EtcdLab):
         witness.kill("etcd")
-        witness.spawn(*act.stage.lab.servers["w"])
-    act.stage.wait_holder(act.standby, 3 * WORST)
+        witness.spawn(*scenario.env.lab.servers["w"])
+    scenario.env.wait_holder(scenario.standby, 3 * MAX_OUTAGE_SECONDS)
 
 
 @proves("row-39")
 @pytest.mark.long
-def test_row_39_a_wiped_voter_does_not_count_while_another_is_down_and_nothing_acknowledged_is_lost(act: Act) -> None:
-    cluster, lab = act.stage.cluster, act.stage.lab
-    data = [cluster.folder / act.standby / "data", lab.record.data / f"etcd-{act.standby}"]
-    lab.power_off(act.standby)
+def test_row_39_wiped_voter_does_not_count_toward_quorum_and_no_write_is_lost(scenario: Scenario) -> None:
+    cluster, lab = scenario.env.cluster, scenario.env.lab
+    data = [cluster.folder / scenario.standby / "data", lab.record.data / f"etcd-{scenario.standby}"]
+    lab.power_off(scenario.standby)
     cluster.hasys("pause", GROUP, "--reason", "the last word before")  # acknowledged by the Active and the witness
     lab.power_off("w")
-    act.stage.wait_holder(None, timeout=LEASE_OVER + 1)
+    scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS + 1)
     run("rm", "-rf", *map(str, data))
-    lab.power_on(act.standby)
+    lab.power_on(scenario.standby)
     pause(5)
-    assert act.stage.watch.holders(VIP) == []
+    assert scenario.env.watch.holders(VIP) == []
     with pytest.raises(CommandFailed):
         cluster.hasys("resume", GROUP, "--timeout", "2s")
     lab.power_on("w")
@@ -331,5 +337,5 @@ def test_row_39_a_wiped_voter_does_not_count_while_another_is_down_and_nothing_a
     assert group_of(cluster.status(), GROUP)["paused"]
     cluster.hasys("resume", GROUP)
     if isinstance(cluster, EtcdCluster):
-        cluster.replace_server(act.standby)
-    assert cluster.wait_redundant(GROUP) == act.active
+        cluster.replace_server(scenario.standby)
+    assert cluster.wait_redundant(GROUP) == scenario.active

@@ -11,141 +11,145 @@ import pytest
 from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from tests.lab.stage import GROUP, LEASE_OVER, VIP, WORST, Act, pause
+from tests.lab.stage import GROUP, LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS, VIP, Scenario, pause
 from tests.proofs import proves
 
 pytestmark = pytest.mark.lab
 
-GRACE = 10.0
+GRACE_SECONDS = 10.0
 """Seconds that a guard keeps what runs without an agent."""
-SERVER = "http.server"
+WEB_SERVER = "http.server"
 
 
-def strike_down(machine: Machine, *roles: str) -> None:
+def kill_permanently(machine: Machine, *roles: str) -> None:
     """SIGKILL these roles, the supervisor first, so that nothing starts them again."""
     (machine.root / "run/halt").touch()
     for role in ("node", *roles):
         machine.kill(role)
 
 
-def revive(act: Act) -> None:
+def reboot_active(act: Scenario) -> None:
     """As after a repair: the node boots anew."""
-    act.stage.lab.power_off(act.active)
-    act.stage.lab.power_on(act.active)
+    act.env.lab.power_off(act.active)
+    act.env.lab.power_on(act.active)
 
 
-def assert_runs_until_the_grace_ends_then_fails_over(act: Act, struck: float) -> None:
-    pause(GRACE - 4)
-    act.assert_unmoved(struck)
-    act.stage.wait_holder(act.standby, timeout=8)
-    assert GRACE - 1 <= time.monotonic() - struck <= GRACE + WORST
-    until(lambda: not act.stage.machine(act.active).processes(SERVER), 3, "the web server to be fenced")
-    act.stage.assert_felt_at_most(struck, WORST)
-    act.told("NodeNotReady", f"{act.active} is not ready: its agent does not run")
-    act.told("FailoverStarted", f"from {act.active} to {act.standby}", f"the guard of {act.active} fenced it")
+def assert_failover_after_grace(act: Scenario, fault_time: float) -> None:
+    pause(GRACE_SECONDS - 4)
+    act.assert_unmoved(fault_time)
+    act.env.wait_holder(act.standby, timeout=8)
+    assert GRACE_SECONDS - 1 <= time.monotonic() - fault_time <= GRACE_SECONDS + MAX_OUTAGE_SECONDS
+    until(lambda: not act.env.machine(act.active).processes(WEB_SERVER), 3, "the web server to be fenced")
+    act.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
+    act.wait_for_event("NodeNotReady", f"{act.active} is not ready: its agent does not run")
+    act.wait_for_event("FailoverStarted", f"from {act.active} to {act.standby}", f"the guard of {act.active} fenced it")
 
 
 @proves("row-11")
 @pytest.mark.long
-def test_row_11_everything_but_the_guard_killed_keeps_running_for_the_grace_time_then_fails_over(act: Act) -> None:
-    struck = time.monotonic()
-    strike_down(act.stage.machine(act.active), "agent", "store")
+def test_row_11_group_fails_over_after_the_grace_time_when_only_the_guard_survives(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    kill_permanently(scenario.env.machine(scenario.active), "agent", "store")
     try:
-        assert_runs_until_the_grace_ends_then_fails_over(act, struck)
+        assert_failover_after_grace(scenario, fault_time)
     finally:
-        revive(act)
+        reboot_active(scenario)
 
 
 @proves("row-20")
 @pytest.mark.long
-def test_row_20_a_frozen_agent_is_given_the_grace_time_then_the_group_fails_over(act: Act) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_row_20_group_fails_over_after_the_grace_time_when_the_agent_freezes(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     frozen = machine.freeze("agent")
-    assert_runs_until_the_grace_ends_then_fails_over(act, struck)
+    assert_failover_after_grace(scenario, fault_time)
     machine.thaw(frozen)
 
 
 @pytest.mark.deep
 @proves("A23", "row-12")
-def test_row_12_an_application_that_fails_everywhere_is_retried_where_it_failed_least_and_says_why(act: Act) -> None:
-    machines = [act.stage.machine(name) for name in act.stage.cluster.nodes]
+def test_row_12_application_failing_everywhere_is_retried_and_the_cause_is_reported(scenario: Scenario) -> None:
+    machines = [scenario.env.machine(name) for name in scenario.env.cluster.nodes]
     for machine in machines:
         machine.run("touch", "/run/broken")
     try:
-        machines[act.stage.cluster.nodes.index(act.active)].kill(SERVER)
-        failed = act.stage.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Failed", 20, "a failed group")
+        machines[scenario.env.cluster.nodes.index(scenario.active)].kill(WEB_SERVER)
+        failed = scenario.env.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Failed", 20, "a failed group")
         assert "web-app failed on" in group_of(failed, GROUP)["reason"]
-        act.told("GroupFailed", "web-app failed on", "it is tried again with back-off")
-        assert {e["type"] for e in act.events() if e["reason"] == "GroupFailed"} == {"Critical"}
+        scenario.wait_for_event("GroupFailed", "web-app failed on", "it is tried again with back-off")
+        assert {e["type"] for e in scenario.events() if e["reason"] == "GroupFailed"} == {"Critical"}
     finally:
         for machine in machines:
             machine.run("rm", "-f", "/run/broken")
-    mended = act.stage.cluster.wait_running(GROUP)  # the next retry succeeds
-    act.told("Retrying", "the back-off time passed")
-    act.stage.cluster.hasys("switchover", GROUP, "--to", act.stage.other(mended))  # forgets a failure, for later tests
+    recovered = scenario.env.cluster.wait_running(GROUP)  # the next retry succeeds
+    scenario.wait_for_event("Retrying", "the back-off time passed")
+    scenario.env.cluster.hasys(
+        "switchover", GROUP, "--to", scenario.env.other(recovered)
+    )  # forgets a failure, for later tests
 
 
 @proves("row-19")
 @pytest.mark.long
-def test_row_19_a_node_frozen_for_half_a_minute_fences_before_anything_else_when_it_wakes(act: Act) -> None:
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+def test_row_19_node_frozen_for_30_seconds_fences_itself_first_when_it_resumes(scenario: Scenario) -> None:
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     frozen = machine.freeze()
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, WORST)
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
     pause(30)
-    assert act.stage.watch.last_answer(VIP, act.active, struck + LEASE_OVER) is None
+    assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
     thawed = time.monotonic()
     machine.thaw(frozen)
-    until(lambda: not machine.processes(SERVER), 3, "the old web server to be gone")
-    assert act.stage.cluster.wait_redundant(GROUP) == act.standby
-    act.stage.assert_stayed(act.standby, thawed)
-    act.told("FailoverStarted", f"from {act.active} to {act.standby}", f"{act.active} is lost: no keep-alive")
+    until(lambda: not machine.processes(WEB_SERVER), 3, "the old web server to be gone")
+    assert scenario.env.cluster.wait_redundant(GROUP) == scenario.standby
+    scenario.env.assert_stayed(scenario.standby, thawed)
+    scenario.wait_for_event(
+        "FailoverStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} is lost: no keep-alive"
+    )
 
 
 @proves("row-18")
 @pytest.mark.long
-def test_row_18_the_loss_of_the_leader_elsewhere_moves_nothing(act: Act) -> None:
-    act.stage.make_leader("w")
-    struck = time.monotonic()
-    act.stage.lab.power_off("w")
-    act.stage.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", "w"), 10, "another leader")
+def test_row_18_loss_of_a_leading_witness_causes_no_failover(scenario: Scenario) -> None:
+    scenario.env.make_leader("w")
+    fault_time = time.monotonic()
+    scenario.env.lab.power_off("w")
+    scenario.env.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", "w"), 10, "another leader")
     pause(2)
-    act.assert_unmoved(struck)
+    scenario.assert_unmoved(fault_time)
 
 
 @proves("row-18")
 @pytest.mark.long
-def test_row_18_the_loss_of_a_leading_standby_moves_nothing(act: Act) -> None:
-    act.stage.make_leader(act.standby)
-    struck = time.monotonic()
-    act.stage.lab.power_off(act.standby)
-    act.stage.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", act.standby), 10, "another leader")
+def test_row_18_loss_of_a_leading_standby_causes_no_failover(scenario: Scenario) -> None:
+    scenario.env.make_leader(scenario.standby)
+    fault_time = time.monotonic()
+    scenario.env.lab.power_off(scenario.standby)
+    scenario.env.cluster.wait(lambda s: s["cluster"]["leader"] not in ("", scenario.standby), 10, "another leader")
     pause(2)
-    act.assert_unmoved(struck)
-    act.told("NodeLost", act.standby)
+    scenario.assert_unmoved(fault_time)
+    scenario.wait_for_event("NodeLost", scenario.standby)
 
 
 @pytest.mark.deep
 @proves("row-35")
 @pytest.mark.parametrize("first", ["guard", "network"])
-def test_row_35_a_node_without_guard_and_network_is_muted_by_its_kernel(act: Act, first: str) -> None:
+def test_row_35_kernel_blocks_the_address_when_guard_and_network_are_lost(scenario: Scenario, first: str) -> None:
     """No guard comes back: only the kernel's timeout can mute the address."""
-    machine = act.stage.machine(act.active)
-    struck = time.monotonic()
+    machine = scenario.env.machine(scenario.active)
+    fault_time = time.monotonic()
     if first == "network":
         machine.drop()
-    strike_down(machine, "guard")
+    kill_permanently(machine, "guard")
     if first == "guard":
         machine.drop()
     try:
-        act.stage.wait_holder(act.standby)
-        act.stage.assert_felt_at_most(struck, WORST)
-        pause(LEASE_OVER)
-        assert act.stage.watch.last_answer(VIP, act.active, struck + LEASE_OVER) is None
+        scenario.env.wait_holder(scenario.standby)
+        scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
+        pause(LEASE_EXPIRY_SECONDS)
+        assert scenario.env.watch.last_answer(VIP, scenario.active, fault_time + LEASE_EXPIRY_SECONDS) is None
     finally:
-        revive(act)
+        reboot_active(scenario)
 
 
 def stuck_group(first: str, second: str) -> str:
@@ -162,47 +166,59 @@ def stuck_group(first: str, second: str) -> str:
 
 @pytest.mark.deep
 @proves("row-28")
-def test_row_28_a_group_that_refuses_to_stop_is_fenced_and_the_other_groups_of_its_node_are_not_touched(
-    act: Act,
+def test_row_28_group_that_does_not_stop_is_fenced_without_affecting_other_groups(
+    scenario: Scenario,
 ) -> None:
-    cluster, machine = act.stage.cluster, act.stage.machine(act.active)
-    cluster.apply(stuck_group(act.active, act.standby))
+    cluster, machine = scenario.env.cluster, scenario.env.machine(scenario.active)
+    cluster.apply(stuck_group(scenario.active, scenario.standby))
     try:
-        cluster.wait_running("stuck", active=act.active)
-        struck = time.monotonic()
-        cluster.hasys("switchover", "stuck", "--to", act.standby)
-        assert cluster.wait_running("stuck") == act.standby
+        cluster.wait_running("stuck", active=scenario.active)
+        fault_time = time.monotonic()
+        cluster.hasys("switchover", "stuck", "--to", scenario.standby)
+        assert cluster.wait_running("stuck") == scenario.standby
         assert machine.processes("stubborn") == []
-        act.told("StopOverdue", f"stuck did not stop on {act.active}", "blocked by stubborn is Stopping")
-        at = {e["reason"]: datetime.fromisoformat(e["time"]) for e in act.events() if e["regarding"]["name"] == "stuck"}
-        assert 2.0 <= (at["StopOverdue"] - at["MoveStarted"]).total_seconds() <= 2.0 + WORST
-        act.assert_unmoved(struck)
+        scenario.wait_for_event(
+            "StopOverdue", f"stuck did not stop on {scenario.active}", "blocked by stubborn is Stopping"
+        )
+        event_times = {
+            e["reason"]: datetime.fromisoformat(e["time"])
+            for e in scenario.events()
+            if e["regarding"]["name"] == "stuck"
+        }
+        assert (
+            2.0 <= (event_times["StopOverdue"] - event_times["MoveStarted"]).total_seconds() <= 2.0 + MAX_OUTAGE_SECONDS
+        )
+        scenario.assert_unmoved(fault_time)
     finally:
         cluster.hasys("delete", "group", "stuck")
 
 
 @pytest.mark.deep
 @proves("row-31")
-def test_row_31_an_orderly_shutdown_is_told_and_costs_what_a_switchover_costs(act: Act) -> None:
-    struck = time.monotonic()
-    act.stage.lab.shutdown(act.active, "node")
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, 0.5)
-    act.told("MoveStarted", f"from {act.active} to {act.standby}", f"{act.active} shuts down")
-    act.told("NodeStopped", act.active)
+def test_row_31_graceful_shutdown_is_reported_and_is_as_fast_as_a_switchover(scenario: Scenario) -> None:
+    fault_time = time.monotonic()
+    scenario.env.lab.shutdown(scenario.active, "node")
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, 0.5)
+    scenario.wait_for_event(
+        "MoveStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} shuts down"
+    )
+    scenario.wait_for_event("NodeStopped", scenario.active)
 
 
 @proves("A28", "row-26")
 @pytest.mark.long
-def test_row_26_a_restart_of_every_member_one_after_the_other_moves_a_group_once_per_node(act: Act) -> None:
+def test_row_26_rolling_restart_of_all_members_moves_a_group_once_per_node(scenario: Scenario) -> None:
     """As a rolling upgrade does it: in order, each member only when all is well again."""
-    struck = time.monotonic()
-    for name in ("w", act.standby, act.active):
-        act.stage.lab.shutdown(name, "witness" if name == "w" else "node")
-        act.stage.lab.power_on(name)
-        act.stage.cluster.wait_ready()
-        act.stage.cluster.wait_redundant(GROUP)
-    moves = [e["reason"] for e in act.events() if e["reason"].endswith("Started") and e["regarding"]["kind"] == "Group"]
+    fault_time = time.monotonic()
+    for name in ("w", scenario.standby, scenario.active):
+        scenario.env.lab.shutdown(name, "witness" if name == "w" else "node")
+        scenario.env.lab.power_on(name)
+        scenario.env.cluster.wait_ready()
+        scenario.env.cluster.wait_redundant(GROUP)
+    moves = [
+        e["reason"] for e in scenario.events() if e["reason"].endswith("Started") and e["regarding"]["kind"] == "Group"
+    ]
     assert moves == ["MoveStarted"]
-    act.stage.wait_holder(act.standby)
-    act.stage.assert_felt_at_most(struck, 0.5)
+    scenario.env.wait_holder(scenario.standby)
+    scenario.env.assert_outage_at_most(fault_time, 0.5)

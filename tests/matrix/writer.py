@@ -9,26 +9,26 @@ from pathlib import Path
 
 from hasys.api.client import Client, load_context
 from hasys.model.errors import HasysError
-from tests.chaos.writers import delay, group
+from tests.chaos.writers import make_delay, make_group
 
-NAME = "ledger"
-ATTEMPT = 3.0
+RESOURCE_NAME = "ledger"
+WRITE_TIMEOUT_SECONDS = 3.0
 """Seconds after which a write is given up; it may have happened."""
 
 
-async def write(context: Path, nodes: list[str]) -> None:
+async def write_forever(context: Path, nodes: list[str]) -> None:
     """Until killed."""
     async with Client(load_context(context)) as client:
-        await client.apply([group(nodes=nodes)])
+        await client.apply([make_group(nodes=nodes)])
         seq = 0
         while True:
             seq += 1
             try:
-                await client.apply([delay(NAME, seq)], timeout=ATTEMPT)
+                await client.apply([make_delay(RESOURCE_NAME, seq)], timeout=WRITE_TIMEOUT_SECONDS)
             except HasysError:
                 continue  # whether it happened is open
             print(seq, flush=True)
 
 
 if __name__ == "__main__":
-    asyncio.run(write(Path(sys.argv[1]), sys.argv[2:]))
+    asyncio.run(write_forever(Path(sys.argv[1]), sys.argv[2:]))

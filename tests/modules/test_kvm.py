@@ -6,41 +6,41 @@ import pytest
 
 from hasys.lab.played import Play, missing_packages
 from hasys.lab.shell import until
-from hasys.modules.shelf import library
-from hasys.modules.trial import trials
-from tests.lab.booted import or_skip
+from hasys.modules.shelf import builtin_modules
+from hasys.modules.trial import parse_tests
+from tests.lab.booted import skip_without_systemd
 from tests.lab.stage import lab_or_skip, pause
 from tests.lab.watched import Cluster
 
-GUEST = "qemu-system-x86_64"
-LOOKS = 15.0
+GUEST_PROCESS = "qemu-system-x86_64"
+OBSERVATION_SECONDS = 15.0
 """Seconds in which hasys looks at it several times."""
 
 
 @pytest.mark.timeout(900)
-def test_a_guest_outlives_its_libvirt_and_ends_on_a_server_that_is_cut_off() -> None:
-    module = library()["kvm"]
-    (trial,) = trials(module)
-    if missing := missing_packages(trial.packages):
+def test_guest_outlives_libvirt_and_is_fenced_when_its_node_is_partitioned() -> None:
+    module = builtin_modules()["kvm"]
+    (module_test,) = parse_tests(module)
+    if missing := missing_packages(module_test.packages):
         pytest.skip(f"needs {' '.join(missing)}: make modules")
-    with lab_or_skip() as lab, or_skip():
+    with lab_or_skip() as lab, skip_without_systemd():
         cluster = Cluster(lab)
-        play = Play(cluster, module, module.name, trial)
-        play.prepare()
-        play.install("--yes")
-        play.begin()
+        runner = Play(cluster, module, module.name, module_test)
+        runner.prepare()
+        runner.install("--yes")
+        runner.begin()
         assert "NotFenceable" not in cluster.hasys("events", "--limit", "100")
-        cut = cluster.machine(play.active)
-        (other,) = (cluster.machine(name) for name in cluster.nodes if name != play.active)
-        guest = cut.processes(GUEST)
+        isolated = cluster.machine(runner.active)
+        (other,) = (cluster.machine(name) for name in cluster.nodes if name != runner.active)
+        guest = isolated.processes(GUEST_PROCESS)
         assert guest
-        cut.run("systemctl", "restart", "libvirtd", timeout=120)
-        cut.run("sh", "-c", "systemctl stop 'libvirtd*.socket' libvirtd", timeout=120)
-        pause(LOOKS)
-        assert cut.processes(GUEST) == guest, "it was started anew because libvirt was"
-        lab.partition([cut.name], [name for name in cluster.members if name != cut.name])
-        until(lambda: not cut.processes(GUEST) or other.processes(GUEST), 30, "the guest to end")
-        assert not other.processes(GUEST), "it runs twice"
-        play.served()
-        assert other.processes(GUEST)
-        assert not cut.processes(GUEST)
+        isolated.run("systemctl", "restart", "libvirtd", timeout=120)
+        isolated.run("sh", "-c", "systemctl stop 'libvirtd*.socket' libvirtd", timeout=120)
+        pause(OBSERVATION_SECONDS)
+        assert isolated.processes(GUEST_PROCESS) == guest, "it was started anew because libvirt was"
+        lab.partition([isolated.name], [name for name in cluster.members if name != isolated.name])
+        until(lambda: not isolated.processes(GUEST_PROCESS) or other.processes(GUEST_PROCESS), 30, "the guest to end")
+        assert not other.processes(GUEST_PROCESS), "it runs twice"
+        runner.served()
+        assert other.processes(GUEST_PROCESS)
+        assert not isolated.processes(GUEST_PROCESS)

@@ -11,45 +11,45 @@ import pytest
 
 from hasys.lab.played import FAULTS, Play, missing_packages
 from hasys.modules.module import Module
-from hasys.modules.shelf import library
-from hasys.modules.trial import Trial, trials
-from tests.lab.booted import or_skip
+from hasys.modules.shelf import builtin_modules
+from hasys.modules.trial import ModuleTest, parse_tests
+from tests.lab.booted import skip_without_systemd
 from tests.lab.stage import lab_or_skip
-from tests.lab.things import things_of
+from tests.lab.things import exclusive_resources_of
 from tests.lab.watched import Cluster
 
-TIMES = int(os.environ.get("HASYS_TIMES", "5"))
-ALL = [(module, trial) for module in library().values() for trial in trials(module)]
+FAULT_REPEATS = int(os.environ.get("HASYS_TIMES", "5"))
+MODULE_TESTS = [(module, module_test) for module in builtin_modules().values() for module_test in parse_tests(module)]
 
 
-def _names() -> Iterator[str]:
-    return (f"{module.name} {trial.title}".strip() for module, trial in ALL)
+def _test_ids() -> Iterator[str]:
+    return (f"{module.name} {module_test.title}".strip() for module, module_test in MODULE_TESTS)
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize(("module", "trial"), ALL, ids=_names())
-def test_a_module_is_installed_by_one_command_and_loses_nothing(module: Module, trial: Trial) -> None:
-    if missing := missing_packages(trial.packages):
+@pytest.mark.parametrize(("module", "module_test"), MODULE_TESTS, ids=_test_ids())
+def test_module_installs_with_one_command_and_loses_no_data(module: Module, module_test: ModuleTest) -> None:
+    if missing := missing_packages(module_test.packages):
         pytest.skip(f"needs {' '.join(missing)}: make modules")
-    with lab_or_skip() as lab, or_skip():
-        play = Play(Cluster(lab), module, module.name, trial)
-        play.prepare()
+    with lab_or_skip() as lab, skip_without_systemd():
+        runner = Play(Cluster(lab), module, module.name, module_test)
+        runner.prepare()
         manifest = lab.record.data / "made.yaml"
-        play.install("--out", str(manifest))
-        began = time.monotonic()
-        print(play.install("--yes"))
-        print(f"protected after {time.monotonic() - began:.1f} s", flush=True)
-        things = [] if "mode: Farm" in manifest.read_text() else list(things_of(manifest.read_text()))
-        lab.holders.follow(things)  # before, it ran on both
-        play.begin()
-        found = []
-        for fault in FAULTS * TIMES:
-            found.append(play.strike(fault))
-            print(found[-1], flush=True)
+        runner.install("--out", str(manifest))
+        start = time.monotonic()
+        print(runner.install("--yes"))
+        print(f"protected after {time.monotonic() - start:.1f} s", flush=True)
+        resources = [] if "mode: Farm" in manifest.read_text() else list(exclusive_resources_of(manifest.read_text()))
+        lab.holders.track(resources)  # before, it ran on both
+        runner.begin()
+        outcomes = []
+        for fault in FAULTS * FAULT_REPEATS:
+            outcomes.append(runner.strike(fault))
+            print(outcomes[-1], flush=True)
         for fault in FAULTS:
-            outages = sorted(one.outage for one in found if one.fault == fault)
-            lost = sum(one.lost for one in found if one.fault == fault)
-            print(f"{module.name} {trial.title}: {fault} x {len(outages)}: {lost} lost, seconds {outages}")
-        assert [one for one in found if one.lost] == []
-        if things:
+            outages = sorted(outcome.outage for outcome in outcomes if outcome.fault == fault)
+            lost = sum(outcome.lost for outcome in outcomes if outcome.fault == fault)
+            print(f"{module.name} {module_test.title}: {fault} x {len(outages)}: {lost} lost, seconds {outages}")
+        assert [outcome for outcome in outcomes if outcome.lost] == []
+        if resources:
             lab.holders.assert_never_two()

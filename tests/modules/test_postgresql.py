@@ -16,21 +16,21 @@ import pytest
 from hasys.lab.database import Writer, install, version
 from hasys.lab.machine import Machine
 from hasys.lab.played import PROGRESS
-from tests.databases.conftest import TIMES, VIP
+from tests.databases.conftest import FAULT_REPEATS, VIP
 from tests.lab import booted
-from tests.lab.disks import DiskOfTwo
+from tests.lab.disks import TwoKernelDisk
 from tests.lab.stage import lab_or_skip
-from tests.lab.things import things_of
+from tests.lab.things import exclusive_resources_of
 from tests.lab.watched import Cluster
 
 pytestmark = [pytest.mark.timeout(3600), pytest.mark.skipif(not version(), reason="needs PostgreSQL: make setup")]
 
-SYSTEMD = Path("/usr/lib/systemd")
+SYSTEMD_DIR = Path("/usr/lib/systemd")
 GENERATOR = "system-generators/postgresql-generator"
 """Debian's, which has each boot start what start.conf says."""
 UNITS = ("system/postgresql.service", "system/postgresql@.service")
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtqc")
-CERTIFICATE = """
+CERTIFICATE_SCRIPT = """
 cd "/etc/postgresql/$0/main"
 openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj "/CN=$(hostname)" -keyout key -out certificate 2>/dev/null
 chown postgres key
@@ -43,58 +43,60 @@ PASSWORD = "chosen-long-ago"
 FAULTS = ("power", "kill", "switchover")
 
 
-def running(machine: Machine) -> None:
+def install_postgresql(machine: Machine) -> None:
     """What ``apt install postgresql`` leaves: a database that runs, and is started at each boot."""
-    own = machine.disk / "systemd"
+    unit_dir = machine.disk / "systemd"
     for file in (*UNITS, GENERATOR):
-        (own / file).parent.mkdir(exist_ok=True)
-        shutil.copy(SYSTEMD / file, own / file)
-    wants = own / "system/multi-user.target.wants"
+        (unit_dir / file).parent.mkdir(exist_ok=True)
+        shutil.copy(SYSTEMD_DIR / file, unit_dir / file)
+    wants = unit_dir / "system/multi-user.target.wants"
     wants.mkdir(exist_ok=True)
     (wants / "postgresql.service").symlink_to("/etc/systemd/system/postgresql.service")
     machine.run("systemctl", "daemon-reload")
     install(machine)
-    machine.run("sh", "-ec", CERTIFICATE, version())
+    machine.run("sh", "-ec", CERTIFICATE_SCRIPT, version())
     assert machine.run("systemctl", "is-active", f"postgresql@{version()}-main").strip() == "active"
 
 
-def on_shared_disk(cluster: Cluster) -> Iterator[str]:
+def move_to_shared_disk(cluster: Cluster) -> Iterator[str]:
     """What somebody does who moves his data to a storage that both servers reach; yields the answers of the module."""
-    folder, unit = f"/var/lib/postgresql/{version()}/main", f"postgresql@{version()}-main"
+    data_dir, unit = f"/var/lib/postgresql/{version()}/main", f"postgresql@{version()}-main"
     machines = [cluster.machine(name) for name in cluster.nodes]
-    disk = DiskOfTwo(cluster.lab.record.data / "storage", machines, megabytes=512)
+    disk = TwoKernelDisk(cluster.lab.record.data / "storage", machines, megabytes=512)
     cluster.lab.on_close(disk.close)
     machines[0].run("systemctl", "stop", unit)
     move = 'mount "$0" /mnt && cp -a "$1/." /mnt && umount /mnt && mount "$0" "$1"'
-    machines[0].run("sh", "-ec", move, disk.device, folder, timeout=60)
+    machines[0].run("sh", "-ec", move, disk.device, data_dir, timeout=60)
     machines[0].run("systemctl", "start", unit)
     yield from ("data=disk", f"device={disk.device}")
 
 
 @contextmanager
-def protected(settings: Callable[[Cluster], Iterable[str]] = lambda cluster: ()) -> Iterator[tuple[Cluster, Writer]]:
+def protected_database(
+    settings: Callable[[Cluster], Iterable[str]] = lambda cluster: (),
+) -> Iterator[tuple[Cluster, Writer]]:
     """A database that is in use on n1, an empty one on n2, and the one command; ``settings`` are its answers."""
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         booted.start(cluster)
         lab.record.data.chmod(0o711)  # the database's user must get there
         for name in cluster.nodes:
-            running(cluster.machine(name))
+            install_postgresql(cluster.machine(name))
         first = cluster.machine("n1")
         first.run(*AS_POSTGRES, f"alter role postgres password '{PASSWORD}'")
         first.run(*AS_POSTGRES, "create table before as select generate_series(1, 1000) as n")
         cluster.wait_ready()
-        words = [word for one in (f"address={VIP}/24", "cloud=", *settings(cluster)) for word in ("--set", one)]
+        args = [arg for setting in (f"address={VIP}/24", "cloud=", *settings(cluster)) for arg in ("--set", setting)]
         command, manifest = (
-            cluster.command("module", "install", "postgresql", "--group", "db", *words),
+            cluster.command("module", "install", "postgresql", "--group", "db", *args),
             lab.record.data / "made",
         )
         first.run(*command, "--out", str(manifest), timeout=60)
-        began = time.monotonic()
+        start = time.monotonic()
         print(first.run(*command, "--yes", timeout=300))
-        print(f"protected after {time.monotonic() - began:.1f} s", flush=True)
-        things = list(things_of(manifest.read_text()))
-        lab.holders.follow(things)  # before, it ran on both
+        print(f"protected after {time.monotonic() - start:.1f} s", flush=True)
+        resources = list(exclusive_resources_of(manifest.read_text()))
+        lab.holders.track(resources)  # before, it ran on both
         watch = lab.watch([VIP], cluster.nodes)
         passwords = lab.record.data / "passwords"
         passwords.write_text(f"*:*:*:postgres:{PASSWORD}\n")
@@ -105,11 +107,11 @@ def protected(settings: Callable[[Cluster], Iterable[str]] = lambda cluster: ())
         writer.wait_answer(PROGRESS)
         yield cluster, writer
         watch.assert_never_two()
-        if things:
+        if resources:
             lab.holders.assert_never_two()
 
 
-def strike(cluster: Cluster, fault: str, active: str) -> None:
+def inject_fault(cluster: Cluster, fault: str, active: str) -> None:
     match fault:
         case "power":
             cluster.lab.power_off(active)
@@ -119,37 +121,37 @@ def strike(cluster: Cluster, fault: str, active: str) -> None:
             cluster.hasys("switchover", "db", timeout=PROGRESS)
 
 
-def torture(cluster: Cluster, writer: Writer, faults: Sequence[str] = FAULTS) -> None:
+def run_faults(cluster: Cluster, writer: Writer, faults: Sequence[str] = FAULTS) -> None:
     """Each fault in turn: every row that the client was told to be safe is there."""
     outages = defaultdict[str, list[float]](list)
-    for number, fault in zip(range(TIMES), itertools.cycle(faults), strict=False):
+    for number, fault in zip(range(FAULT_REPEATS), itertools.cycle(faults), strict=False):
         active = cluster.wait_redundant("db", PROGRESS)
         writer.wait_answer(PROGRESS)
-        struck = time.monotonic()
-        strike(cluster, fault, active)
+        fault_time = time.monotonic()
+        inject_fault(cluster, fault, active)
         writer.wait_answer(PROGRESS)
         cluster.restore()
         cluster.wait_redundant("db", PROGRESS)
-        outages[fault].append(writer.outage(struck).longest)
+        outages[fault].append(writer.outage(fault_time).longest)
         print(f"{number + 1}: {fault} of {active}: {outages[fault][-1]:.2f} s without an answer", flush=True)
         assert not writer.lost(), f"after fault {number + 1}, {fault} of {active}"
-    for fault, found in outages.items():
-        print(f"{fault}: {len(found)} times, {min(found):.2f} to {max(found):.2f} s without an answer")
+    for fault, durations in outages.items():
+        print(f"{fault}: {len(durations)} times, {min(durations):.2f} to {max(durations):.2f} s without an answer")
     print(f"{len(writer.confirmed())} rows confirmed, none lost")
 
 
-def test_a_running_postgresql_is_protected_by_one_command_and_loses_nothing() -> None:
-    with protected() as (cluster, writer):
-        torture(cluster, writer)
+def test_running_postgresql_is_protected_by_one_command_and_loses_no_commit() -> None:
+    with protected_database() as (cluster, writer):
+        run_faults(cluster, writer)
 
 
-def test_a_postgresql_in_a_replicated_directory_loses_nothing() -> None:
+def test_postgresql_in_a_replicated_directory_loses_no_commit() -> None:
     """By choice: the files are kept the same, and the other server starts PostgreSQL on them."""
-    with protected(lambda cluster: ["data=directory"]) as (cluster, writer):
-        torture(cluster, writer)
+    with protected_database(lambda cluster: ["data=directory"]) as (cluster, writer):
+        run_faults(cluster, writer)
 
 
-def test_a_postgresql_on_a_shared_disk_loses_nothing() -> None:
+def test_postgresql_on_a_shared_disk_loses_no_commit() -> None:
     """By choice: the other server mounts the disk, and starts PostgreSQL on it."""
-    with protected(on_shared_disk) as (cluster, writer):
-        torture(cluster, writer)
+    with protected_database(move_to_shared_disk) as (cluster, writer):
+        run_faults(cluster, writer)

@@ -10,42 +10,42 @@ from hasys.lab import booted
 from hasys.lab.played import missing_packages
 from hasys.lab.shell import until
 from hasys.modules import filling
-from hasys.modules.shelf import library
-from hasys.modules.trial import trials
+from hasys.modules.shelf import builtin_modules
+from hasys.modules.trial import parse_tests
 from tests.lab.booted import bare
 from tests.lab.stage import lab_or_skip
-from tests.lab.test_join import LINE, hasys
+from tests.lab.test_join import JOIN_COMMAND_PATTERN, hasys
 
 ADDRESS = "10.77.0.100"
-ALL_OF_IT = 300
+MAX_SECONDS = 300
 """Seconds for the three commands."""
 
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", ["mariadb", "firebird", "website"])
-def test_three_commands_and_five_minutes_lead_from_two_servers_to_a_protected_service(name: str) -> None:
-    module = library()[name]
-    trial = trials(module)[0]
-    if missing := missing_packages(trial.packages):
+def test_three_commands_protect_a_service_on_two_servers_within_five_minutes(name: str) -> None:
+    module = builtin_modules()[name]
+    module_test = parse_tests(module)[0]
+    if missing := missing_packages(module_test.packages):
         pytest.skip(f"needs {' '.join(missing)}: make modules")
     with lab_or_skip() as lab:
         lab.record.data.chmod(0o711)  # the service's user must get there
         n1, n2 = (bare(lab, node, host, whole=True) for host, node in enumerate(("n1", "n2"), start=1))
         for machine in (n1, n2):
-            for folder in (one.default for one in module.parameters if one.type == "directory"):
-                booted.disk_at(machine, folder)
-            machine.run("sh", "-ec", trial.server, timeout=120)
-        began = time.monotonic()
-        members = [f"--node={one.name}={one.address()},{one.address(1)}" for one in (n1, n2)]
-        [(_, line)] = LINE.findall(hasys(n1, "init", "--cluster", "shop", *members))
-        hasys(n2, *line.split())
+            for directory in (item.default for item in module.parameters if item.type == "directory"):
+                booted.disk_at(machine, directory)
+            machine.run("sh", "-ec", module_test.server, timeout=120)
+        start = time.monotonic()
+        members = [f"--node={item.name}={item.address()},{item.address(1)}" for item in (n1, n2)]
+        [(_, join_command)] = JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster", "shop", *members))
+        hasys(n2, *join_command.split())
         hasys(n1, "module", "install", name, "--set", f"address={ADDRESS}/24", "--set", "cloud=", "--yes")
-        took = time.monotonic() - began
-        print(f"{name}: protected after {took:.0f} s", flush=True)
+        elapsed = time.monotonic() - start
+        print(f"{name}: protected after {elapsed:.0f} s", flush=True)
 
-        words = {"address": ADDRESS, "group": name}
-        lab.client.run("env", "n=1", "sh", "-c", filling.said(trial.write, words))
+        variables = {"address": ADDRESS, "group": name}
+        lab.client.run("env", "n=1", "sh", "-c", filling.substitute(module_test.write, variables))
         hasys(n1, "switchover", name)
-        read = ("sh", "-c", filling.said(trial.read, words))
+        read = ("sh", "-c", filling.substitute(module_test.read, variables))
         until(lambda: lab.client.run(*read).split() == ["1"], 30, "the other server to have it")
-        assert took < ALL_OF_IT
+        assert elapsed < MAX_SECONDS

@@ -12,9 +12,9 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs Prometheus: make monitoring")
-def test_the_alerts_fire_when_something_is_wrong_and_only_then() -> None:
-    done = subprocess.run(
+def test_alerts_fire_on_faults_and_only_then() -> None:
+    result = subprocess.run(
         ["promtool", "test", "rules", str(ROOT / "tests/monitoring/hasys.test.yaml")],
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout + result.stderr

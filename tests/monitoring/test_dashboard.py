@@ -18,32 +18,32 @@ import pytest
 import yaml
 
 from hasys.lab.shell import until
-from hasys.telemetry.exporter import Exporter, prometheus
+from hasys.telemetry.exporter import Exporter, create_prometheus_reader
 from tests.ports import free_port
-from tests.unit.telemetry.test_exporter import filled
+from tests.unit.telemetry.test_exporter import populate
 from tests.unit.telemetry.test_metrics import ALERTS, DASHBOARDS, expressions
 
 pytestmark = pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus: make monitoring")
-VARIABLES = {"$group": ".*", "$__rate_interval": "1m", "$__interval": "1m", "$__range": "1h"}
+GRAFANA_VARIABLES = {"$group": ".*", "$__rate_interval": "1m", "$__interval": "1m", "$__range": "1h"}
 
 
 @pytest.fixture(scope="module")
-def exported() -> Iterator[int]:
+def exporter_port() -> Iterator[int]:
     """The port of a node's page."""
-    reader, page = prometheus()
+    reader, render = create_prometheus_reader()
     exporter = Exporter("demo", "n1", "1", [reader], None)
-    filled(exporter)
+    populate(exporter)
 
-    class Page(BaseHTTPRequestHandler):
+    class MetricsHandler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             self.send_response(200)
             self.send_header("Content-Type", "text/plain; version=0.0.4")
             self.end_headers()
-            self.wfile.write(page())
+            self.wfile.write(render())
 
         def log_message(self, *_: object) -> None: ...
 
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Page)
+    server = ThreadingHTTPServer(("127.0.0.1", 0), MetricsHandler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     yield server.server_port
     server.shutdown()
@@ -52,29 +52,29 @@ def exported() -> Iterator[int]:
 
 
 @pytest.fixture(scope="module")
-def asks(exported: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def prometheus(exporter_port: int, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a Prometheus that has read that page."""
     home = tmp_path_factory.mktemp("prometheus")
-    scrape = {"job_name": "hasys", "static_configs": [{"targets": [f"127.0.0.1:{exported}"]}]}
-    rules = {"scrape_configs": [scrape], "global": {"scrape_interval": "1s"}, "rule_files": [str(ALERTS)]}
-    (home / "prometheus.yml").write_text(yaml.safe_dump(rules))
+    scrape = {"job_name": "hasys", "static_configs": [{"targets": [f"127.0.0.1:{exporter_port}"]}]}
+    config = {"scrape_configs": [scrape], "global": {"scrape_interval": "1s"}, "rule_files": [str(ALERTS)]}
+    (home / "prometheus.yml").write_text(yaml.safe_dump(config))
     address = f"127.0.0.1:{free_port()}"
-    words = [f"--config.file={home}/prometheus.yml", f"--storage.tsdb.path={home}/data"]
+    args = [f"--config.file={home}/prometheus.yml", f"--storage.tsdb.path={home}/data"]
     with open(home / "log", "wb") as log:
-        running = subprocess.Popen(["prometheus", *words, f"--web.listen-address={address}"], stdout=log, stderr=log)
+        process = subprocess.Popen(["prometheus", *args, f"--web.listen-address={address}"], stdout=log, stderr=log)
     try:
-        until(lambda: len(_asked(address, "hasys_up")) == 1, 60, "Prometheus to read the page", every=0.2)
+        until(lambda: len(_run_query(address, "hasys_up")) == 1, 60, "Prometheus to read the page", every=0.2)
         yield address
     finally:
-        running.terminate()
-        running.wait(30)
+        process.terminate()
+        process.wait(30)
 
 
-def _asked(address: str, query: str) -> list[Any]:
+def _run_query(address: str, query: str) -> list[Any]:
     try:
-        with urllib.request.urlopen(f"http://{address}/api/v1/query?query={urllib.parse.quote(query)}") as answer:
-            found: list[Any] = json.load(answer)["data"]["result"]
-            return found
+        with urllib.request.urlopen(f"http://{address}/api/v1/query?query={urllib.parse.quote(query)}") as response:
+            result: list[Any] = json.load(response)["data"]["result"]
+            return result
     except urllib.error.HTTPError as e:
         if e.code == 503:  # it is starting
             return []
@@ -84,17 +84,17 @@ def _asked(address: str, query: str) -> list[Any]:
 
 
 @pytest.mark.parametrize("path", [*DASHBOARDS, ALERTS], ids=lambda p: p.name)
-def test_every_query_is_understood_and_most_have_an_answer(asks: str, path: Path) -> None:
+def test_every_query_is_valid_and_most_return_data(prometheus: str, path: Path) -> None:
     queries = [e for e in expressions(yaml.safe_load(path.read_text())) if "hasys" in e and "label_values" not in e]
-    for variable, value in VARIABLES.items():
+    for variable, value in GRAFANA_VARIABLES.items():
         queries = [query.replace(variable, value) for query in queries]
-    answered = [query for query in queries if _asked(asks, query)]
+    answered = [query for query in queries if _run_query(prometheus, query)]
     if path in DASHBOARDS:
         assert len(answered) > 0.7 * len(queries), sorted(set(queries) - set(answered))
 
 
-def test_the_alerts_are_loaded(asks: str) -> None:
-    with urllib.request.urlopen(f"http://{asks}/api/v1/rules") as answer:
-        groups = json.load(answer)["data"]["groups"]
+def test_the_alerts_are_loaded(prometheus: str) -> None:
+    with urllib.request.urlopen(f"http://{prometheus}/api/v1/rules") as response:
+        groups = json.load(response)["data"]["groups"]
     assert [rule["health"] for group in groups for rule in group["rules"] if rule["health"] == "err"] == []
     assert sum(len(group["rules"]) for group in groups) > 5

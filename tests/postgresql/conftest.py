@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.postgresql.stage import Stage, missing, stage
+from tests.postgresql.stage import SKIP_REASON, Environment, create_environment
 
 
 @pytest.fixture(scope="package")
@@ -15,14 +15,14 @@ def anyio_backend() -> str:
 
 
 @pytest.fixture(scope="package")
-async def servers(anyio_backend: str) -> AsyncIterator[Stage]:
-    if missing:
-        pytest.skip(missing)
-    async with stage() as made:
-        yield made
+async def shared_env(anyio_backend: str) -> AsyncIterator[Environment]:
+    if SKIP_REASON:
+        pytest.skip(SKIP_REASON)
+    async with create_environment() as created:
+        yield created
 
 
 @pytest.fixture
-async def three(servers: Stage) -> Stage:
-    await servers.settle()
-    return servers
+async def env(shared_env: Environment) -> Environment:
+    await shared_env.settle()
+    return shared_env

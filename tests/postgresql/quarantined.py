@@ -10,34 +10,34 @@ from pathlib import Path
 
 import anyio
 
-from hasys.quarantine import Entry
-from tests.postgresql.stage import PROGRAMS, Node
+from hasys.quarantine import QuarantineEntry
+from tests.postgresql.stage import BIN_DIR, Node
 
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--")
 
 
-def clear(*nodes: Node) -> None:
+def clear_quarantine(*nodes: Node) -> None:
     """Delete the entries that earlier tests left on these nodes."""
     for node in nodes:
         for entry in node.quarantine.entries():
             node.quarantine.delete(entry)
 
 
-def only_entry(node: Node) -> Entry:
+def only_entry(node: Node) -> QuarantineEntry:
     (entry,) = node.quarantine.entries()
     assert entry.complete
     return entry
 
 
-async def query(data: Path, statement: str) -> str:
+async def query_data_dir(data: Path, statement: str) -> str:
     """Start a server on a data directory, return the result of a query, and stop the server."""
-    control = [*AS_POSTGRES, str(PROGRAMS / "pg_ctl"), "-D", str(data), "-s"]
+    pg_ctl = [*AS_POSTGRES, str(BIN_DIR / "pg_ctl"), "-D", str(data), "-s"]
     # Tests run in parallel, so the socket must not be the shared one in /tmp.
     options = f"-k {data} -p 5432"
-    psql = [*AS_POSTGRES, str(PROGRAMS / "psql"), "-XAtq", "-h", str(data), "-p", "5432", "-d", "postgres", "-c"]
+    psql = [*AS_POSTGRES, str(BIN_DIR / "psql"), "-XAtq", "-h", str(data), "-p", "5432", "-d", "postgres", "-c"]
     log = data / "server.log"
     started = await anyio.run_process(
-        [*control, "-o", options, "-l", str(log), "start"], cwd="/", check=False, stdout=None, stderr=subprocess.STDOUT
+        [*pg_ctl, "-o", options, "-l", str(log), "start"], cwd="/", check=False, stdout=None, stderr=subprocess.STDOUT
     )
     assert started.returncode == 0, log.read_text()
     try:
@@ -47,24 +47,24 @@ async def query(data: Path, statement: str) -> str:
                 await anyio.sleep(0.05)  # the server still replays its WAL
         return (await anyio.run_process([*psql, statement], cwd="/")).stdout.decode().strip()
     finally:
-        await anyio.run_process([*control, "-m", "immediate", "stop"], cwd="/", check=False)
+        await anyio.run_process([*pg_ctl, "-m", "immediate", "stop"], cwd="/", check=False)
 
 
 @contextmanager
 def replaced_program(node: Node, name: str, script: str | None) -> Iterator[None]:
     """Replace one of the PostgreSQL programs of a stopped node with a shell script, or remove it."""
-    programs = node.folder / f"programs-{name}"
+    programs = node.directory / f"programs-{name}"
     programs.mkdir(exist_ok=True)
-    for program in PROGRAMS.iterdir():
+    for program in BIN_DIR.iterdir():
         (programs / program.name).unlink(missing_ok=True)
         if program.name != name:
             (programs / program.name).symlink_to(program)
     if script is not None:
         (programs / name).write_text(f"#!/bin/sh\n{script}\n")
         (programs / name).chmod(0o755)
-    node.cluster = replace(node.cluster, programs=programs)
-    node.begin()
+    node.cluster = replace(node.cluster, bin_dir=programs)
+    node.reset_replica()
     try:
         yield
     finally:
-        node.cluster.programs = PROGRAMS
+        node.cluster.bin_dir = BIN_DIR

@@ -20,34 +20,34 @@ from dataclasses import dataclass, field
 import anyio
 import asyncpg
 
-from hasys.model.copies import Change, Copies, Pair
+from hasys.model.copies import Change, Pair, ReplicaRecord
 from hasys.model.errors import Refused
-from hasys.postgresql.leading import Leading
-from hasys.postgresql.names import Names
-from hasys.postgresql.pairing import Pairing
-from hasys.postgresql.port import State
-from tests.postgresql.stage import PORT, Node, Stage, Store, stage
+from hasys.postgresql.leading import PrimaryRole
+from hasys.postgresql.names import SyncStandbyNames
+from hasys.postgresql.pairing import SyncReplication
+from hasys.postgresql.port import ReplicaState
+from tests.postgresql.stage import PORT, Environment, FakeStore, Node, create_environment
 
-CLIENTS = 6
+CLIENT_COUNT = 6
 """Every second one stays with its server for as long as that answers."""
-ROWS = "select md5(string_agg(c || ':' || s, ',' order by c, s)) from w"
-TROUBLES = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
-BACK = 60.0
+CHECKSUM_QUERY = "select md5(string_agg(c || ':' || s, ',' order by c, s)) from w"
+CLIENT_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
+RECOVERY_SECONDS = 60.0
 """Seconds in which whoever was away must follow again."""
-KINDS = (
+FAULT_KINDS = (
     *("power", "power", "isolated", "isolated", "pause", "partner", "switch"),
     *("all", "again", "agent", "deaf", "unheard"),
 )
-"""Faults, each a method of :class:`Run`."""
+"""Faults, each a method of :class:`FaultRun`."""
 
 
-class Lost(Exception):
+class CommitsLost(Exception):
     """Commits that were confirmed are missing."""
 
 
 @dataclass
-class Figures:
-    confirmed: dict[tuple[int, int], str] = field(default_factory=dict)
+class RunMetrics:
+    acknowledged: dict[tuple[int, int], str] = field(default_factory=dict)
     """Client and number of each row, and the node that said so."""
     faults: Counter[str] = field(default_factory=Counter)
     outages: list[float] = field(default_factory=list)
@@ -57,268 +57,274 @@ class Figures:
     unknown: int = 0
 
 
-class Run:
+class FaultRun:
     """See the module."""
 
-    def __init__(self, made: Stage, seed: int, kinds: Sequence[str]) -> None:
-        self.stage, self.chance, self.kinds = made, random.Random(seed), kinds
-        self.figures = Figures()
-        self.current: Node = made.nodes[0]
+    def __init__(self, env: Environment, seed: int, kinds: Sequence[str]) -> None:
+        self.env, self.rng, self.kinds = env, random.Random(seed), kinds
+        self.metrics = RunMetrics()
+        self.primary: Node = env.nodes[0]
         self.fault_at: float | None = None
-        self.aimed = False
+        self.targets_checkpointer = False
         """Every join meets a busy checkpointer."""
 
-    def say(self, *words: object) -> None:
-        print(f"{anyio.current_time() - self.stage.since:7.2f}", *words, flush=True)
+    def log(self, *parts: object) -> None:
+        print(f"{anyio.current_time() - self.env.started_at:7.2f}", *parts, flush=True)
 
-    async def client(self, number: int) -> None:
+    async def run_client(self, number: int) -> None:
         """Write rows, one after the other."""
         row, warnings = 0, []
         while True:
-            node = self.current
+            node = self.primary
             try:
                 connection = await asyncpg.connect(host=node.host, port=PORT, user="postgres", timeout=3, ssl=False)
-            except TROUBLES:
+            except CLIENT_ERRORS:
                 await anyio.sleep(0.02)
                 continue
-            connection.add_log_listener(lambda _, message, said=warnings: said.append(message))
+            connection.add_log_listener(lambda _, message, collected=warnings: collected.append(message))
             try:
-                while node is self.current or number % 2:
+                while node is self.primary or number % 2:
                     row += 1
                     warnings.clear()
                     await connection.execute(f"insert into w values ({number}, {row})")
-                    self._count(number, row, node, warned=bool(warnings))
+                    self._record_commit(number, row, node, warned=bool(warnings))
                     await anyio.sleep(0.002)
-            except TROUBLES:
-                self.figures.unknown += 1
+            except CLIENT_ERRORS:
+                self.metrics.unknown += 1
             finally:
                 connection.terminate()
 
-    def _count(self, number: int, row: int, node: Node, *, warned: bool) -> None:
+    def _record_commit(self, number: int, row: int, node: Node, *, warned: bool) -> None:
         if warned:
-            self.figures.warned += 1
+            self.metrics.warned += 1
             return
-        self.figures.confirmed[number, row] = node.name
-        if node is not self.current:
-            self.figures.late += 1
+        self.metrics.acknowledged[number, row] = node.name
+        if node is not self.primary:
+            self.metrics.late += 1
         elif self.fault_at is not None:
-            self.figures.outages.append(anyio.current_time() - self.fault_at)
+            self.metrics.outages.append(anyio.current_time() - self.fault_at)
             self.fault_at = None
 
-    async def check(self, node: Node) -> None:
-        """Nothing is missing there. Raises :class:`Lost`."""
-        wanted = dict(self.figures.confirmed)
-        there = {(row["c"], row["s"]) for row in await node.ask("select c, s from w")}
-        if missing := sorted(set(wanted) - there):
-            shown = ", ".join(f"{row} by {wanted[row]}" for row in missing[:5])
-            raise Lost(f"{node.name} lacks {len(missing)} of {len(wanted)} confirmed commits: {shown}")
+    async def check_commits(self, node: Node) -> None:
+        """Nothing is missing there. Raises :class:`CommitsLost`."""
+        expected = dict(self.metrics.acknowledged)
+        present = {(row["c"], row["s"]) for row in await node.query("select c, s from w")}
+        if missing := sorted(set(expected) - present):
+            examples = ", ".join(f"{row} by {expected[row]}" for row in missing[:5])
+            raise CommitsLost(f"{node.name} lacks {len(missing)} of {len(expected)} confirmed commits: {examples}")
 
-    async def lead(self, node: Node) -> None:
+    async def promote(self, node: Node) -> None:
         """The group goes there; returns when it confirms."""
-        await node.lead()
-        self.current = node
-        await self.stage.until(lambda: node.state in (State.PRIMARY, State.BROKEN), BACK, f"{node.name} leads")
-        if node.state is State.BROKEN:
-            raise Lost(node.copy.standing.message)
-        await self.check(node)
+        await node.start_primary()
+        self.primary = node
+        await self.env.wait_until(
+            lambda: node.state in (ReplicaState.PRIMARY, ReplicaState.BROKEN), RECOVERY_SECONDS, f"{node.name} leads"
+        )
+        if node.state is ReplicaState.BROKEN:
+            raise CommitsLost(node.copy.status.message)
+        await self.check_commits(node)
 
-    async def fault(self) -> None:
+    async def inject_fault(self) -> None:
         """One thing of many, and a takeover if it calls for one."""
         # Without this wait, a slow machine restarts the primary again and again before any standby has rejoined.
-        if self.aimed or self.chance.random() < 0.6:
-            await self.stage.paired(self.current)
-        primary, record = self.current, self.stage.store.record
-        partner = next((node for node in self.stage.nodes if node.name == record.partner), None)
-        kind = self.chance.choice(self.kinds)
-        if partner is None and kind in ("power", "isolated", "pause", "partner", "switch", "unheard"):
+        if self.targets_checkpointer or self.rng.random() < 0.6:
+            await self.env.wait_for_sync_standby(self.primary)
+        primary, record = self.primary, self.env.store.record
+        sync_standby = next((node for node in self.env.nodes if node.name == record.partner), None)
+        kind = self.rng.choice(self.kinds)
+        if sync_standby is None and kind in ("power", "isolated", "pause", "partner", "switch", "unheard"):
             kind = "again"
-        self.figures.faults[kind] += 1
-        self.say(kind, primary.name, record)
-        await getattr(self, f"_{kind}")(primary, partner)
+        self.metrics.faults[kind] += 1
+        self.log(kind, primary.name, record)
+        await getattr(self, f"_{kind}")(primary, sync_standby)
 
-    async def _power(self, primary: Node, partner: Node) -> None:
+    async def _power(self, primary: Node, sync_standby: Node) -> None:
         self.fault_at = anyio.current_time()
         await primary.power_off()
-        await self.lead(partner)
-        await primary.follow()
+        await self.promote(sync_standby)
+        await primary.start_standby()
 
-    async def _unheard(self, primary: Node, partner: Node) -> None:
+    async def _unheard(self, primary: Node, sync_standby: Node) -> None:
         """The partner is promoted and dies before the store hears of it; then either may lead."""
         self.fault_at = anyio.current_time()
         await primary.power_off()
-        await self.stage.promote_and_die(partner)
-        first, second = self.chance.sample([primary, partner], 2)
-        await self.lead(first)
-        await second.follow()
+        await self.env.promote_and_crash(sync_standby)
+        first, second = self.rng.sample([primary, sync_standby], 2)
+        await self.promote(first)
+        await second.start_standby()
 
-    async def _again(self, primary: Node, partner: Node | None) -> None:
+    async def _again(self, primary: Node, sync_standby: Node | None) -> None:
         self.fault_at = anyio.current_time()
         await primary.power_off()
-        await self.lead(primary)
+        await self.promote(primary)
 
-    async def _isolated(self, primary: Node, partner: Node) -> None:
+    async def _isolated(self, primary: Node, sync_standby: Node) -> None:
         """The old one lives on with its clients; sometimes it still reaches the store."""
         self.fault_at = anyio.current_time()
-        primary.cut = self.chance.random() < 0.7
-        await self.lead(partner)
-        await anyio.sleep(self.chance.uniform(0.2, 2.5))
+        primary.partitioned = self.rng.random() < 0.7
+        await self.promote(sync_standby)
+        await anyio.sleep(self.rng.uniform(0.2, 2.5))
         await primary.power_off()
-        primary.cut = False
-        await primary.follow()
+        primary.partitioned = False
+        await primary.start_standby()
 
-    async def _pause(self, primary: Node, partner: Node) -> None:
-        with partner.paused():
-            await anyio.sleep(self.chance.uniform(0.2, 2.5))
+    async def _pause(self, primary: Node, sync_standby: Node) -> None:
+        with sync_standby.paused():
+            await anyio.sleep(self.rng.uniform(0.2, 2.5))
 
-    async def _partner(self, primary: Node, partner: Node) -> None:
-        await partner.power_off()
-        await anyio.sleep(self.chance.uniform(0.1, 2))
-        await partner.follow()
+    async def _partner(self, primary: Node, sync_standby: Node) -> None:
+        await sync_standby.power_off()
+        await anyio.sleep(self.rng.uniform(0.1, 2))
+        await sync_standby.start_standby()
 
-    async def _switch(self, primary: Node, partner: Node) -> None:
+    async def _switch(self, primary: Node, sync_standby: Node) -> None:
         self.fault_at = anyio.current_time()
         await primary.stop()
-        await self.lead(partner)
-        await primary.follow()
+        await self.promote(sync_standby)
+        await primary.start_standby()
 
-    async def _all(self, primary: Node, partner: Node | None) -> None:
+    async def _all(self, primary: Node, sync_standby: Node | None) -> None:
         self.fault_at = anyio.current_time()
-        for node in self.stage.nodes:
+        for node in self.env.nodes:
             await node.power_off()
-        record = self.stage.store.record
-        able = [node for node in self.stage.nodes if record.may_serve(node.name)]
-        await self.lead(self.chance.choice(able))
-        for node in self.stage.nodes:
-            if node is not self.current:
-                await node.follow()
+        record = self.env.store.record
+        eligible = [node for node in self.env.nodes if record.can_serve(node.name)]
+        await self.promote(self.rng.choice(eligible))
+        for node in self.env.nodes:
+            if node is not self.primary:
+                await node.start_standby()
 
-    async def _agent(self, primary: Node, partner: Node | None) -> None:
-        await primary.again()
+    async def _agent(self, primary: Node, sync_standby: Node | None) -> None:
+        await primary.restart_agent()
 
-    async def _deaf(self, primary: Node, partner: Node | None) -> None:
-        primary.deaf = self.chance.choice([1, 2])
-        if partner is not None:
-            await self._pause(primary, partner)
+    async def _deaf(self, primary: Node, sync_standby: Node | None) -> None:
+        primary.responses_to_drop = self.rng.choice([1, 2])
+        if sync_standby is not None:
+            await self._pause(primary, sync_standby)
 
-    async def busy(self) -> None:
+    async def stall_checkpointer(self) -> None:
         """Now and then the checkpointer has no time."""
         while True:
-            await anyio.sleep(self.chance.uniform(0.0, 0.3 if self.aimed else 2))
-            node = self.current
+            await anyio.sleep(self.rng.uniform(0.0, 0.3 if self.targets_checkpointer else 2))
+            node = self.primary
             with node.paused("checkpointer"):
-                await anyio.sleep(self.chance.uniform(0.9, 2.1) if self.aimed else self.chance.uniform(0.05, 1.2))
+                await anyio.sleep(
+                    self.rng.uniform(0.9, 2.1) if self.targets_checkpointer else self.rng.uniform(0.05, 1.2)
+                )
 
     async def run(self, seconds: float) -> None:
-        first, *others = self.stage.nodes
-        await first.lead()
-        await self.stage.until(lambda: first.state is State.PRIMARY)
-        await first.ask("create table w (c int, s int, primary key (c, s))")
+        first, *others = self.env.nodes
+        await first.start_primary()
+        await self.env.wait_until(lambda: first.state is ReplicaState.PRIMARY)
+        await first.query("create table w (c int, s int, primary key (c, s))")
         for node in others:
-            await node.follow()
-        await self.stage.paired(first)
+            await node.start_standby()
+        await self.env.wait_for_sync_standby(first)
         async with anyio.create_task_group() as tasks:
-            for number in range(CLIENTS):
-                tasks.start_soon(self.client, number)
-            tasks.start_soon(self.busy)
-            until = anyio.current_time() + seconds
-            while anyio.current_time() < until:
-                await anyio.sleep(self.chance.uniform(0.2, 2.5))
-                await self.fault()
+            for number in range(CLIENT_COUNT):
+                tasks.start_soon(self.run_client, number)
+            tasks.start_soon(self.stall_checkpointer)
+            deadline = anyio.current_time() + seconds
+            while anyio.current_time() < deadline:
+                await anyio.sleep(self.rng.uniform(0.2, 2.5))
+                await self.inject_fault()
             tasks.cancel_scope.cancel()
-        self.current.signal(signal.SIGCONT)
-        await self.all_agree()
+        self.primary.send_signal(signal.SIGCONT)
+        await self.check_convergence()
 
-    async def all_agree(self) -> None:
+    async def check_convergence(self) -> None:
         """Who was away follows again, and all have the same rows."""
-        others = [node for node in self.stage.nodes if node is not self.current]
-        fine = (State.IN_STEP, State.FOLLOWING)
-        await self.stage.until(lambda: all(node.state in fine for node in others), BACK, "all follow")
-        await self.check(self.current)
-        wanted = await self.current.one(ROWS)
-        with anyio.fail_after(BACK):
+        others = [node for node in self.env.nodes if node is not self.primary]
+        streaming = (ReplicaState.IN_SYNC, ReplicaState.FOLLOWING)
+        await self.env.wait_until(
+            lambda: all(node.state in streaming for node in others), RECOVERY_SECONDS, "all follow"
+        )
+        await self.check_commits(self.primary)
+        expected = await self.primary.query_value(CHECKSUM_QUERY)
+        with anyio.fail_after(RECOVERY_SECONDS):
             for node in others:
-                while await node.one(ROWS) != wanted:  # noqa: ASYNC110  # it replays
+                while await node.query_value(CHECKSUM_QUERY) != expected:  # noqa: ASYNC110  # it replays
                     await anyio.sleep(0.1)
 
     def summary(self) -> str:
-        figures, outages = self.figures, sorted(self.figures.outages) or [0.0]
-        events = Counter(reason for node in self.stage.nodes for reason, _ in node.events)
-        middle, most = statistics.median(outages), outages[int(len(outages) * 0.9)]
+        metrics, outages = self.metrics, sorted(self.metrics.outages) or [0.0]
+        events = Counter(reason for node in self.env.nodes for reason, _ in node.events)
+        median, p90 = statistics.median(outages), outages[int(len(outages) * 0.9)]
         return (
-            f"{len(outages)} takeovers, {len(figures.confirmed)} confirmed commits, none missing; "
-            f"{figures.late} late, {figures.warned} warned, {figures.unknown} unknown\n"
-            f"no write for {middle:.2f} s (median), {most:.2f} s (90 %), {outages[-1]:.2f} s (longest)\n"
-            f"{dict(figures.faults)}\n{dict(events)}"
+            f"{len(outages)} takeovers, {len(metrics.acknowledged)} confirmed commits, none missing; "
+            f"{metrics.late} late, {metrics.warned} warned, {metrics.unknown} unknown\n"
+            f"no write for {median:.2f} s (median), {p90:.2f} s (90 %), {outages[-1]:.2f} s (longest)\n"
+            f"{dict(metrics.faults)}\n{dict(events)}"
         )
 
 
-def _store_last() -> None:
+def _break_store_first() -> None:
     """A drop begins in PostgreSQL."""
-    honest = Pairing._ask
+    original = SyncReplication._update_record
 
-    async def ask(self: Pairing, change: Pair) -> bool:
+    async def update_record(self: SyncReplication, change: Pair) -> bool:
         if not change.partner:
-            await self._names.open()
-        return await honest(self, change)
+            await self._sync_names.disable()
+        return await original(self, change)
 
-    Pairing._ask = ask  # type: ignore[method-assign]
+    SyncReplication._update_record = update_record  # type: ignore[method-assign]
 
 
-def _unseen() -> None:
+def _break_seen_waiting() -> None:
     """A join does not wait until a commit was seen waiting."""
 
-    async def close(self: Names, within: float) -> bool:
+    async def block_commits(self: SyncStandbyNames, within: float) -> bool:
         return True
 
-    Names.close = close  # type: ignore[method-assign]
+    SyncStandbyNames.block_commits = block_commits  # type: ignore[method-assign]
 
 
-def _own_line() -> None:
+def _break_timeline() -> None:
     """A copy that starts to lead goes on with the line that its control file names."""
-    Leading._target = lambda self, record: "current"  # type: ignore[method-assign, assignment]
+    PrimaryRole._base_timeline = lambda self, record: "current"  # type: ignore[method-assign, assignment]
 
 
-def _any_epoch() -> None:
+def _break_epoch() -> None:
     """The store lets a primary change the record whose group has moved."""
-    honest = Store.change
+    original = FakeStore.apply
 
-    def change(self: Store, change: Change, node: str, epoch: int, generation: int) -> Copies:
+    def apply(self: FakeStore, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
         try:
-            return honest(self, change, node, epoch, generation)
+            return original(self, change, node, epoch, generation)
         except Refused:
             if isinstance(change, Pair) and not change.partner:
                 return self.record
             raise
 
-    Store.change = change  # type: ignore[method-assign]
+    FakeStore.apply = apply  # type: ignore[method-assign]
 
 
-RULES: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {
-    "store-first": (_store_last, ("isolated", "pause")),
-    "seen-waiting": (_unseen, ("isolated",)),
-    "line": (_own_line, ("switch", "all")),
-    "epoch": (_any_epoch, ("isolated",)),
+RULE_VIOLATIONS: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {
+    "store-first": (_break_store_first, ("isolated", "pause")),
+    "seen-waiting": (_break_seen_waiting, ("isolated",)),
+    "line": (_break_timeline, ("switch", "all")),
+    "epoch": (_break_epoch, ("isolated",)),
 }
 """How each is broken, and the faults that show it: enough of them come in any long run, but not soon."""
 
 
 async def main(options: argparse.Namespace) -> int:
-    kinds = KINDS
+    kinds = FAULT_KINDS
     if options.rule:
-        breaks, kinds = RULES[options.rule]
-        breaks()
+        violate, kinds = RULE_VIOLATIONS[options.rule]
+        violate()
     lost: list[BaseException] = []
     try:
-        async with stage(talks=True, packaged=True) as made:
-            run = Run(made, options.seed, kinds)
-            run.aimed = options.rule == "seen-waiting"
+        async with create_environment(verbose=True, packaged=True) as env:
+            run = FaultRun(env, options.seed, kinds)
+            run.targets_checkpointer = options.rule == "seen-waiting"
             await run.run(options.minutes * 60)
-            run.say(run.summary())
-    except* Lost as group:
+            run.log(run.summary())
+    except* CommitsLost as group:
         lost.append(group)
         while isinstance(lost[0], BaseExceptionGroup):
             lost = list(lost[0].exceptions)
-        print(f"LOST after {run.figures.faults.total()} faults:", *lost)
+        print(f"LOST after {run.metrics.faults.total()} faults:", *lost)
     return 1 if lost else 0
 
 
@@ -326,5 +332,5 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("--minutes", type=float, default=10)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--break", dest="rule", choices=list(RULES))
+    parser.add_argument("--break", dest="rule", choices=list(RULE_VIOLATIONS))
     sys.exit(anyio.run(main, parser.parse_args()))

@@ -25,33 +25,33 @@ import asyncpg
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
-from hasys.model.copies import Change, Copies, Lead, changed
+from hasys.model.copies import Change, Lead, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
-from hasys.postgresql import cluster as where
+from hasys.postgresql import cluster as installation
 from hasys.postgresql import disk
-from hasys.postgresql.cluster import Cluster, find
-from hasys.postgresql.copy import Copy
-from hasys.postgresql.port import Peer, Standing, State
-from hasys.postgresql.sql import Session, Unanswered
+from hasys.postgresql.cluster import PostgresCluster, find_cluster
+from hasys.postgresql.copy import PostgresReplica
+from hasys.postgresql.port import Peer, ReplicaState, ReplicaStatus
+from hasys.postgresql.sql import QueryFailed, Session
 from hasys.quarantine import Quarantine
 from hasys.resources.cgroup import Cgroup, find_mount
-from hasys.resources.output import Outputs
-from hasys.resources.port import Place
-from hasys.resources.records import Records
-from hasys.resources.service import Ending, Home
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import ResourceInstance
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.service import ServiceExit, ServicePaths
 
-PROGRAMS = Path(
+BIN_DIR = Path(
     os.environ.get("HASYS_POSTGRESQL")
     or max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name), default="/none")
 )
 """Of one version of PostgreSQL: the newest that Debian has installed, or any other by HASYS_POSTGRESQL."""
 PORT = 55440
-NETWORK = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250}"
+SUBNET = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250}"
 """Of this process: several may have servers at a time."""
-_HOSTS = itertools.count(0, 10)
+_HOST_OFFSETS = itertools.count(0, 10)
 """The first address of each stage."""
 PASSWORD = "made-of-words-for-the-test"
-SETTINGS = """
+BASE_SETTINGS = """
 shared_buffers = 16MB
 max_connections = 40
 dynamic_shared_memory_type = mmap
@@ -61,227 +61,242 @@ archive_mode = on
 archive_command = '/bin/true'
 log_line_prefix = '%m [%p] %q%a '
 """
-missing = "" if os.geteuid() == 0 and (PROGRAMS / "postgres").exists() else "needs root and PostgreSQL: make setup"
+SKIP_REASON = "" if os.geteuid() == 0 and (BIN_DIR / "postgres").exists() else "needs root and PostgreSQL: make setup"
 """Why no stage can be made here."""
 
 
-class Store:
+class FakeStore:
     """The record, and who runs the group."""
 
     def __init__(self) -> None:
-        self.record = Copies()
+        self.record = ReplicaRecord()
         self.node, self.epoch = "", 0
-        self.history: list[Copies] = []
-        self.deaf = False
+        self.history: list[ReplicaRecord] = []
+        self.rejects_promotions = False
         """It does not hear that a copy was promoted."""
 
     def assign(self, node: str) -> int:
         """Raises ``Refused`` as the store's placement would."""
-        if not self.record.may_serve(node):
+        if not self.record.can_serve(node):
             raise Refused(f"the copy on {node} may be older than that on {self.record.primary}")
         self.node, self.epoch = node, self.epoch + 1
         return self.epoch
 
-    def change(self, change: Change, node: str, epoch: int, generation: int) -> Copies:
+    def apply(self, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
         if (node, epoch) != (self.node, self.epoch):
             raise Refused(f"{node} does not run the group at {epoch}: {self.node} does, at {self.epoch}")
-        if self.deaf and isinstance(change, Lead):
+        if self.rejects_promotions and isinstance(change, Lead):
             raise Unavailable("no majority")
-        self.record = changed(self.record, change, node, epoch, generation)
+        self.record = apply_change(self.record, change, node, epoch, generation)
         self.history.append(self.record)
         return self.record
 
 
-class Page:
+class StoreView:
     """What one run of the group sees of the store."""
 
-    def __init__(self, store: Store, node: Node, epoch: int) -> None:
+    def __init__(self, store: FakeStore, node: Node, epoch: int) -> None:
         self._store, self._node, self.epoch = store, node, epoch
-        self._known = store.record
+        self._cached = store.record
 
     @property
-    def record(self) -> Copies:
-        if not self._node.cut:
-            self._known = self._store.record
-        return self._known
+    def record(self) -> ReplicaRecord:
+        if not self._node.partitioned:
+            self._cached = self._store.record
+        return self._cached
 
-    async def change(self, change: Change) -> Copies:
+    async def apply(self, change: Change) -> ReplicaRecord:
         await anyio.sleep(0.002)
-        if self._node.cut:
+        if self._node.partitioned:
             raise Unavailable("no majority")
-        if self._node.deaf:
-            self._node.deaf -= 1
-            self._store.change(change, self._node.name, self.epoch, self._known.generation)
+        if self._node.responses_to_drop:
+            self._node.responses_to_drop -= 1
+            self._store.apply(change, self._node.name, self.epoch, self._cached.generation)
             raise Unknown("the answer was lost")
-        known = self._known.generation
-        self._known = self._store.record
-        return self._store.change(change, self._node.name, self.epoch, known)
+        generation = self._cached.generation
+        self._cached = self._store.record
+        return self._store.apply(change, self._node.name, self.epoch, generation)
 
 
 class Node:
     """One machine."""
 
-    def __init__(self, stage: Stage, number: int) -> None:
-        self.stage, self.name, self.host = stage, f"n{number}", f"{NETWORK}.{stage.hosts + number}"
-        self.folder = stage.folder / self.name
-        self.cgroup = Cgroup(stage.cgroup.path / self.name)
-        self.quarantine = Quarantine(self.folder / "quarantine")
-        self.cut = False
+    def __init__(self, env: Environment, number: int) -> None:
+        self.env, self.name, self.host = env, f"n{number}", f"{SUBNET}.{env.host_offset + number}"
+        self.directory = env.directory / self.name
+        self.cgroup = Cgroup(env.cgroup.path / self.name)
+        self.quarantine = Quarantine(self.directory / "quarantine")
+        self.partitioned = False
         """From the store."""
-        self.deaf = 0
+        self.responses_to_drop = 0
         """So many changes reach the store, and their answers are lost."""
         self.events: list[tuple[str, str]] = []
-        self.endings: list[Ending | HasysError] = []
-        self.states: list[State] = []
+        self.exits: list[ServiceExit | HasysError] = []
+        self.states: list[ReplicaState] = []
         """Each that it was in, in order."""
-        self.reached: Callable[[State], None] = lambda state: None
+        self.on_state: Callable[[ReplicaState], None] = lambda state: None
         """Called when it is in another state, before anything else happens there."""
         self._scope = anyio.CancelScope()
         self._idle = anyio.Event()
         self._idle.set()
 
-    def make(self, which: str) -> None:
-        """Debian's layout, with one of :func:`_initialised`; empty: with an empty directory for the data."""
-        etc, self.data = self.folder / f"etc/{version()}/main", self.folder / "data/main"
+    def create_debian_layout(self, template: str) -> None:
+        """Debian's layout, with one of :func:`_template_cluster`; empty: with an empty directory for the data."""
+        etc, self.data = self.directory / f"etc/{major_version()}/main", self.directory / "data/main"
         (etc / "conf.d").mkdir(parents=True)
         self.data.parent.mkdir()
-        (self.folder / "socket").mkdir()
-        if which:
-            subprocess.run(["cp", "-a", _initialised(which), self.data], check=True)
+        (self.directory / "socket").mkdir()
+        if template:
+            subprocess.run(["cp", "-a", _template_cluster(template), self.data], check=True)
         else:
             self.data.mkdir(mode=0o700)
         (etc / "postgresql.conf").write_text(
             f"data_directory = '{self.data}'\nhba_file = '{etc}/pg_hba.conf'\nident_file = '{etc}/pg_ident.conf'\n"
-            f"listen_addresses = '{self.host}'\nport = {PORT}\nunix_socket_directories = '{self.folder}/socket'\n"
-            f"{SETTINGS}include_dir = 'conf.d'\n"
+            f"listen_addresses = '{self.host}'\nport = {PORT}\nunix_socket_directories = '{self.directory}/socket'\n"
+            f"{BASE_SETTINGS}include_dir = 'conf.d'\n"
         )
         (etc / "pg_hba.conf").write_text("local all all trust\nhost all all samehost trust\n")
         (etc / "pg_ident.conf").write_text("")
-        subprocess.run(["chown", "-R", "postgres:postgres", self.folder], check=True)
+        subprocess.run(["chown", "-R", "postgres:postgres", self.directory], check=True)
 
-    def make_plain(self) -> None:
+    def create_plain_layout(self) -> None:
         """As ``initdb`` leaves it, with its settings among the data."""
-        self.data = self.folder / "data"
-        (self.folder / "socket").mkdir(parents=True)
-        subprocess.run(["cp", "-a", _initialised("first" if self.name == "n1" else "others"), self.data], check=True)
+        self.data = self.directory / "data"
+        (self.directory / "socket").mkdir(parents=True)
+        subprocess.run(
+            ["cp", "-a", _template_cluster("first" if self.name == "n1" else "others"), self.data], check=True
+        )
         with (self.data / "postgresql.conf").open("a") as file:
-            file.write(f"listen_addresses = '{self.host}'\nport = {PORT}\n{SETTINGS}")
-            file.write(f"unix_socket_directories = '{self.folder}/socket'\n")
-        subprocess.run(["chown", "-R", "postgres:postgres", self.folder], check=True)
+            file.write(f"listen_addresses = '{self.host}'\nport = {PORT}\n{BASE_SETTINGS}")
+            file.write(f"unix_socket_directories = '{self.directory}/socket'\n")
+        subprocess.run(["chown", "-R", "postgres:postgres", self.directory], check=True)
 
-    def find(self) -> None:
-        debian = (self.folder / "etc").exists()
-        name = f"{version()}/main" if debian else str(self.data)
-        self.cluster: Cluster = find(name, etc=self.folder / "etc", logs=Path("/none"))
-        self.begin()
+    def discover_cluster(self) -> None:
+        debian = (self.directory / "etc").exists()
+        name = f"{major_version()}/main" if debian else str(self.data)
+        self.cluster: PostgresCluster = find_cluster(name, etc=self.directory / "etc", logs=Path("/none"))
+        self.reset_replica()
 
-    def begin(self) -> None:
+    def reset_replica(self) -> None:
         """An agent starts here."""
         if hasattr(self, "copy"):
-            self.copy._here.server.forget()
-        run = self.folder / "run/node"
-        run.mkdir(parents=True, exist_ok=True)
-        outputs = Outputs(run / "output")
-        home = Home(Place(self.name, "db", "pg", 1), self.cgroup, self.cgroup, Records(run / "resources"), outputs)
-        self.copy = Copy(self.cluster, home, self.name, PASSWORD, self._tell, self._note, quarantine=self.quarantine)
+            self.copy._context.server.disconnect()
+        run_dir = self.directory / "run/node"
+        run_dir.mkdir(parents=True, exist_ok=True)
+        outputs = OutputFiles(run_dir / "output")
+        paths = ServicePaths(
+            ResourceInstance(self.name, "db", "pg", 1),
+            self.cgroup,
+            self.cgroup,
+            RuntimeRecords(run_dir / "resources"),
+            outputs,
+        )
+        self.copy = PostgresReplica(
+            self.cluster, paths, self.name, PASSWORD, self._on_change, self._on_event, quarantine=self.quarantine
+        )
 
-    def _tell(self) -> None:
+    def _on_change(self) -> None:
         if self.states[-1:] != [self.state]:
             self.states.append(self.state)
-            self.reached(self.state)
-        if self.stage.talks:
-            print(f"{anyio.current_time() - self.stage.since:7.2f} {self.name} {said(self.copy.standing)}", flush=True)
+            self.on_state(self.state)
+        if self.env.verbose:
+            print(
+                f"{anyio.current_time() - self.env.started_at:7.2f} {self.name} {format_status(self.copy.status)}",
+                flush=True,
+            )
 
-    def _note(self, reason: str, cause: str) -> None:
+    def _on_event(self, reason: str, cause: str) -> None:
         self.events.append((reason, cause))
-        if self.stage.talks:
-            print(f"{anyio.current_time() - self.stage.since:7.2f} {self.name} {reason}: {cause}", flush=True)
+        if self.env.verbose:
+            print(f"{anyio.current_time() - self.env.started_at:7.2f} {self.name} {reason}: {cause}", flush=True)
 
     @property
-    def engaged(self) -> bool:
+    def has_role(self) -> bool:
         """Does it lead or follow?"""
         return not self._idle.is_set()
 
-    def forget(self) -> None:
+    def disconnect(self) -> None:
         """What was seen of it so far."""
-        self.events, self.endings, self.states = [], [], [self.state]
-        self.reached = lambda state: None
+        self.events, self.exits, self.states = [], [], [self.state]
+        self.on_state = lambda state: None
 
     @property
-    def state(self) -> State:
-        return self.copy.standing.state
+    def state(self) -> ReplicaState:
+        return self.copy.status.state
 
-    def held(self) -> str:
+    def managed_settings(self) -> str:
         """The settings that hold now."""
-        return "".join(file.read_text() for file in self.folder.glob("run/*-postgresql/*.conf"))
+        return "".join(file.read_text() for file in self.directory.glob("run/*-postgresql/*.conf"))
 
-    def words(self) -> str:
+    def log_tail(self) -> str:
         """What its server printed since its start."""
-        return self.copy._here.server.words()
+        return self.copy._context.server.log_tail()
 
     async def rows(self) -> list[int]:
-        """Of the table of :meth:`Stage.settle`."""
-        return [row["n"] for row in await self.ask("select n from r order by n")]
+        """Of the table of :meth:`Environment.settle`."""
+        return [row["n"] for row in await self.query("select n from r order by n")]
 
     def peers(self) -> Sequence[Peer]:
         """Each has two addresses, and does not answer at the first."""
-        return [Peer(node.name, f"{NETWORK}.250,{node.host}") for node in self.stage.nodes if node is not self]
+        return [Peer(node.name, f"{SUBNET}.250,{node.host}") for node in self.env.nodes if node is not self]
 
-    def primary(self) -> Peer | None:
-        found = self._page.record.primary
-        return next((peer for peer in self.peers() if peer.name == found), None)
+    def primary_peer(self) -> Peer | None:
+        name = self._store_view.record.primary
+        return next((peer for peer in self.peers() if peer.name == name), None)
 
-    async def follow(self) -> None:
+    async def start_standby(self) -> None:
         """Be a standby from now on."""
-        await self.leave()
-        self._page = Page(self.stage.store, self, 0)
-        self._launch(lambda: self.copy.follow(self._page, self.primary))
+        await self.detach()
+        self._store_view = StoreView(self.env.store, self, 0)
+        self._launch(lambda: self.copy.run_standby(self._store_view, self.primary_peer))
 
-    async def lead(self, *, alone: bool = True) -> None:
+    async def start_primary(self, *, allow_alone: bool = True) -> None:
         """The group is given to this node. Raises ``Refused``."""
-        epoch = self.stage.store.assign(self.name)
-        await self.leave()
-        self._page = Page(self.stage.store, self, epoch)
-        self._launch(lambda: self._lead(alone))
+        epoch = self.env.store.assign(self.name)
+        await self.detach()
+        self._store_view = StoreView(self.env.store, self, epoch)
+        self._launch(lambda: self._run_primary(allow_alone))
         await anyio.lowlevel.checkpoint()  # it has begun
 
-    async def again(self, *, alone: bool = True) -> None:
+    async def restart_agent(self, *, allow_alone: bool = True) -> None:
         """The agent is restarted while its copy leads."""
-        await self.leave()
-        self.begin()
-        self._page = Page(self.stage.store, self, self._page.epoch)
-        self._launch(lambda: self._lead(alone))
+        await self.detach()
+        self.reset_replica()
+        self._store_view = StoreView(self.env.store, self, self._store_view.epoch)
+        self._launch(lambda: self._run_primary(allow_alone))
 
-    async def _lead(self, alone: bool) -> None:
+    async def _run_primary(self, allow_alone: bool) -> None:
         while True:
-            self.endings.append(await self.copy.lead(self._page, self._permitted, self.peers, alone))
+            self.exits.append(
+                await self.copy.run_primary(self._store_view, self._wait_for_permit, self.peers, allow_alone)
+            )
             await anyio.sleep(0.05)
 
-    async def _permitted(self) -> None:
+    async def _wait_for_permit(self) -> None:
         await anyio.lowlevel.checkpoint()
 
-    def _launch(self, part: Callable[[], Awaitable[object]]) -> None:
+    def _launch(self, role: Callable[[], Awaitable[object]]) -> None:
         self._scope, self._idle = anyio.CancelScope(), anyio.Event()
 
         async def run(scope: anyio.CancelScope, idle: anyio.Event) -> None:
             try:
                 with scope:
-                    await part()
+                    await role()
             except HasysError as e:
-                self.endings.append(e)
-                self._note("ended", f"{type(e).__name__}: {e}")
+                self.exits.append(e)
+                self._on_event("ended", f"{type(e).__name__}: {e}")
             finally:
                 idle.set()
 
-        self.stage.tasks.start_soon(run, self._scope, self._idle)
+        self.env.tasks.start_soon(run, self._scope, self._idle)
 
-    async def leave(self) -> None:
+    async def detach(self) -> None:
         """The agent lets go of the copy, whose server goes on."""
         self._scope.cancel()
         await self._idle.wait()
 
     async def stop(self, *, force: bool = False) -> None:
-        await self.leave()
+        await self.detach()
         await self.copy.stop(force=force)
 
     async def power_off(self) -> None:
@@ -289,102 +304,104 @@ class Node:
         self._scope.cancel()
         self.cgroup.kill()
         await self._idle.wait()
-        await self.copy._here.server.kill()
-        self.begin()
+        await self.copy._context.server.kill()
+        self.reset_replica()
 
-    def start_by_hand(self) -> subprocess.Popen[bytes]:
+    def start_unmanaged(self) -> subprocess.Popen[bytes]:
         """As a person does, or the distribution."""
-        words = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--", PROGRAMS / "postgres"]
-        words += ["-D", self.data, "-c", f"config_file={self.cluster.config}"]
-        return subprocess.Popen(words, cwd="/")
+        argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--", BIN_DIR / "postgres"]
+        argv += ["-D", self.data, "-c", f"config_file={self.cluster.config}"]
+        return subprocess.Popen(argv, cwd="/")
 
-    def signal(self, number: int, name: str = "") -> int:
+    def send_signal(self, number: int, name: str = "") -> int:
         """To all of its server's processes, or those whose title has the name."""
-        found = [pid for pid in self.cgroup.pids() if name in _title(pid)]
-        for pid in found:
-            with _gone():
+        pids = [pid for pid in self.cgroup.pids() if name in _process_title(pid)]
+        for pid in pids:
+            with _ignore_exited():
                 os.kill(pid, number)
-        return len(found)
+        return len(pids)
 
     @contextmanager
     def paused(self, name: str = "") -> Iterator[None]:
-        self.signal(signal.SIGSTOP, name)
+        self.send_signal(signal.SIGSTOP, name)
         try:
             yield
         finally:
-            self.signal(signal.SIGCONT, name)
+            self.send_signal(signal.SIGCONT, name)
 
-    async def ask(self, question: str, *values: object, within: float = 10) -> list[Any]:
+    async def query(self, statement: str, *values: object, timeout: float = 10) -> list[Any]:
         """As a client of this machine."""
-        session = Session(self.cluster, waits=True)
+        session = Session(self.cluster, synchronous=True)
         try:
-            await session.ask("set search_path to public")
-            return await session.ask(question, *values, within=within)
+            await session.query("set search_path to public")
+            return await session.query(statement, *values, timeout=timeout)
         finally:
             session.close()
 
     @asynccontextmanager
-    async def client(self, database: str = "postgres") -> AsyncIterator[Any]:
+    async def sync_session(self, database: str = "postgres") -> AsyncIterator[Any]:
         """Of a user's program on this machine."""
-        connection = await asyncpg.connect(host=str(self.cluster.socket), port=PORT, user="postgres", database=database)
+        connection = await asyncpg.connect(
+            host=str(self.cluster.socket_dir), port=PORT, user="postgres", database=database
+        )
         try:
             yield connection
         finally:
             connection.terminate()
 
-    async def one(self, question: str, *values: object) -> Any:
-        return (await self.ask(question, *values))[0][0]
+    async def query_value(self, statement: str, *values: object) -> Any:
+        return (await self.query(statement, *values))[0][0]
 
 
-class Write:
+class BackgroundWrite:
     """A client's commit of one row; it may have to wait."""
 
-    def __init__(self, node: Node, row: int, question: str = "insert into r values ($1)") -> None:
+    def __init__(self, node: Node, row: int, statement: str = "insert into r values ($1)") -> None:
         self.confirmed: bool | None = None
         """None: there is no answer yet."""
-        node.stage.tasks.start_soon(self._run, node, question, row)
+        node.env.tasks.start_soon(self._run, node, statement, row)
 
-    async def _run(self, node: Node, question: str, row: int) -> None:
+    async def _run(self, node: Node, statement: str, row: int) -> None:
         try:
-            await node.ask(question, *([row] if "$1" in question else []), within=60)
+            await node.query(statement, *([row] if "$1" in statement else []), timeout=60)
             self.confirmed = True
         except HasysError:
             self.confirmed = False
 
 
-class Stage:
+class Environment:
     """Three nodes."""
 
-    def __init__(self, folder: Path, tasks: TaskGroup, *, talks: bool = False) -> None:
-        self.folder, self.tasks, self.talks = folder, tasks, talks
-        self.since, self.hosts = anyio.current_time(), next(_HOSTS)
-        self.cgroup = Cgroup(find_mount() / f"hasys.{folder.name}")
-        self.store = Store()
+    def __init__(self, directory: Path, tasks: TaskGroup, *, verbose: bool = False) -> None:
+        self.directory, self.tasks, self.verbose = directory, tasks, verbose
+        self.started_at, self.host_offset = anyio.current_time(), next(_HOST_OFFSETS)
+        self.cgroup = Cgroup(find_mount() / f"hasys.{directory.name}")
+        self.store = FakeStore()
         self.nodes: list[Node] = []
 
-    async def until(self, what: Callable[[], bool], within: float = 60.0, name: str = "") -> None:
+    async def wait_until(self, condition: Callable[[], bool], timeout: float = 60.0, description: str = "") -> None:
         """Raises ``TimeoutError`` that says how everybody is."""
-        with anyio.move_on_after(within):
-            while not what():  # noqa: ASYNC110  # a standing is no event
+        with anyio.move_on_after(timeout):
+            while not condition():  # noqa: ASYNC110  # a standing is no event
                 await anyio.sleep(0.01)
             return
-        standing = "\n".join(f"{node.name}: {node.copy.standing} {node.events[-3:]}" for node in self.nodes)
-        raise TimeoutError(f"{name or 'not so'} within {within:g} s; {self.store.record}\n{standing}")
+        statuses = "\n".join(f"{node.name}: {node.copy.status} {node.events[-3:]}" for node in self.nodes)
+        raise TimeoutError(f"{description or 'not so'} within {timeout:g} s; {self.store.record}\n{statuses}")
 
-    async def paired(self, node: Node, *others: Node) -> None:
+    async def wait_for_sync_standby(self, node: Node, *candidates: Node) -> None:
         """It is the primary and has a partner, one of these."""
-        names = [other.name for other in others or self.nodes]
-        await self.until(
+        names = [candidate.name for candidate in candidates or self.nodes]
+        await self.wait_until(
             lambda: (
-                (self.store.record.primary, node.state) == (node.name, State.PRIMARY)
+                (self.store.record.primary, node.state) == (node.name, ReplicaState.PRIMARY)
                 and self.store.record.partner in names
-                and node.copy.standing.partner == self.store.record.partner
+                and node.copy.status.partner == self.store.record.partner
             ),
-            name=f"{node.name} has a partner",
+            description=f"{node.name} has a partner",
         )
 
     @property
-    def partner(self) -> Node:
+    def sync_standby(self) -> Node:
         return next(node for node in self.nodes if node.name == self.store.record.partner)
 
     @property
@@ -392,66 +409,70 @@ class Stage:
         return next(node for node in self.nodes if node.name == self.store.record.primary)
 
     @property
-    def third(self) -> Node:
+    def async_standby(self) -> Node:
         """Follows, and is not the partner."""
-        return next(node for node in self.nodes if node not in (self.primary, self.partner))
+        return next(node for node in self.nodes if node not in (self.primary, self.sync_standby))
 
     async def settle(self) -> None:
         """One leads and confirms, one is its partner, all others follow; an empty table is there."""
         try:
-            await self.until(self._settled, 10 if all(node.engaged for node in self.nodes) else 0)
+            await self.wait_until(self._is_settled, 10 if all(node.has_role for node in self.nodes) else 0)
         except TimeoutError:
             for node in self.nodes:
                 await node.power_off()
-            await (self.primary if self.store.record.primary else self.nodes[0]).lead()
-            await self.until(lambda: any(node.state is State.PRIMARY for node in self.nodes), name="one leads")
+            await (self.primary if self.store.record.primary else self.nodes[0]).start_primary()
+            await self.wait_until(
+                lambda: any(node.state is ReplicaState.PRIMARY for node in self.nodes), description="one leads"
+            )
             for node in self.nodes:
                 if node is not self.primary:
-                    await node.follow()
-        await self.until(self._settled, name="one leads, all others follow")
-        await self.primary.ask("drop table if exists r")
-        await self.primary.ask("create table r (n int primary key)")
+                    await node.start_standby()
+        await self.wait_until(self._is_settled, description="one leads, all others follow")
+        await self.primary.query("drop table if exists r")
+        await self.primary.query("create table r (n int primary key)")
         for node in self.nodes:
-            await self._has_table(node)
-            node.forget()
+            await self._wait_for_table(node)
+            node.disconnect()
 
-    async def _has_table(self, node: Node) -> None:
+    async def _wait_for_table(self, node: Node) -> None:
         """What a copy says of itself may be of before the primary crashed: perhaps it is about to be made anew."""
         with anyio.fail_after(60):
             while True:
-                with suppress(Unanswered):
+                with suppress(QueryFailed):
                     await node.rows()
                     return
                 await anyio.sleep(0.01)
 
-    async def take_over(self, node: Node) -> None:
+    async def promote(self, node: Node) -> None:
         """The group goes there, or comes back; returns when it confirms."""
-        await node.lead()
-        await self.until(lambda: node.state is State.PRIMARY, name=f"{node.name} leads")
+        await node.start_primary()
+        await self.wait_until(lambda: node.state is ReplicaState.PRIMARY, description=f"{node.name} leads")
 
-    async def promote_and_die(self, node: Node) -> int:
+    async def promote_and_crash(self, node: Node) -> int:
         """It is promoted and dies before the store hears of it. Returns the line that it wrote."""
-        self.store.deaf = True
-        await node.lead()
-        while _line(node) <= self.store.record.line:  # its control file names the new one after a checkpoint
-            await node.ask("checkpoint")
+        self.store.rejects_promotions = True
+        await node.start_primary()
+        while (
+            _control_timeline(node) <= self.store.record.line
+        ):  # its control file names the new one after a checkpoint
+            await node.query("checkpoint")
         await node.power_off()
-        self.store.deaf = False
-        return _line(node)
+        self.store.rejects_promotions = False
+        return _control_timeline(node)
 
-    async def alone(self) -> None:
+    async def run_primary_alone(self) -> None:
         """The primary is the only copy that runs, and the only one that counts."""
         for node in self.nodes:
             if node is not self.primary:
                 await node.power_off()
-        await self.primary.lead()
-        await self.until(lambda: self.primary.state is State.PRIMARY)
+        await self.primary.start_primary()
+        await self.wait_until(lambda: self.primary.state is ReplicaState.PRIMARY)
 
-    def _settled(self) -> bool:
+    def _is_settled(self) -> bool:
         record = self.store.record
-        wanted = {record.primary: State.PRIMARY, record.partner: State.IN_STEP}
+        expected = {record.primary: ReplicaState.PRIMARY, record.partner: ReplicaState.IN_SYNC}
         return bool(record.partner) and all(
-            node.state is wanted.get(node.name, State.FOLLOWING) and not node.copy.standing.message
+            node.state is expected.get(node.name, ReplicaState.FOLLOWING) and not node.copy.status.message
             for node in self.nodes
         )
 
@@ -459,82 +480,86 @@ class Stage:
         for node in self.nodes:
             with anyio.CancelScope(shield=True):
                 await node.power_off()
-            _free(node.data / "postmaster.pid")
+            _remove_shared_memory(node.data / "postmaster.pid")
         self.cgroup.remove()
 
 
-def _folder(prefix: str) -> Path:
+def _create_temp_dir(prefix: str) -> Path:
     """In memory, as power cuts are played by kills; the server's user gets there."""
-    folder = Path(tempfile.mkdtemp(prefix=prefix, dir="/dev/shm"))
-    folder.chmod(0o755)
-    shutil.chown(folder, "postgres", "postgres")
-    return folder
+    directory = Path(tempfile.mkdtemp(prefix=prefix, dir="/dev/shm"))
+    directory.chmod(0o755)
+    shutil.chown(directory, "postgres", "postgres")
+    return directory
 
 
 @cache
-def version() -> int:
-    """Of :data:`PROGRAMS`."""
-    said = subprocess.run([PROGRAMS / "postgres", "--version"], capture_output=True, text=True, check=True).stdout
-    return int(said.split()[2].split(".")[0])
+def major_version() -> int:
+    """Of :data:`BIN_DIR`."""
+    output = subprocess.run([BIN_DIR / "postgres", "--version"], capture_output=True, text=True, check=True).stdout
+    return int(output.split()[2].split(".")[0])
 
 
 @cache
-def _initialised(which: str) -> Path:
-    """An empty cluster; each ``which`` has a system id of its own. Kept for as long as this process."""
-    folder = _folder("hasys-initdb-")
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    made = folder / which
-    words = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]
-    words += [str(PROGRAMS / "initdb"), "-N", "-D", str(made), "-U", "postgres", "-A", "trust"]
-    words += ["--wal-segsize=1"]  # of a new line a whole file is written
+def _template_cluster(template: str) -> Path:
+    """An empty cluster; each ``template`` has a system id of its own. Kept for as long as this process."""
+    directory = _create_temp_dir("hasys-initdb-")
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    data_dir = directory / template
+    argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]
+    argv += [str(BIN_DIR / "initdb"), "-N", "-D", str(data_dir), "-U", "postgres", "-A", "trust"]
+    argv += ["--wal-segsize=1"]  # of a new line a whole file is written
     environment = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8"}
-    subprocess.run(words, check=True, stdout=subprocess.DEVNULL, cwd="/", env=environment)
-    return made
+    subprocess.run(argv, check=True, stdout=subprocess.DEVNULL, cwd="/", env=environment)
+    return data_dir
 
 
 @asynccontextmanager
-async def stage(
-    count: int = 3, *, talks: bool = False, packaged: bool = False, plain: bool = False
-) -> AsyncIterator[Stage]:
+async def create_environment(
+    count: int = 3, *, verbose: bool = False, packaged: bool = False, plain: bool = False
+) -> AsyncIterator[Environment]:
     """``count`` nodes; nobody leads or follows yet. The first has a cluster; the others too if ``packaged``, as each
     package makes one; or ``plain``: without Debian's layout."""
-    folder = _folder("hasys-postgresql-")
-    where.LIBRARIES = (str(PROGRAMS),)
+    directory = _create_temp_dir("hasys-postgresql-")
+    installation.BIN_DIR_PATTERNS = (str(BIN_DIR),)
     try:
         async with anyio.create_task_group() as tasks:
-            made = Stage(folder, tasks, talks=talks)
+            env = Environment(directory, tasks, verbose=verbose)
             for number in range(1, count + 1):
-                node = Node(made, number)
-                which = "first" if number == 1 else "others" if packaged else ""
-                await (to_thread.run_sync(node.make_plain) if plain else to_thread.run_sync(node.make, which))
-                await to_thread.run_sync(node.find)
-                made.nodes.append(node)
+                node = Node(env, number)
+                template = "first" if number == 1 else "others" if packaged else ""
+                await (
+                    to_thread.run_sync(node.create_plain_layout)
+                    if plain
+                    else to_thread.run_sync(node.create_debian_layout, template)
+                )
+                await to_thread.run_sync(node.discover_cluster)
+                env.nodes.append(node)
             try:
-                yield made
+                yield env
             finally:
-                await made.close()
+                await env.close()
                 tasks.cancel_scope.cancel()
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
-def said(standing: Standing) -> str:
+def format_status(status: ReplicaStatus) -> str:
     """In a line of a run that talks."""
-    return f"{standing.state} line {standing.line} {standing.partner and 'with ' + standing.partner} {standing.message}"
+    return f"{status.state} line {status.line} {status.partner and 'with ' + status.partner} {status.message}"
 
 
-def _free(lock: Path) -> None:
+def _remove_shared_memory(pid_file: Path) -> None:
     """A server that was killed leaves its shared memory to the next on the same data."""
-    if lock.exists() and len(lines := lock.read_text().splitlines()) > 6 and lines[6].split():
+    if pid_file.exists() and len(lines := pid_file.read_text().splitlines()) > 6 and lines[6].split():
         subprocess.run(["ipcrm", "-m", lines[6].split()[1]], check=False, stderr=subprocess.DEVNULL)
 
 
-def _line(node: Node) -> int:
-    found = disk.control(node.cluster)
-    return found.line if found else 0
+def _control_timeline(node: Node) -> int:
+    control = disk.read_control(node.cluster)
+    return control.timeline if control else 0
 
 
-def _title(pid: int) -> str:
+def _process_title(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().decode("utf-8", "replace")
     except OSError:
@@ -542,7 +567,7 @@ def _title(pid: int) -> str:
 
 
 @contextmanager
-def _gone() -> Iterator[None]:
+def _ignore_exited() -> Iterator[None]:
     try:
         yield
     except ProcessLookupError:

@@ -9,60 +9,60 @@ from pathlib import Path
 
 import pytest
 
-from hasys.postgresql.port import State
-from tests.postgresql.quarantined import clear, only_entry
-from tests.postgresql.stage import Node, Stage
+from hasys.postgresql.port import ReplicaState
+from tests.postgresql.quarantined import clear_quarantine, only_entry
+from tests.postgresql.stage import Environment, Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
 @pytest.fixture
-async def archive(three: Stage, request: pytest.FixtureRequest) -> AsyncIterator[Path]:
+async def archive(env: Environment, request: pytest.FixtureRequest) -> AsyncIterator[Path]:
     """The archive of the primary. The directory does not exist yet, so its archive_command fails."""
-    primary, directory = three.primary, three.folder / f"archive-{id(request)}"
-    clear(primary)
+    primary, directory = env.primary, env.directory / f"archive-{id(request)}"
+    clear_quarantine(primary)
     before = primary.cluster.config.read_text()
     primary.cluster.config.write_text(f"{before}archive_command = 'test ! -e {directory}/%f && cp %p {directory}/%f'\n")
     await primary.stop()  # a reload would reach the archiver at an unknown time
-    await three.take_over(primary)
-    await three.paired(primary)
+    await env.promote(primary)
+    await env.wait_for_sync_standby(primary)
     yield directory
     primary.cluster.config.write_text(before)
-    await primary.ask("select pg_reload_conf()")
+    await primary.query("select pg_reload_conf()")
 
 
 async def fill_segment(primary: Node, row: int) -> str:
     """Complete a WAL segment, and return its name."""
-    await primary.ask("insert into r values ($1)", row)
-    return str(await primary.one("select pg_walfile_name(pg_switch_wal())"))
+    await primary.query("insert into r values ($1)", row)
+    return str(await primary.query_value("select pg_walfile_name(pg_switch_wal())"))
 
 
-async def lose_primary(three: Stage, *, crash: bool) -> tuple[Node, set[str]]:
+async def lose_primary(env: Environment, *, crash: bool) -> tuple[Node, set[str]]:
     """Move the primary role. Return the former primary and two segments that it has not archived."""
-    primary, partner = three.primary, three.partner
+    primary, sync_standby = env.primary, env.sync_standby
     segments = {await fill_segment(primary, row) for row in (1, 2)}
-    await primary.ask("insert into r values (3)")
+    await primary.query("insert into r values (3)")
     await (primary.power_off() if crash else primary.stop())
-    await three.take_over(partner)
+    await env.promote(sync_standby)
     return primary, segments
 
 
 @pytest.mark.parametrize("crash", [True, pytest.param(False, marks=pytest.mark.deep)])
 async def test_a_former_primary_archives_its_backlog_before_it_follows(
-    three: Stage, archive: Path, crash: bool
+    env: Environment, archive: Path, crash: bool
 ) -> None:
-    former, segments = await lose_primary(three, crash=crash)
+    former, segments = await lose_primary(env, crash=crash)
     os.mkdir(archive)
     shutil.chown(archive, "postgres")
-    await former.follow()
-    await three.until(lambda: former.state in (State.FOLLOWING, State.IN_STEP))
+    await former.start_standby()
+    await env.wait_until(lambda: former.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     assert segments <= set(os.listdir(archive))
     assert former.quarantine.entries() == []
 
 
 @pytest.mark.deep
-async def test_segments_that_cannot_be_archived_are_quarantined(three: Stage, archive: Path) -> None:
-    former, segments = await lose_primary(three, crash=True)
-    await former.follow()
-    await three.until(lambda: former.state in (State.FOLLOWING, State.IN_STEP))
+async def test_segments_that_cannot_be_archived_are_quarantined(env: Environment, archive: Path) -> None:
+    former, segments = await lose_primary(env, crash=True)
+    await former.start_standby()
+    await env.wait_until(lambda: former.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     assert segments <= {file.name for file in (only_entry(former).location / "wal").iterdir()}

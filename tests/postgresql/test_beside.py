@@ -7,51 +7,51 @@ import json
 import pytest
 
 from hasys.postgresql import following, source
-from hasys.postgresql.cluster import Cluster
-from hasys.postgresql.locales import unknown
-from hasys.postgresql.port import Peer, State
-from tests.postgresql.stage import Stage
+from hasys.postgresql.cluster import PostgresCluster
+from hasys.postgresql.locales import find_missing_locale
+from hasys.postgresql.port import Peer, ReplicaState
+from tests.postgresql.stage import Environment
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
 @pytest.mark.deep
-async def test_a_server_that_does_not_know_the_language_of_the_data_gets_no_copy_and_says_why(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+async def test_node_without_the_database_locale_gets_no_replica_and_reports_why(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would stream, become the partner, take over, and refuse every client."""
-    assert unknown(["C.UTF-8", "xx_XX.UTF-8"]) == "xx_XX.UTF-8"
-    asked: list[str] = []
-    monkeypatch.setattr(following, "unknown", lambda names: asked.extend(names) or "ko_KR.UTF-8")
-    third = three.third
-    await third.power_off()
-    await third.follow()
-    await three.until(lambda: third.state is State.BROKEN)
-    assert asked == ["C.UTF-8"]
-    assert "in ko_KR.UTF-8, which this node does not know" in third.copy.standing.message
+    assert find_missing_locale(["C.UTF-8", "xx_XX.UTF-8"]) == "xx_XX.UTF-8"
+    requested: list[str] = []
+    monkeypatch.setattr(following, "find_missing_locale", lambda names: requested.extend(names) or "ko_KR.UTF-8")
+    async_standby = env.async_standby
+    await async_standby.power_off()
+    await async_standby.start_standby()
+    await env.wait_until(lambda: async_standby.state is ReplicaState.BROKEN)
+    assert requested == ["C.UTF-8"]
+    assert "in ko_KR.UTF-8, which this node does not know" in async_standby.copy.status.message
     monkeypatch.undo()
-    await third.follow()
-    await three.until(lambda: third.state is State.FOLLOWING)
+    await async_standby.start_standby()
+    await env.wait_until(lambda: async_standby.state is ReplicaState.FOLLOWING)
 
 
 @pytest.mark.deep
-async def test_a_copy_on_a_server_that_lacks_what_the_primary_has_says_so_and_may_take_over(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+async def test_library_mismatch_is_reported_and_the_replica_keeps_streaming(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    partner = three.partner
-    assert not partner.copy.standing.message
+    sync_standby = env.sync_standby
+    assert not sync_standby.copy.status.message
 
-    async def lacks(cluster: Cluster, peer: Peer, password: str, own: str) -> str:
-        assert json.loads(own)["extensions"]
-        return await ask(cluster, peer, password, '{"extensions": [], "sorts": "glibc 9.99"}')
+    async def compare_with_mismatch(cluster: PostgresCluster, peer: Peer, password: str, local: str) -> str:
+        assert json.loads(local)["extensions"]
+        return await original(cluster, peer, password, '{"extensions": [], "sorts": "glibc 9.99"}')
 
-    ask = source.lacks
-    monkeypatch.setattr(source, "lacks", lacks)
-    await partner.power_off()
-    await partner.follow()
-    await three.until(lambda: "sorted by glibc 9.99 here" in partner.copy.standing.message)
-    assert "install the extensions that" in partner.copy.standing.message
-    await three.until(lambda: partner.state in (State.FOLLOWING, State.IN_STEP))
+    original = source.compare_libraries
+    monkeypatch.setattr(source, "compare_libraries", compare_with_mismatch)
+    await sync_standby.power_off()
+    await sync_standby.start_standby()
+    await env.wait_until(lambda: "sorted by glibc 9.99 here" in sync_standby.copy.status.message)
+    assert "install the extensions that" in sync_standby.copy.status.message
+    await env.wait_until(lambda: sync_standby.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     monkeypatch.undo()
-    await partner.power_off()
-    await partner.follow()
+    await sync_standby.power_off()
+    await sync_standby.start_standby()

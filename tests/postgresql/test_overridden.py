@@ -6,14 +6,14 @@ import anyio
 import pytest
 
 from hasys.postgresql import typos
-from tests.postgresql.stage import Node, Stage, Write
+from tests.postgresql.stage import BackgroundWrite, Environment, Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
-async def alter(node: Node, name: str, value: str) -> None:
+async def alter_system(node: Node, name: str, value: str) -> None:
     """Returns when the server has read it."""
-    async with node.client() as client:
+    async with node.sync_session() as client:
         await client.execute(f"alter system set {name} = '{value}'")
         await client.execute("select pg_reload_conf()")
         while await client.fetchval(f"show {name}") != value:  # noqa: ASYNC110  # it has no event
@@ -22,56 +22,60 @@ async def alter(node: Node, name: str, value: str) -> None:
 
 @pytest.mark.deep
 @pytest.mark.parametrize("names", ["", "nobody"])
-async def test_a_partner_joins_anew_after_names_that_were_typed_while_no_agent_looked(three: Stage, names: str) -> None:
-    primary = three.primary
-    await primary.leave()
-    await alter(primary, "synchronous_standby_names", names)
-    await primary.again()
-    await three.until(lambda: "PartnerDropped" in dict(primary.events))
-    await three.paired(primary)
+async def test_sync_standby_rejoins_after_standby_names_were_altered_without_an_agent(
+    env: Environment, names: str
+) -> None:
+    primary = env.primary
+    await primary.detach()
+    await alter_system(primary, "synchronous_standby_names", names)
+    await primary.restart_agent()
+    await env.wait_until(lambda: "PartnerDropped" in dict(primary.events))
+    await env.wait_for_sync_standby(primary)
 
 
 @pytest.mark.deep
-async def test_a_partner_joins_a_primary_at_which_no_names_were_typed_while_it_was_alone(three: Stage) -> None:
+async def test_sync_standby_joins_after_standby_names_were_cleared_on_a_lone_primary(env: Environment) -> None:
     """The same value as that of hasys, so nothing is to be seen before a partner comes."""
-    primary, partner = three.primary, three.partner
-    await three.alone()
-    await alter(primary, "synchronous_standby_names", "")
-    await partner.follow()
-    await three.paired(primary, partner)
+    primary, sync_standby = env.primary, env.sync_standby
+    await env.run_primary_alone()
+    await alter_system(primary, "synchronous_standby_names", "")
+    await sync_standby.start_standby()
+    await env.wait_for_sync_standby(primary, sync_standby)
 
 
-async def test_a_copy_takes_over_though_names_and_a_delay_were_typed_there(three: Stage) -> None:
+async def test_standby_takes_over_despite_altered_standby_names_and_apply_delay(env: Environment) -> None:
     """Else its commits would wait for the server that was lost."""
-    primary, partner = three.primary, three.partner
-    await alter(partner, "synchronous_standby_names", primary.name)
-    await alter(partner, "recovery_min_apply_delay", "1h")
-    await primary.ask("insert into r values (1)")
-    await three.third.power_off()
+    primary, sync_standby = env.primary, env.sync_standby
+    await alter_system(sync_standby, "synchronous_standby_names", primary.name)
+    await alter_system(sync_standby, "recovery_min_apply_delay", "1h")
+    await primary.query("insert into r values (1)")
+    await env.async_standby.power_off()
     await primary.power_off()
-    await three.take_over(partner)
-    assert await partner.rows() == [1]
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == [1]
 
 
 @pytest.mark.deep
-async def test_a_copy_that_was_told_by_hand_whom_to_follow_becomes_partner(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+async def test_standby_with_a_manual_primary_conninfo_can_become_synchronous(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As guides to replication say it: without a name, by which commits could wait for it."""
-    monkeypatch.setattr(typos, "LOOK", 0.3)
-    primary, partner, third = three.primary, three.partner, three.third
-    source = str(await third.one("show primary_conninfo")).replace(f"application_name={third.name}", "")
-    await third.leave()
-    async with third.client() as client:
+    monkeypatch.setattr(typos, "CHECK_SECONDS", 0.3)
+    primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
+    conninfo = str(await async_standby.query_value("show primary_conninfo")).replace(
+        f"application_name={async_standby.name}", ""
+    )
+    await async_standby.detach()
+    async with async_standby.sync_session() as client:
         await client.execute(
-            "alter system set primary_conninfo = " + await client.fetchval("select quote_literal($1::text)", source)
+            "alter system set primary_conninfo = " + await client.fetchval("select quote_literal($1::text)", conninfo)
         )
         await client.execute("select pg_reload_conf()")
     unnamed = "select count(*) from pg_stat_replication where application_name not in ('n1', 'n2', 'n3')"
-    while not await primary.one(unnamed):  # noqa: ASYNC110  # it has no event
+    while not await primary.query_value(unnamed):  # noqa: ASYNC110  # it has no event
         await anyio.sleep(0.01)
-    await third.follow()
-    await partner.power_off()
-    write = Write(primary, 1)  # nobody looks for another partner before a commit waits
-    await three.paired(primary, third)
-    await three.until(lambda: write.confirmed is True)
+    await async_standby.start_standby()
+    await sync_standby.power_off()
+    write = BackgroundWrite(primary, 1)  # nobody looks for another partner before a commit waits
+    await env.wait_for_sync_standby(primary, async_standby)
+    await env.wait_until(lambda: write.confirmed is True)

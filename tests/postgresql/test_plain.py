@@ -4,31 +4,31 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.postgresql.port import State
-from tests.postgresql.stage import missing, stage
+from hasys.postgresql.port import ReplicaState
+from tests.postgresql.stage import SKIP_REASON, create_environment
 
-pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing), reason=missing)]
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
 
-async def test_a_plain_data_directory_is_copied_taken_over_and_rewound_with_the_settings_of_its_node() -> None:
-    async with stage(2, plain=True) as two:
-        first, second = two.nodes
+async def test_plain_data_directory_keeps_its_settings_through_clone_failover_and_rewind() -> None:
+    async with create_environment(2, plain=True) as env:
+        first, second = env.nodes
         with (second.data / "postgresql.conf").open("a") as file:
             file.write("work_mem = 7MB\n")
-        ran = first.start_by_hand()
-        await two.until(lambda: (first.data / "postmaster.pid").exists())
-        await two.take_over(first)
-        assert ran.wait(5) == 0
+        server = first.start_unmanaged()
+        await env.wait_until(lambda: (first.data / "postmaster.pid").exists())
+        await env.promote(first)
+        assert server.wait(5) == 0
         assert "ForeignStart" not in dict(first.events), "nothing was wrong with that"
-        await second.follow()
-        await two.paired(first, second)
-        await first.ask("create table r (n int primary key)")
-        await first.ask("insert into r values (1)")
+        await second.start_standby()
+        await env.wait_for_sync_standby(first, second)
+        await first.query("create table r (n int primary key)")
+        await first.query("insert into r values (1)")
         await first.power_off()
-        await two.take_over(second)
-        await first.follow()
-        await two.until(lambda: first.state is State.IN_STEP)
-        assert State.COPYING not in first.states
-        assert await second.one("select setting from pg_settings where name = 'work_mem'") == "7168"
-        assert await first.one("select setting from pg_settings where name = 'work_mem'") == "4096"
+        await env.promote(second)
+        await first.start_standby()
+        await env.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
+        assert ReplicaState.COPYING not in first.states
+        assert await second.query_value("select setting from pg_settings where name = 'work_mem'") == "7168"
+        assert await first.query_value("select setting from pg_settings where name = 'work_mem'") == "4096"
         assert await first.rows() == [1]

@@ -10,112 +10,118 @@ import anyio
 import pytest
 
 from hasys.postgresql import disk, divergence, following, names
-from hasys.postgresql.port import State
-from tests.postgresql.quarantined import AS_POSTGRES, clear, only_entry, query, replaced_program
-from tests.postgresql.stage import PORT, PROGRAMS, Node, Stage, stage
+from hasys.postgresql.port import ReplicaState
+from tests.postgresql.quarantined import AS_POSTGRES, clear_quarantine, only_entry, query_data_dir, replaced_program
+from tests.postgresql.stage import BIN_DIR, PORT, Environment, Node, create_environment
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
-STREAMING = (State.FOLLOWING, State.IN_STEP)
-ROWS = "select string_agg(n::text, ',' order by n) from r"
+STREAMING = (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
+ROWS_QUERY = "select string_agg(n::text, ',' order by n) from r"
 
 
 @pytest.fixture
-async def three(three: Stage) -> Stage:
-    clear(*three.nodes)
-    return three
+async def env(env: Environment) -> Environment:
+    clear_quarantine(*env.nodes)
+    return env
 
 
 async def rejoin(node: Node) -> None:
-    await node.follow()
-    await node.stage.until(lambda: node.state in STREAMING)
+    await node.start_standby()
+    await node.env.wait_until(lambda: node.state in STREAMING)
 
 
-async def fail_over_after(three: Stage, *statements: str) -> Node:
+async def fail_over_after(env: Environment, *statements: str) -> Node:
     """Let the primary acknowledge statements that no standby receives, then fail over. Return the former primary."""
-    primary, partner = three.primary, three.partner
+    primary, sync_standby = env.primary, env.sync_standby
     with primary.paused("walsender"):
-        primary.cut = True  # it cannot drop its synchronous standby
-        async with primary.client() as client:
+        primary.partitioned = True  # it cannot drop its synchronous standby
+        async with primary.sync_session() as client:
             for statement in statements:
                 await client.execute(statement)
         await primary.power_off()
-    primary.cut = False
-    await three.take_over(partner)
+    primary.partitioned = False
+    await env.promote(sync_standby)
     return primary
 
 
-async def test_a_site_that_yields_keeps_a_database_that_starts_with_its_own_wal_and_tablespace() -> None:
+async def test_yielding_site_quarantines_a_startable_database_with_wal_and_tablespace() -> None:
     """The survivor never saw the timeline of the other site, and its record says nothing about that timeline."""
-    async with stage(2) as two:
-        survivor, loser = two.nodes
-        await two.take_over(survivor)
-        await survivor.ask("create table r (n int primary key)")
-        await loser.follow()
-        await two.paired(survivor, loser)
-        await two.until(lambda: disk.remark(loser.cluster).note is disk.Note.NONE)  # It knows that its clone is whole.
+    async with create_environment(2) as env:
+        survivor, loser = env.nodes
+        await env.promote(survivor)
+        await survivor.query("create table r (n int primary key)")
+        await loser.start_standby()
+        await env.wait_for_sync_standby(survivor, loser)
+        await env.wait_until(
+            lambda: disk.read_marker(loser.cluster).note is disk.MarkerKind.NONE
+        )  # It knows that its clone is whole.
         await loser.power_off()
-        await survivor.ask("insert into r values (0)", within=60)  # it drops its synchronous standby
-        await survivor.leave()
-        wal, space = loser.folder / "wal", loser.folder / "space"
+        await survivor.query("insert into r values (0)", timeout=60)  # it drops its synchronous standby
+        await survivor.detach()
+        wal, tablespace = loser.directory / "wal", loser.directory / "space"
         (loser.data / "pg_wal").rename(wal)
         (loser.data / "pg_wal").symlink_to(wal)
-        space.mkdir()
-        shutil.chown(space, "postgres")
-        at_home = two.store.record, two.store.node, two.store.epoch
-        two.store.record = replace(two.store.record, number=100).giving_up(loser.name)
-        await two.take_over(loser)
-        await loser.ask(f"create tablespace own location '{space}'")
-        await loser.ask("create table orders tablespace own as select generate_series(1, 100)")
+        tablespace.mkdir()
+        shutil.chown(tablespace, "postgres")
+        survivor_state = env.store.record, env.store.node, env.store.epoch
+        env.store.record = replace(env.store.record, number=100).force_primary(loser.name)
+        await env.promote(loser)
+        await loser.query(f"create tablespace own location '{tablespace}'")
+        await loser.query("create table orders tablespace own as select generate_series(1, 100)")
         await loser.stop()
-        two.store.record, two.store.node, two.store.epoch = at_home
-        await survivor.again()
+        env.store.record, env.store.node, env.store.epoch = survivor_state
+        await survivor.restart_agent()
         await rejoin(loser)
-        assert await loser.one("select to_regclass('orders')") is None
-        assert await query(only_entry(loser).location / "data", "select count(*) from orders") == "100"
-        await survivor.ask("insert into r values (1)")
-        await two.paired(survivor, loser)
+        assert await loser.query_value("select to_regclass('orders')") is None
+        assert await query_data_dir(only_entry(loser).location / "data", "select count(*) from orders") == "100"
+        await survivor.query("insert into r values (1)")
+        await env.wait_for_sync_standby(survivor, loser)
 
 
-async def test_commits_that_a_forced_failover_gave_up_are_kept_on_every_replica_that_has_them(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replica(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first attempt finds no space, and leaves the data alone."""
-    primary, partner, third = three.primary, three.partner, three.third
-    await third.power_off()
-    await primary.ask("insert into r values (1)")
-    for node in (primary, partner):
+    primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
+    await async_standby.power_off()
+    await primary.query("insert into r values (1)")
+    for node in (primary, sync_standby):
         await node.power_off()
-    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)  # the first choice did not start
-    await three.take_over(third)
+    env.store.record = env.store.record.force_primary("n9").force_primary(
+        async_standby.name
+    )  # the first choice did not start
+    await env.promote(async_standby)
     with monkeypatch.context() as patch:
         patch.setattr("hasys.quarantine.shutil", SimpleNamespace(disk_usage=lambda _: SimpleNamespace(total=0, free=0)))
-        await primary.follow()
-        await three.until(lambda: primary.state is State.BROKEN)
-        assert "cannot quarantine" in primary.copy.standing.message
-    for node in (partner, primary):
+        await primary.start_standby()
+        await env.wait_until(lambda: primary.state is ReplicaState.BROKEN)
+        assert "cannot quarantine" in primary.copy.status.message
+    for node in (sync_standby, primary):
         await rejoin(node)
         assert await node.rows() == []
-        assert await query(only_entry(node).location / "data", ROWS) == "1"
+        assert await query_data_dir(only_entry(node).location / "data", ROWS_QUERY) == "1"
         assert "CommitsDropped" not in dict(node.events)
 
 
-async def test_a_diverged_standby_is_not_reported_as_following_while_the_primary_refuses_it(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+async def test_diverged_standby_is_not_reported_as_following_while_the_primary_refuses_it(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The WAL receiver of such a standby streams the old timeline again and again, and every poll may catch it."""
-    primary, partner, third = three.primary, three.partner, three.third
-    await third.power_off()
-    await primary.ask("insert into r values (1)")
-    for node in (primary, partner):
+    primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
+    await async_standby.power_off()
+    await primary.query("insert into r values (1)")
+    for node in (primary, sync_standby):
         await node.power_off()
-    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)
-    await three.take_over(third)
-    assert "r.status = 'streaming'" in following._STANDBY
-    monkeypatch.setattr(following, "_STANDBY", following._STANDBY.replace("r.status = 'streaming'", "true"))
-    partner.forget()
-    await rejoin(partner)
-    assert State.REWINDING in partner.states
-    assert await partner.rows() == []
+    env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
+    await env.promote(async_standby)
+    assert "r.status = 'streaming'" in following._STANDBY_STATUS_QUERY
+    monkeypatch.setattr(
+        following, "_STANDBY_STATUS_QUERY", following._STANDBY_STATUS_QUERY.replace("r.status = 'streaming'", "true")
+    )
+    sync_standby.disconnect()
+    await rejoin(sync_standby)
+    assert ReplicaState.REWINDING in sync_standby.states
+    assert await sync_standby.rows() == []
 
 
 async def _first_confirmed_position(primary: Node) -> int:
@@ -126,65 +132,65 @@ async def _first_confirmed_position(primary: Node) -> int:
         begin
           loop
             perform pg_stat_clear_snapshot();
-            select max(flushed) into confirmed from ({names._STANDBYS}) standbys;
+            select max(flushed) into confirmed from ({names._STANDBYS_QUERY}) standbys;
             if confirmed > 0 then return confirmed; end if;
           end loop;
         end $$"""
-    async with primary.client() as connection:
+    async with primary.sync_session() as connection:
         await connection.execute("set synchronous_commit = local; set statement_timeout = '60s'")
         await connection.execute(function)
         return await connection.fetchval("select pg_temp.confirmed()")
 
 
 async def test_the_wal_of_a_diverged_standby_does_not_count_as_confirmation(
-    three: Stage, monkeypatch: pytest.MonkeyPatch
+    env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The standby reports its position on the old timeline, which is ahead of everything on the new one."""
-    primary, partner, third = three.primary, three.partner, three.third
+    primary, sync_standby, async_standby = env.primary, env.sync_standby, env.async_standby
     # A standby requests WAL from the start of its last segment. The server refuses at once, and the standby reports no
     # position, unless that segment also contains the fork. So the diverged WAL goes at the start of a new segment.
-    await primary.ask("select pg_switch_wal()")
-    await primary.ask("insert into r values (0)")
-    shared = await primary.one("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
-    await three.until(lambda: third.copy.standing.position >= shared)
-    await third.power_off()
-    await primary.ask("insert into r select generate_series(1, 2000)")
-    for node in (primary, partner):
+    await primary.query("select pg_switch_wal()")
+    await primary.query("insert into r values (0)")
+    shared = await primary.query_value("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
+    await env.wait_until(lambda: async_standby.copy.status.position >= shared)
+    await async_standby.power_off()
+    await primary.query("insert into r select generate_series(1, 2000)")
+    for node in (primary, sync_standby):
         await node.power_off()
-    three.store.record = three.store.record.giving_up("n9").giving_up(third.name)
-    await three.take_over(third)
-    floor = three.store.record.floor
-    monkeypatch.setattr(following, "follows", lambda *_: True)  # the standby keeps trying to stream
-    await partner.follow()
-    position = await _first_confirmed_position(third)
-    await partner.power_off()
-    assert position < floor
+    env.store.record = env.store.record.force_primary("n9").force_primary(async_standby.name)
+    await env.promote(async_standby)
+    min_position = env.store.record.floor
+    monkeypatch.setattr(following, "is_ancestor", lambda *_: True)  # the standby keeps trying to stream
+    await sync_standby.start_standby()
+    position = await _first_confirmed_position(async_standby)
+    await sync_standby.power_off()
+    assert position < min_position
 
 
-async def test_a_switchover_and_a_failover_without_diverged_commits_quarantine_nothing(three: Stage) -> None:
-    first, second = three.primary, three.partner
-    await first.ask("insert into r values (1)")
+async def test_switchover_and_failover_without_diverged_commits_quarantine_nothing(env: Environment) -> None:
+    first, second = env.primary, env.sync_standby
+    await first.query("insert into r values (1)")
     await first.stop()
-    await three.take_over(second)
+    await env.promote(second)
     await rejoin(first)
-    await three.paired(second)
-    successor = three.partner
+    await env.wait_for_sync_standby(second)
+    successor = env.sync_standby
     await second.power_off()
-    await three.take_over(successor)
+    await env.promote(successor)
     await rejoin(second)
-    assert [node.quarantine.entries() for node in three.nodes] == [[], [], []]
+    assert [node.quarantine.entries() for node in env.nodes] == [[], [], []]
 
 
-async def test_after_an_ordinary_failover_only_the_wal_is_kept_and_a_backup_replays_it(three: Stage) -> None:
+async def test_ordinary_failover_quarantines_only_wal_that_a_backup_can_replay(env: Environment) -> None:
     """No file shows that a session had turned synchronous_commit off."""
-    primary, backup = three.primary, three.primary.folder / "backup"
-    source = ["-h", str(primary.cluster.socket), "-p", str(PORT), "-U", "hasys"]
+    primary, backup = env.primary, env.primary.directory / "backup"
+    source = ["-h", str(primary.cluster.socket_dir), "-p", str(PORT), "-U", "hasys"]
     primary.cluster.hba.write_text(f"local replication all trust\n{primary.cluster.hba.read_text()}")
-    await primary.ask("select pg_reload_conf()")
-    await anyio.run_process([*AS_POSTGRES, str(PROGRAMS / "pg_basebackup"), *source, "-D", str(backup), "-Ncfast"])
-    await primary.ask("insert into r values (1)")
-    timeline = three.store.record.line
-    await fail_over_after(three, "set synchronous_commit = local", "insert into r values (2)")
+    await primary.query("select pg_reload_conf()")
+    await anyio.run_process([*AS_POSTGRES, str(BIN_DIR / "pg_basebackup"), *source, "-D", str(backup), "-Ncfast"])
+    await primary.query("insert into r values (1)")
+    timeline = env.store.record.line
+    await fail_over_after(env, "set synchronous_commit = local", "insert into r values (2)")
     await rejoin(primary)
     location = only_entry(primary).location
     assert sorted(path.name for path in location.iterdir()) == ["README", "wal"]
@@ -195,80 +201,80 @@ async def test_after_an_ordinary_failover_only_the_wal_is_kept_and_a_backup_repl
         f"recovery_target_timeline = '{timeline}'\nlisten_addresses = ''\nhot_standby = off\n"
         "max_prepared_transactions = 4\n"
     )
-    assert await query(backup, ROWS) == "1,2"
+    assert await query_data_dir(backup, ROWS_QUERY) == "1,2"
     shutil.rmtree(backup)
 
 
 @pytest.mark.deep
-async def test_a_role_with_asynchronous_commits_keeps_the_whole_database_after_an_ordinary_failover(
-    three: Stage,
+async def test_failover_quarantines_the_database_when_a_role_commits_asynchronously(
+    env: Environment,
 ) -> None:
-    await three.primary.ask("alter role postgres set synchronous_commit = local")
-    former = await fail_over_after(three, "insert into r values (1)")
+    await env.primary.query("alter role postgres set synchronous_commit = local")
+    former = await fail_over_after(env, "insert into r values (1)")
     await rejoin(former)
-    await three.primary.ask("alter role postgres reset synchronous_commit")
-    assert await query(only_entry(former).location / "data", ROWS) == "1"
+    await env.primary.query("alter role postgres reset synchronous_commit")
+    assert await query_data_dir(only_entry(former).location / "data", ROWS_QUERY) == "1"
 
 
 @pytest.mark.deep
-async def test_without_pg_waldump_a_former_primary_rejoins_and_keeps_its_wal(three: Stage) -> None:
-    former = await fail_over_after(three, "set synchronous_commit = local", "insert into r values (1)")
+async def test_without_pg_waldump_a_former_primary_rejoins_and_keeps_its_wal(env: Environment) -> None:
+    former = await fail_over_after(env, "set synchronous_commit = local", "insert into r values (1)")
     with replaced_program(former, "pg_waldump", None):
         await rejoin(former)
     assert list(only_entry(former).location.glob("wal/" + "?" * 24))
 
 
 @pytest.mark.deep
-async def test_a_standby_that_was_promoted_by_hand_is_kept_once_although_the_clone_fails_twice(three: Stage) -> None:
-    third = three.third
-    await third.leave()
-    await third.ask("select pg_promote()")
-    async with third.client() as client:
+async def test_manually_promoted_standby_is_quarantined_once_when_the_clone_fails_twice(env: Environment) -> None:
+    async_standby = env.async_standby
+    await async_standby.detach()
+    await async_standby.query("select pg_promote()")
+    async with async_standby.sync_session() as client:
         await client.execute("set synchronous_commit = local; insert into r values (7)")
-    await third.stop()
-    tries = third.folder / "tries"
-    fails_twice = f'echo >>{tries}; [ $(wc -l <{tries}) -gt 2 ] && exec {PROGRAMS}/pg_basebackup "$@"'
-    with replaced_program(third, "pg_basebackup", fails_twice):
-        await rejoin(third)
-    assert await query(only_entry(third).location / "data", ROWS) == "7"
+    await async_standby.stop()
+    tries = async_standby.directory / "tries"
+    fails_twice = f'echo >>{tries}; [ $(wc -l <{tries}) -gt 2 ] && exec {BIN_DIR}/pg_basebackup "$@"'
+    with replaced_program(async_standby, "pg_basebackup", fails_twice):
+        await rejoin(async_standby)
+    assert await query_data_dir(only_entry(async_standby).location / "data", ROWS_QUERY) == "7"
 
 
 @pytest.mark.deep
-async def test_a_file_that_a_user_left_in_the_data_directory_survives_a_rewind(three: Stage) -> None:
-    primary, partner = three.primary, three.partner
+async def test_a_file_that_a_user_left_in_the_data_directory_survives_a_rewind(env: Environment) -> None:
+    primary, sync_standby = env.primary, env.sync_standby
     (primary.data / "dump.sql").write_text("the only copy")
     await primary.power_off()
-    await three.take_over(partner)
+    await env.promote(sync_standby)
     await rejoin(primary)
     assert (only_entry(primary).location / "files/dump.sql").read_text() == "the only copy"
 
 
 @pytest.mark.deep
-async def test_a_power_loss_during_a_clone_keeps_the_settings_that_lie_in_the_data_directory() -> None:
-    async with stage(2, plain=True) as two:
-        first, second = two.nodes
+async def test_power_loss_during_a_clone_preserves_settings_in_the_data_directory() -> None:
+    async with create_environment(2, plain=True) as env:
+        first, second = env.nodes
         with (second.data / "postgresql.conf").open("a") as file:
             file.write("work_mem = 7MB\n")
-        await two.take_over(first)
+        await env.promote(first)
         with replaced_program(second, "pg_basebackup", "exec sleep 600"):
-            await second.follow()
-            await two.until(lambda: bool(second.signal(0, "sleep")))
+            await second.start_standby()
+            await env.wait_until(lambda: bool(second.send_signal(0, "sleep")))
             await second.power_off()
-        second.find()
+        second.discover_cluster()
         await rejoin(second)
-        assert await second.one("select current_setting('work_mem')") == "7MB"
+        assert await second.query_value("select current_setting('work_mem')") == "7MB"
         assert second.quarantine.entries() == [], "a cluster that initdb has just created holds nothing"
 
 
 async def test_commits_are_counted_although_pg_wal_has_preallocated_segments() -> None:
     """Without a file name, pg_waldump takes the segment size from any file, and fails on one that is all zeros."""
-    async with stage(1) as one:
-        cluster, size = one.nodes[0].cluster, 1 << 20
-        control = disk.control(cluster)
+    async with create_environment(1) as env:
+        cluster, size = env.nodes[0].cluster, 1 << 20
+        control = disk.read_control(cluster)
         assert control is not None
         for number in range(0x100, 0x140):
             (cluster.data / f"pg_wal/00000001{0:08X}{number:08X}").write_bytes(bytes(8192))
         start = control.checkpoint - control.checkpoint % size
-        assert divergence.count_commits(cluster, control, [divergence.Span(1, control.checkpoint)], size) == 0
-        assert divergence.count_commits(cluster, control, [divergence.Span(1, control.checkpoint + 4096)], size) == 0
-        assert divergence.count_commits(cluster, control, [divergence.Span(1, start, control.checkpoint)], size)
+        assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, control.checkpoint)], size) == 0
+        assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, control.checkpoint + 4096)], size) == 0
+        assert divergence.count_commits(cluster, control, [divergence.WalSpan(1, start, control.checkpoint)], size)

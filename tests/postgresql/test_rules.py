@@ -8,22 +8,22 @@ import sys
 
 import pytest
 
-from tests.postgresql.random import RULES
-from tests.postgresql.stage import missing
+from tests.postgresql.random import RULE_VIOLATIONS
+from tests.postgresql.stage import SKIP_REASON
 
 MINUTES = 4
-MOST = 60
+MAX_FAULTS = 60
 """Faults until it is found."""
 
 
 @pytest.mark.lab
 @pytest.mark.long
 @pytest.mark.timeout(MINUTES * 60 + 120)
-@pytest.mark.skipif(bool(missing), reason=missing)
-@pytest.mark.parametrize("rule", RULES)
-def test_without_the_rule_a_confirmed_commit_is_missing_soon(rule: str) -> None:
-    words = [sys.executable, "-m", "tests.postgresql.random", "--minutes", str(MINUTES), "--break", rule]
-    ran = subprocess.run(words, capture_output=True, text=True, check=False)
-    found = re.search(r"^LOST after (\d+) faults", ran.stdout, re.M)
-    assert found, ran.stdout[-2000:] + ran.stderr[-2000:]
-    assert int(found[1]) <= MOST
+@pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
+@pytest.mark.parametrize("rule", RULE_VIOLATIONS)
+def test_random_faults_soon_find_a_lost_commit_when_a_rule_is_violated(rule: str) -> None:
+    argv = [sys.executable, "-m", "tests.postgresql.random", "--minutes", str(MINUTES), "--break", rule]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    match = re.search(r"^LOST after (\d+) faults", result.stdout, re.M)
+    assert match, result.stdout[-2000:] + result.stderr[-2000:]
+    assert int(match[1]) <= MAX_FAULTS

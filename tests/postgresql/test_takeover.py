@@ -8,184 +8,186 @@ from contextlib import closing
 import anyio
 import pytest
 
-from hasys.postgresql.port import State
+from hasys.postgresql.port import ReplicaState
 from hasys.postgresql.sql import Session
 from hasys.postgresql.torn import is_torn
-from hasys.resources.port import Permanent
-from tests.postgresql.stage import Node, Stage, Write
+from hasys.resources.port import PermanentError
+from tests.postgresql.stage import BackgroundWrite, Environment, Node
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
 
-async def test_a_new_primary_confirms_before_its_first_checkpoint_ends(three: Stage) -> None:
+async def test_new_primary_accepts_commits_before_its_first_checkpoint_ends(env: Environment) -> None:
     """Were the checkpoint asked for first, it would hold up the setting that lets commits return."""
-    primary, partner, words = three.primary, three.partner, []
-    partner.reached = lambda state: words.append((state, partner.words()))
+    primary, sync_standby, logs = env.primary, env.sync_standby, []
+    sync_standby.on_state = lambda state: logs.append((state, sync_standby.log_tail()))
     await primary.power_off()
-    await three.take_over(partner)
-    assert "checkpoint starting: immediate" not in dict(words)[State.PRIMARY]
-    await three.until(lambda: "checkpoint starting: immediate" in partner.words())
-    await primary.follow()
+    await env.promote(sync_standby)
+    assert "checkpoint starting: immediate" not in dict(logs)[ReplicaState.PRIMARY]
+    await env.wait_until(lambda: "checkpoint starting: immediate" in sync_standby.log_tail())
+    await primary.start_standby()
 
 
-async def test_a_partner_that_lost_its_power_right_after_a_change_of_lines_has_all_of_the_newer_line(
-    three: Stage,
+async def test_sync_standby_has_the_new_timeline_after_power_loss_right_after_the_switch(
+    env: Environment,
 ) -> None:
-    await three.take_over(three.partner)
-    await three.paired(three.primary)
-    primary, partner = three.primary, three.partner
-    await primary.ask("insert into r select generate_series(1, 50)")
-    for node in three.nodes:
+    await env.promote(env.sync_standby)
+    await env.wait_for_sync_standby(env.primary)
+    primary, sync_standby = env.primary, env.sync_standby
+    await primary.query("insert into r select generate_series(1, 50)")
+    for node in env.nodes:
         await node.power_off()
-    await three.take_over(partner)
-    assert await partner.rows() == list(range(1, 51))
-    await primary.follow()
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == list(range(1, 51))
+    await primary.start_standby()
 
 
-async def test_a_partner_that_got_half_of_a_record_takes_over_without_it(three: Stage) -> None:
+async def test_sync_standby_with_a_torn_wal_record_takes_over_without_it(env: Environment) -> None:
     """A primary sends whole pages of its log while a transaction goes on: the last record may end in the next one."""
-    primary, partner = three.primary, three.partner
-    await primary.ask("insert into r values (1)")
-    async with primary.client() as client:
+    primary, sync_standby = env.primary, env.sync_standby
+    await primary.query("insert into r values (1)")
+    async with primary.sync_session() as client:
         with anyio.fail_after(60):
-            while not await partner.one(_HALF, await _written(primary)):
+            while not await sync_standby.query_value(_HAS_TORN_RECORD_QUERY, await _flush_lsn(primary)):
                 await client.execute("begin; select pg_logical_emit_message(true, '', repeat('x', 100000))")
                 await anyio.sleep(0.3)  # its WAL writer has no event
         await primary.power_off()
-    await three.take_over(partner)
-    assert await partner.rows() == [1]
-    await primary.follow()
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == [1]
+    await primary.start_standby()
 
 
-async def test_a_whole_record_that_is_not_replayed_is_not_taken_for_half_of_one(three: Stage) -> None:
-    primary, line = three.primary, three.store.record.line
-    begin = await primary.one("select (pg_current_wal_insert_lsn() - '0/0')::bigint")
-    end = await primary.one("select (pg_logical_emit_message(true, '', repeat('x', 100000)) - '0/0')::bigint")
+async def test_complete_unreplayed_wal_record_is_not_considered_torn(env: Environment) -> None:
+    primary, timeline = env.primary, env.store.record.line
+    begin = await primary.query_value("select (pg_current_wal_insert_lsn() - '0/0')::bigint")
+    end = await primary.query_value("select (pg_logical_emit_message(true, '', repeat('x', 100000)) - '0/0')::bigint")
     with closing(Session(primary.cluster)) as session:
-        assert [await is_torn(session, begin, received, line) for received in (begin + 8, end)] == [True, False]
+        assert [await is_torn(session, begin, received, timeline) for received in (begin + 8, end)] == [True, False]
 
 
-_HALF = """
+_HAS_TORN_RECORD_QUERY = """
 select pg_last_wal_receive_lsn() = $1::text::pg_lsn and pg_last_wal_receive_lsn() - pg_last_wal_replay_lsn() > 50000
 """
 
 
-async def _written(node: Node) -> str:
-    return await node.one("select pg_current_wal_flush_lsn()::text")
+async def _flush_lsn(node: Node) -> str:
+    return await node.query_value("select pg_current_wal_flush_lsn()::text")
 
 
-async def test_no_two_copies_write_the_same_line(three: Stage) -> None:
+async def test_no_two_replicas_write_the_same_timeline(env: Environment) -> None:
     """The partner is promoted and dies before the store knows; the old primary goes on."""
-    primary, partner, before = three.primary, three.partner, three.store.record.line
+    primary, sync_standby, before = env.primary, env.sync_standby, env.store.record.line
     await primary.power_off()
-    line = await three.promote_and_die(partner)
-    await three.take_over(primary)
-    assert len({before, line, three.store.record.line}) == 3
-    await partner.follow()
-    await three.until(lambda: partner.state in (State.FOLLOWING, State.IN_STEP))
+    timeline = await env.promote_and_crash(sync_standby)
+    await env.promote(primary)
+    assert len({before, timeline, env.store.record.line}) == 3
+    await sync_standby.start_standby()
+    await env.wait_until(lambda: sync_standby.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
 
 
-async def test_a_copy_that_was_promoted_and_died_before_the_store_knew_may_lead_again(three: Stage) -> None:
-    primary, partner = three.primary, three.partner
-    await primary.ask("insert into r values (1)")
+async def test_replica_can_be_promoted_again_after_an_unrecorded_promotion(env: Environment) -> None:
+    primary, sync_standby = env.primary, env.sync_standby
+    await primary.query("insert into r values (1)")
     await primary.power_off()
-    await three.promote_and_die(partner)
-    await three.take_over(partner)
-    assert await partner.rows() == [1]
-    await primary.follow()
+    await env.promote_and_crash(sync_standby)
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == [1]
+    await primary.start_standby()
 
 
 @pytest.mark.deep
-async def test_a_reader_does_not_hold_up_a_takeover(three: Stage) -> None:
-    primary, partner = three.primary, three.partner
+async def test_long_query_does_not_delay_a_promotion(env: Environment) -> None:
+    primary, sync_standby = env.primary, env.sync_standby
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(_read_long, partner)
-        await three.until(lambda: bool(partner.signal(0, "PgSleep") or partner.signal(0, "SELECT")))
-        await primary.ask("truncate r")
+        tasks.start_soon(_run_long_query, sync_standby)
+        await env.wait_until(
+            lambda: bool(sync_standby.send_signal(0, "PgSleep") or sync_standby.send_signal(0, "SELECT"))
+        )
+        await primary.query("truncate r")
         await primary.power_off()
         with anyio.fail_after(25):  # PostgreSQL would wait for 30 s
-            await three.take_over(partner)
+            await env.promote(sync_standby)
         tasks.cancel_scope.cancel()
-    await primary.follow()
+    await primary.start_standby()
 
 
-async def _read_long(node: Node) -> None:
+async def _run_long_query(node: Node) -> None:
     try:
-        await node.ask("select pg_sleep(30) from (select count(*) from r) as all_of_it")
+        await node.query("select pg_sleep(30) from (select count(*) from r) as all_of_it")
     except Exception:  # it is ended
         return
 
 
 @pytest.mark.deep
-async def test_a_paused_replay_does_not_hold_up_a_takeover(three: Stage) -> None:
-    primary, partner = three.primary, three.partner
-    await partner.ask("select pg_wal_replay_pause()")
-    await primary.ask("insert into r values (1)")
+async def test_paused_replay_does_not_delay_a_promotion(env: Environment) -> None:
+    primary, sync_standby = env.primary, env.sync_standby
+    await sync_standby.query("select pg_wal_replay_pause()")
+    await primary.query("insert into r values (1)")
     await primary.power_off()
-    await three.take_over(partner)
-    assert await partner.rows() == [1]
-    await primary.follow()
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == [1]
+    await primary.start_standby()
 
 
 @pytest.mark.deep
-async def test_a_partner_that_hangs_does_not_hold_up_the_stop_of_the_primary(three: Stage) -> None:
-    primary, partner = three.primary, three.partner
-    with partner.paused():
-        write = Write(primary, 1)
-        await three.until(lambda: bool(primary.signal(0, "waiting for")))
+async def test_hung_sync_standby_does_not_delay_the_stop_of_the_primary(env: Environment) -> None:
+    primary, sync_standby = env.primary, env.sync_standby
+    with sync_standby.paused():
+        write = BackgroundWrite(primary, 1)
+        await env.wait_until(lambda: bool(primary.send_signal(0, "waiting for")))
         await primary.stop()
-    assert "replication timeout" not in primary.words()  # which is what PostgreSQL waits for
+    assert "replication timeout" not in primary.log_tail()  # which is what PostgreSQL waits for
     assert write.confirmed is False
-    await three.take_over(primary)
+    await env.promote(primary)
 
 
-async def test_data_that_were_set_back_do_not_lead(three: Stage) -> None:
+async def test_replica_with_rolled_back_data_is_not_promoted(env: Environment) -> None:
     """As by a snapshot of the machine."""
-    primary, partner = three.primary, three.partner
-    for node in three.nodes:
+    primary, sync_standby = env.primary, env.sync_standby
+    for node in env.nodes:
         await node.power_off()
-    kept = partner.data.with_name("kept")
-    shutil.copytree(partner.data, kept, symlinks=True)
-    for file in kept.rglob("*"):
+    snapshot = sync_standby.data.with_name("kept")
+    shutil.copytree(sync_standby.data, snapshot, symlinks=True)
+    for file in snapshot.rglob("*"):
         shutil.chown(file, "postgres", "postgres")
-    shutil.chown(kept, "postgres", "postgres")
-    kept.chmod(0o700)
-    await three.take_over(primary)
-    await partner.follow()
-    await three.paired(primary, partner)
-    await primary.ask("insert into r values (1)")
-    for node in three.nodes:
+    shutil.chown(snapshot, "postgres", "postgres")
+    snapshot.chmod(0o700)
+    await env.promote(primary)
+    await sync_standby.start_standby()
+    await env.wait_for_sync_standby(primary, sync_standby)
+    await primary.query("insert into r values (1)")
+    for node in env.nodes:
         await node.power_off()
-    newer = partner.data.with_name("newer")
-    partner.data.rename(newer)
-    kept.rename(partner.data)
-    await partner.lead()
-    await three.until(lambda: partner.state is State.BROKEN)
-    assert isinstance(partner.endings[-1], Permanent)
-    assert "set back" in str(partner.endings[-1])
-    shutil.rmtree(partner.data)
-    await partner.lead()
-    await three.until(lambda: "disk mounted" in partner.copy.standing.message)
-    newer.rename(partner.data)
-    await three.take_over(partner)
-    assert await partner.rows() == [1]
+    newer = sync_standby.data.with_name("newer")
+    sync_standby.data.rename(newer)
+    snapshot.rename(sync_standby.data)
+    await sync_standby.start_primary()
+    await env.wait_until(lambda: sync_standby.state is ReplicaState.BROKEN)
+    assert isinstance(sync_standby.exits[-1], PermanentError)
+    assert "set back" in str(sync_standby.exits[-1])
+    shutil.rmtree(sync_standby.data)
+    await sync_standby.start_primary()
+    await env.wait_until(lambda: "disk mounted" in sync_standby.copy.status.message)
+    newer.rename(sync_standby.data)
+    await env.promote(sync_standby)
+    assert await sync_standby.rows() == [1]
 
 
-async def test_a_client_that_was_confirmed_before_a_large_transaction_and_the_switch_is_not_forgotten(
-    three: Stage,
+async def test_switchover_during_a_large_transaction_keeps_committed_and_prepared_ones(
+    env: Environment,
 ) -> None:
     """The large one is not finished; a prepared one is, by whoever asks the new primary."""
-    primary, partner = three.primary, three.partner
-    await primary.ask("insert into r values (1)")
-    async with primary.client() as client:
+    primary, sync_standby = env.primary, env.sync_standby
+    await primary.query("insert into r values (1)")
+    async with primary.sync_session() as client:
         await client.execute("begin; insert into r values (2); prepare transaction 'later'")
-    large = Write(primary, 3, "insert into r select generate_series(100, 3000000)")
-    await three.until(lambda: bool(primary.signal(0, "INSERT")))
+    large = BackgroundWrite(primary, 3, "insert into r select generate_series(100, 3000000)")
+    await env.wait_until(lambda: bool(primary.send_signal(0, "INSERT")))
     await primary.stop()
-    await three.take_over(partner)
+    await env.promote(sync_standby)
     assert large.confirmed is False
-    await partner.ask("commit prepared 'later'")
-    assert await partner.rows() == [1, 2]
-    await primary.follow()
-    await three.until(lambda: primary.state in (State.FOLLOWING, State.IN_STEP))
+    await sync_standby.query("commit prepared 'later'")
+    assert await sync_standby.rows() == [1, 2]
+    await primary.start_standby()
+    await env.wait_until(lambda: primary.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     assert await primary.rows() == [1, 2]

@@ -8,65 +8,67 @@ from contextlib import contextmanager
 import pytest
 
 from hasys.postgresql import pairing, typos
-from hasys.postgresql.port import State
-from tests.postgresql.stage import Node, Stage, Write, missing, stage
+from hasys.postgresql.port import ReplicaState
+from tests.postgresql.stage import SKIP_REASON, BackgroundWrite, Environment, Node, create_environment
 
-pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing), reason=missing)]
-WORDS = ("work_mem 4 MB", "work_memo = 4MB")
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+INVALID_LINES = ("work_mem 4 MB", "work_memo = 4MB")
 """No PostgreSQL can read the first one, and none knows the second."""
 
 
 @pytest.fixture
-async def two() -> AsyncIterator[Stage]:
+async def pair() -> AsyncIterator[Environment]:
     """The first leads, the second is its partner."""
-    async with stage(2) as made:
-        await made.settle()
-        yield made
+    async with create_environment(2) as env:
+        await env.settle()
+        yield env
 
 
 @contextmanager
-def mistaken(*nodes: Node, words: str = WORDS[0]) -> Iterator[None]:
+def broken_config(*nodes: Node, line: str = INVALID_LINES[0]) -> Iterator[None]:
     """Their users have just written this, and something else."""
     before = [node.cluster.config.read_text() for node in nodes]
     for node, text in zip(nodes, before, strict=True):
-        node.cluster.config.write_text(f"work_mem = '5MB'\n{text}{words}\n")
+        node.cluster.config.write_text(f"work_mem = '5MB'\n{text}{line}\n")
     yield
     for node, text in zip(nodes, before, strict=True):
         node.cluster.config.write_text(f"work_mem = '5MB'\n{text}")
 
 
-@pytest.mark.parametrize("words", [WORDS[0], pytest.param(WORDS[1], marks=pytest.mark.deep)])
-async def test_commits_do_not_wait_for_a_partner_that_is_lost_after_a_typo(two: Stage, words: str) -> None:
-    first, second = two.nodes
-    said = "select name, setting from pg_settings where source = 'configuration file' and name <> $1 order by name"
-    before = await first.ask(said, "synchronous_standby_names")
-    with mistaken(first, words=words):
+@pytest.mark.parametrize("line", [INVALID_LINES[0], pytest.param(INVALID_LINES[1], marks=pytest.mark.deep)])
+async def test_commits_do_not_wait_for_a_sync_standby_lost_after_a_config_error(pair: Environment, line: str) -> None:
+    first, second = pair.nodes
+    settings_query = (
+        "select name, setting from pg_settings where source = 'configuration file' and name <> $1 order by name"
+    )
+    before = await first.query(settings_query, "synchronous_standby_names")
+    with broken_config(first, line=line):
         await second.power_off()
-        write = Write(first, 1)
-        await two.until(lambda: write.confirmed is True)
-        assert await first.ask(said, "synchronous_standby_names") == before
-        await second.follow()
-        await two.paired(first, second)
+        write = BackgroundWrite(first, 1)
+        await pair.wait_until(lambda: write.confirmed is True)
+        assert await first.query(settings_query, "synchronous_standby_names") == before
+        await second.start_standby()
+        await pair.wait_for_sync_standby(first, second)
 
 
-async def test_a_copy_takes_over_though_every_server_has_the_same_typo(two: Stage) -> None:
-    first, second = two.nodes
-    with mistaken(first, second):
+async def test_standby_takes_over_when_every_node_has_the_same_config_error(pair: Environment) -> None:
+    first, second = pair.nodes
+    with broken_config(first, second):
         await first.power_off()
-        await two.take_over(second)
-        await second.ask("insert into r values (1)")
+        await pair.promote(second)
+        await second.query("insert into r values (1)")
 
 
 @pytest.mark.deep
-async def test_the_corrected_file_counts_at_once(two: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pairing, "LET_IN", 0.2)
-    monkeypatch.setattr(typos, "LOOK", 0.2)
-    first, second = two.nodes
-    with mistaken(first, second):
-        for node in two.nodes:
-            await two.until(lambda node=node: "syntax error" in node.copy.standing.message)
-            assert await node.one("show work_mem") == "4MB"
-    for node in two.nodes:
-        await two.until(lambda node=node: not node.copy.standing.message)
-        assert await node.one("show work_mem") == "5MB"
-    assert [node.state for node in two.nodes] == [State.PRIMARY, State.IN_STEP]
+async def test_corrected_config_file_applies_at_once(pair: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pairing, "ACCESS_CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(typos, "CHECK_SECONDS", 0.2)
+    first, second = pair.nodes
+    with broken_config(first, second):
+        for node in pair.nodes:
+            await pair.wait_until(lambda node=node: "syntax error" in node.copy.status.message)
+            assert await node.query_value("show work_mem") == "4MB"
+    for node in pair.nodes:
+        await pair.wait_until(lambda node=node: not node.copy.status.message)
+        assert await node.query_value("show work_mem") == "5MB"
+    assert [node.state for node in pair.nodes] == [ReplicaState.PRIMARY, ReplicaState.IN_SYNC]

@@ -27,18 +27,18 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hasys.model.copies import Copies
-from hasys.model.networks import Fault, LostNetworks, Trouble
+from hasys.model.copies import ReplicaRecord
+from hasys.model.networks import FaultLevel, InterfaceFault, LostNetworks
 from hasys.model.records import Assignment, GroupRecord, Phase
-from hasys.model.view import Candidate, Group, Limit, Operation, OperationType, Resource, Role
+from hasys.model.view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
 from hasys.placement import whatif
 from hasys.placement.conditions import condition_of
-from hasys.placement.farms import percent
+from hasys.placement.farms import to_percent
 from hasys.placement.roles import role_of
 from tests.scenarios.world import World
 
-DASHES = "----"
-_SAID = {
+SEPARATOR = "----"
+_NETWORK_MESSAGES = {
     "link": "eth0 has no carrier",
     "silent": "nobody answers on eth0",
     "gateway": "the gateway does not answer on eth0",
@@ -52,7 +52,7 @@ class Block:
     """Commands with comments as written, and the narrative under them."""
 
     commands: list[str]
-    narrative: list[str]
+    output: list[str]
 
 
 def parse(text: str) -> list[Block]:
@@ -60,28 +60,28 @@ def parse(text: str) -> list[Block]:
     blocks = []
     for chunk in text.strip().split("\n\n"):
         lines = chunk.split("\n")
-        cut = lines.index(DASHES) if DASHES in lines else len(lines)
-        blocks.append(Block(lines[:cut], lines[cut + 1 :]))
+        separator_index = lines.index(SEPARATOR) if SEPARATOR in lines else len(lines)
+        blocks.append(Block(lines[:separator_index], lines[separator_index + 1 :]))
     return blocks
 
 
 def render(blocks: list[Block]) -> str:
-    return "\n\n".join("\n".join([*b.commands, DASHES, *b.narrative]) for b in blocks) + "\n"
+    return "\n\n".join("\n".join([*b.commands, SEPARATOR, *b.output]) for b in blocks) + "\n"
 
 
-def play(path: Path) -> str:
+def run_scenario(path: Path) -> str:
     """The file as it would be with what really happens."""
     blocks = parse(path.read_text())
-    story = Story()
+    interpreter = Interpreter()
     for block in blocks:
         for line in block.commands:
             if line and not line.startswith("#"):
-                story.command(line)
-        block.narrative = story.take()
+                interpreter.execute(line)
+        block.output = interpreter.take_output()
     return render(blocks)
 
 
-class Story:
+class Interpreter:
     """One world and the commands on it."""
 
     def __init__(self) -> None:
@@ -93,256 +93,276 @@ class Story:
         assert self._world is not None, "begin with: cluster n1 n2 w:Witness"
         return self._world
 
-    def take(self) -> list[str]:
-        lines, self.world.lines = self.world.lines, []
+    def take_output(self) -> list[str]:
+        lines, self.world.output = self.world.output, []
         return lines
 
-    def command(self, line: str) -> None:
-        words = line.split()
-        handler: Callable[[list[str], str], None] = getattr(self, "_" + words[0].replace("-", "_"))
-        handler(words[1:], line)
+    def execute(self, line: str) -> None:
+        args = line.split()
+        handler: Callable[[list[str], str], None] = getattr(self, "_" + args[0].replace("-", "_"))
+        handler(args[1:], line)
 
     # ------------------------------------------------------------ what there is
-    def _cluster(self, words: list[str], line: str) -> None:
+    def _cluster(self, args: list[str], line: str) -> None:
         members = {}
-        for word in words:
+        for word in args:
             name, _, role = word.partition(":")
             if word != "by-tokens":
                 members[name] = Role(role or "Voter")
-        self._world = World(members, by_tokens="by-tokens" in words)
+        self._world = World(members, by_tokens="by-tokens" in args)
 
-    def _group(self, words: list[str], line: str) -> None:
-        name = words[0]
-        cut = words.index("with") if "with" in words else len(words)
+    def _group(self, args: list[str], line: str) -> None:
+        name = args[0]
+        with_index = args.index("with") if "with" in args else len(args)
         candidates = []
-        for word in words[1:cut]:
+        for word in args[1:with_index]:
             if ":" in word:
                 node, _, priority = word.partition(":")
                 candidates.append(Candidate(node, int(priority)))
-        stops = [w for w in words[1:cut] if w.startswith("stop=")]
-        limits = [w[6:].split("/") for w in words[1:cut] if w.startswith("limit=")]
-        needs = [w[6:].split(",") for w in words[1:cut] if w.startswith("needs=")]
-        backs = [w for w in words[1:cut] if w.startswith("failback=")]
+        stops = [w for w in args[1:with_index] if w.startswith("stop=")]
+        limits = [w[6:].split("/") for w in args[1:with_index] if w.startswith("limit=")]
+        needs = [w[6:].split(",") for w in args[1:with_index] if w.startswith("needs=")]
+        failbacks = [w for w in args[1:with_index] if w.startswith("failback=")]
         self.world.groups[name] = Group(
             name,
             tuple(candidates),
-            manual="manual" in words,
+            manual="manual" in args,
             interfaces={c.node: frozenset({"eth0"}) for c in candidates},
-            lost_networks=LostNetworks.NEVER if "net=Never" in words else LostNetworks.ANY,
-            needs_gateway="gateway=Ignore" not in words,
-            stop_timeout=seconds(stops[0][5:]) if stops else 60.0,
-            limit=Limit(int(limits[0][0]), seconds(limits[0][1]), seconds(limits[0][2])) if limits else None,
-            failback=seconds(backs[0][9:]) if backs else None,
-            reboots="reboots" in words,
+            lost_networks=LostNetworks.NEVER if "net=Never" in args else LostNetworks.ANY,
+            needs_gateway="gateway=Ignore" not in args,
+            stop_timeout=parse_duration(stops[0][5:]) if stops else 60.0,
+            limit=FailoverLimit(int(limits[0][0]), parse_duration(limits[0][1]), parse_duration(limits[0][2]))
+            if limits
+            else None,
+            failback=parse_duration(failbacks[0][9:]) if failbacks else None,
+            reboots="reboots" in args,
             needs=tuple(needs[0]) if needs else (),
             resources=tuple(
-                Resource("Application", word.rstrip("~"), vital=not word.endswith("~")) for word in words[cut + 1 :]
+                Resource("Application", word.rstrip("~"), essential=not word.endswith("~"))
+                for word in args[with_index + 1 :]
             ),
         )
-        self.world.wake()
+        self.world.request_reconcile()
 
-    def _farm(self, words: list[str], line: str) -> None:
+    def _farm(self, args: list[str], line: str) -> None:
         """The farm and, as the store would make them, its seats."""
-        name, cut = words[0], words.index("with")
-        weights = [word.partition(":") for word in words[1:cut] if "=" not in word]
-        drains = [seconds(w[6:]) for w in words[1:cut] if w.startswith("drain=")]
+        name, with_index = args[0], args.index("with")
+        weights = [word.partition(":") for word in args[1:with_index] if "=" not in word]
+        drains = [parse_duration(w[6:]) for w in args[1:with_index] if w.startswith("drain=")]
         candidates = tuple(Candidate(node, weight=int(weight or 1)) for node, _, weight in weights)
-        steps = [Resource("VirtualIP", f"{name}-ip"), *(Resource("Application", word) for word in words[cut + 1 :])]
-        needs = tuple(w[6:] for w in words if w.startswith("needs="))
+        steps = [
+            Resource("VirtualIP", f"{name}-ip"),
+            *(Resource("Application", word) for word in args[with_index + 1 :]),
+        ]
+        needs = tuple(w[6:] for w in args if w.startswith("needs="))
         farm = Group(
             name, candidates, farm=True, needs=needs, drain=drains[0] if drains else 60.0, resources=tuple(steps[:1])
         )
         self.world.groups[name] = replace(farm, record=GroupRecord(seed=1))
-        for one in candidates:
-            seat = Group(f"{name}@{one.node}", (Candidate(one.node),), owner=name, needs=needs, drain=farm.drain)
-            self.world.groups[seat.name] = replace(seat, resources=tuple(steps))
-        self.world.wake()
+        for candidate in candidates:
+            instance = Group(
+                f"{name}@{candidate.node}", (Candidate(candidate.node),), owner=name, needs=needs, drain=farm.drain
+            )
+            self.world.groups[instance.name] = replace(instance, resources=tuple(steps))
+        self.world.request_reconcile()
 
-    def _weights(self, words: list[str], line: str) -> None:
-        pairs = [word.partition(":") for word in words[2:]]
+    def _weights(self, args: list[str], line: str) -> None:
+        pairs = [word.partition(":") for word in args[2:]]
         candidates = tuple(Candidate(node, weight=int(weight)) for node, _, weight in pairs)
-        self.world.groups[words[1]] = replace(self.world.groups[words[1]], candidates=candidates)
-        self.world.wake()
+        self.world.groups[args[1]] = replace(self.world.groups[args[1]], candidates=candidates)
+        self.world.request_reconcile()
 
-    def _clients(self, words: list[str], line: str) -> None:
+    def _clients(self, args: list[str], line: str) -> None:
         """Who serves which part of them."""
-        parts = (f"{node} {percent(buckets)} %" for node, buckets in self.world.open(words[0]).items())
-        self.world.tell(f"clients of {words[0]}: {', '.join(parts)}")
+        parts = (f"{node} {to_percent(buckets)} %" for node, buckets in self.world.open_buckets(args[0]).items())
+        self.world.log(f"clients of {args[0]}: {', '.join(parts)}")
 
-    def _copies(self, words: list[str], line: str) -> None:
-        name, primary, *partner = words
+    def _copies(self, args: list[str], line: str) -> None:
+        name, primary, *sync_standby = args
         group = self.world.groups[name]
-        copies = {"db": Copies("7001", primary, group.assignment.epoch, *partner)}
-        self.world.groups[name] = replace(group, record=replace(group.record, copies=copies))
-        self.world.wake()
+        replicas = {"db": ReplicaRecord("7001", primary, group.assignment.epoch, *sync_standby)}
+        self.world.groups[name] = replace(group, record=replace(group.record, copies=replicas))
+        self.world.request_reconcile()
 
-    def _nodes(self, words: list[str], line: str) -> None:
-        pairs = [word.partition(":") for word in words[2:]]
+    def _nodes(self, args: list[str], line: str) -> None:
+        pairs = [word.partition(":") for word in args[2:]]
         candidates = tuple(Candidate(node, int(priority)) for node, _, priority in pairs)
-        self.world.groups[words[1]] = replace(self.world.groups[words[1]], candidates=candidates)
-        self.world.wake()
+        self.world.groups[args[1]] = replace(self.world.groups[args[1]], candidates=candidates)
+        self.world.request_reconcile()
 
-    def _was(self, words: list[str], line: str) -> None:
-        node, _, epoch = words[1].partition("@")
-        group = self.world.groups[words[0]]
+    def _was(self, args: list[str], line: str) -> None:
+        node, _, epoch = args[1].partition("@")
+        group = self.world.groups[args[0]]
         record = GroupRecord(Assignment(node, int(epoch), cause="before"), Phase.RUNNING)
-        self.world.groups[words[0]] = replace(group, record=record)
+        self.world.groups[args[0]] = replace(group, record=record)
 
-    def _delete(self, words: list[str], line: str) -> None:
-        self.world.groups[words[0]] = replace(self.world.groups[words[0]], deleting=True)
-        self.world.wake()
+    def _delete(self, args: list[str], line: str) -> None:
+        self.world.groups[args[0]] = replace(self.world.groups[args[0]], deleting=True)
+        self.world.request_reconcile()
 
     # ------------------------------------------------------------ time and faults
-    def _advance(self, words: list[str], line: str) -> None:
-        self.world.advance(seconds(words[0]))
+    def _advance(self, args: list[str], line: str) -> None:
+        self.world.advance(parse_duration(args[0]))
 
-    def _power_off(self, words: list[str], line: str) -> None:
-        self.world.power_off(words[0])
+    def _power_off(self, args: list[str], line: str) -> None:
+        self.world.power_off(args[0])
 
-    def _power_on(self, words: list[str], line: str) -> None:
-        self.world.boot(words[0])
+    def _power_on(self, args: list[str], line: str) -> None:
+        self.world.boot(args[0])
 
-    def _freeze(self, words: list[str], line: str) -> None:
-        self.world.freeze(words[0])
+    def _freeze(self, args: list[str], line: str) -> None:
+        self.world.freeze(args[0])
 
-    def _watchdog(self, words: list[str], line: str) -> None:
-        self.world.machines[words[0]].watchdog = seconds(words[1])
+    def _watchdog(self, args: list[str], line: str) -> None:
+        self.world.machines[args[0]].watchdog = parse_duration(args[1])
 
-    def _silence(self, words: list[str], line: str) -> None:
-        self.world.machines[words[0]].silent = True
+    def _silence(self, args: list[str], line: str) -> None:
+        self.world.machines[args[0]].unreachable = True
 
-    def _deafen(self, words: list[str], line: str) -> None:
-        self.world.machines[words[0]].deaf = True
+    def _deafen(self, args: list[str], line: str) -> None:
+        self.world.machines[args[0]].drops_incoming = True
 
-    def _cut(self, words: list[str], line: str) -> None:
-        self._reach(words[0], lambda cut: (*cut, words[2]))
+    def _cut(self, args: list[str], line: str) -> None:
+        self._update_unreachable(args[0], lambda cut: (*cut, args[2]))
 
-    def _join(self, words: list[str], line: str) -> None:
-        self._reach(words[0], lambda cut: tuple(address for address in cut if address != words[2]))
+    def _join(self, args: list[str], line: str) -> None:
+        self._update_unreachable(args[0], lambda cut: tuple(address for address in cut if address != args[2]))
 
-    def _reach(self, node: str, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
+    def _update_unreachable(self, node: str, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
         """The leader's store sees an address of the node go, or come back."""
         info = self.world.nodes[node]
         self.world.nodes[node] = replace(info, seen=replace(info.seen, cut=change(info.seen.cut or ())))
-        self.world.wake()
+        self.world.request_reconcile()
 
-    def _heal(self, words: list[str], line: str) -> None:
-        machine = self.world.machines[words[0]]
-        machine.silent = machine.deaf = False
+    def _heal(self, args: list[str], line: str) -> None:
+        machine = self.world.machines[args[0]]
+        machine.unreachable = machine.drops_incoming = False
 
-    def _kill_agent(self, words: list[str], line: str) -> None:
-        machine = self.world.machines[words[0]]
-        machine.agent, machine.agent_gone_at = False, self.world.now
+    def _kill_agent(self, args: list[str], line: str) -> None:
+        machine = self.world.machines[args[0]]
+        machine.agent_running, machine.agent_gone_at = False, self.world.now
 
-    def _start_agent(self, words: list[str], line: str) -> None:
-        machine = self.world.machines[words[0]]
-        machine.agent, machine.agent_gone_at = True, None
+    def _start_agent(self, args: list[str], line: str) -> None:
+        machine = self.world.machines[args[0]]
+        machine.agent_running, machine.agent_gone_at = True, None
 
-    def _disarm(self, words: list[str], line: str) -> None:
-        self.world.machines[words[0]].armed = False
+    def _disarm(self, args: list[str], line: str) -> None:
+        self.world.machines[args[0]].armed = False
 
-    def _network(self, words: list[str], line: str) -> None:
+    def _network(self, args: list[str], line: str) -> None:
         """What the agent finds out about eth0; the guard tells it at once."""
-        machine, kind = self.world.machines[words[0]], words[1]
+        machine, kind = self.world.machines[args[0]], args[1]
         machine.networks.clear()
         if kind != "well":
-            asked = tuple(words[3:]) if "asked" in words else ()
-            members = tuple(name for name in asked if name != "gateway")
-            machine.networks["eth0"] = Trouble("eth0", Fault[kind.upper()], _SAID[kind], members, "gateway" in asked)
-        if machine.keeper is not None:
-            machine.keeper.asking.at_once(self.world.now)
+            probed = tuple(args[3:]) if "asked" in args else ()
+            members = tuple(name for name in probed if name != "gateway")
+            machine.networks["eth0"] = InterfaceFault(
+                "eth0", FaultLevel[kind.upper()], _NETWORK_MESSAGES[kind], members, "gateway" in probed
+            )
+        if machine.holder is not None:
+            machine.holder.schedule.expedite(self.world.now)
 
-    def _break(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2].rstrip(":")].broken[words[0]] = line.partition(": ")[2]
+    def _break(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2].rstrip(":")].broken[args[0]] = line.partition(": ")[2]
 
-    def _hang(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2]].hanging.add(words[0])
+    def _hang(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2]].hanging.add(args[0])
 
-    def _mend(self, words: list[str], line: str) -> None:
-        machine = self.world.machines[words[2]]
-        machine.broken.pop(words[0], None)
-        machine.hanging.discard(words[0])
+    def _mend(self, args: list[str], line: str) -> None:
+        machine = self.world.machines[args[2]]
+        machine.broken.pop(args[0], None)
+        machine.hanging.discard(args[0])
 
-    def _stick(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2]].stuck.add(words[0])
+    def _stick(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2]].stuck.add(args[0])
 
-    def _unstick(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2]].stuck.discard(words[0])
+    def _unstick(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2]].stuck.discard(args[0])
 
-    def _fill(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2]].full = True
+    def _fill(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2]].disk_full = True
 
-    def _free(self, words: list[str], line: str) -> None:
-        self.world.machines[words[2]].full = False
+    def _free(self, args: list[str], line: str) -> None:
+        self.world.machines[args[2]].disk_full = False
 
-    def _gate(self, words: list[str], line: str) -> None:
+    def _gate(self, args: list[str], line: str) -> None:
         """What a monitor of the group says about a node."""
-        group, node = self.world.groups[words[0]], words[2]
-        closed = {n: why for n, why in group.closed.items() if n != node}
-        if words[3] != "open":
+        group, node = self.world.groups[args[0]], args[2]
+        closed = {n: reason for n, reason in group.closed.items() if n != node}
+        if args[3] != "open":
             closed[node] = line.partition(": ")[2]
-        self.world.groups[words[0]] = replace(group, closed=closed)
-        self.world.wake()
+        self.world.groups[args[0]] = replace(group, closed=closed)
+        self.world.request_reconcile()
 
-    def _lose(self, words: list[str], line: str) -> None:
-        if words == ["leader"]:
+    def _lose(self, args: list[str], line: str) -> None:
+        if args == ["leader"]:
             self.world.lose_leader()
         else:
             self.world.set_quorum(False)
 
-    def _regain(self, words: list[str], line: str) -> None:
+    def _regain(self, args: list[str], line: str) -> None:
         self.world.set_quorum(True)
 
     # ------------------------------------------------------------ operators
-    def _do(self, words: list[str], line: str) -> None:
+    def _do(self, args: list[str], line: str) -> None:
         self._serial += 1
-        self.world.operate(self.operation(line))
+        self.world.submit_operation(self.parse_operation(line))
 
-    def _what_if(self, words: list[str], line: str) -> None:
+    def _what_if(self, args: list[str], line: str) -> None:
         """What the leader says would happen."""
         world, view = self.world, self.world.view()
-        if words[0] == "lose":
-            fates = whatif.lost(words[1], view)
-        elif words[0] == "unplug":
-            fates = whatif.unplugged((words[1], "eth0"), view)
+        if args[0] == "lose":
+            predictions = whatif.predict_node_loss(args[1], view)
+        elif args[0] == "unplug":
+            predictions = whatif.predict_link_loss((args[1], "eth0"), view)
         else:
-            record, fates = whatif.asked(self.operation(line), view)
-            world.tell(f"would be {record.state.value}" + (f": {record.message}" if record.message else ""))
-        for name, fate in fates.items():
-            where = f"on {fate.node}" + (", after an orderly stop" if fate.in_order else "") if fate.node else "nowhere"
-            alone = f"; not redundant: {fate.alone}" if fate.alone else ""
-            world.tell(f"{name} would be {where}" + (f": {fate.reason}" if fate.reason else "") + alone)
+            record, predictions = whatif.predict_operation(self.parse_operation(line), view)
+            world.log(f"would be {record.state.value}" + (f": {record.message}" if record.message else ""))
+        for name, prediction in predictions.items():
+            location = (
+                f"on {prediction.node}" + (", after an orderly stop" if prediction.is_graceful else "")
+                if prediction.node
+                else "nowhere"
+            )
+            redundancy_note = (
+                f"; not redundant: {prediction.redundancy_problem}" if prediction.redundancy_problem else ""
+            )
+            world.log(
+                f"{name} would be {location}"
+                + (f": {prediction.reason}" if prediction.reason else "")
+                + redundancy_note
+            )
 
-    def operation(self, line: str) -> Operation:
+    def parse_operation(self, line: str) -> Operation:
         """``do switchover web to n2 because of a patch``."""
         head, _, reason = line.partition(" because ")
-        words = head.split()[1:]
-        parts = {word: words[i + 1] for i, word in enumerate(words) if word in ("to", "on", "as", "step")}
-        operation = OPERATIONS[words[0]]
-        plain = words[1] if len(words) > 1 and words[1] not in ("to", "on", "as", "step") else ""
+        args = head.split()[1:]
+        parts = {word: args[i + 1] for i, word in enumerate(args) if word in ("to", "on", "as", "step")}
+        operation = OPERATIONS[args[0]]
+        group_name = args[1] if len(args) > 1 and args[1] not in ("to", "on", "as", "step") else ""
         return Operation(
-            name=f"{words[0]}-{self._serial}",
+            name=f"{args[0]}-{self._serial}",
             type=operation,
-            group=plain,
+            group=group_name,
             node=parts.get("to", parts.get("on", "")),
             step=parts.get("step", ""),
             role=parts.get("as", ""),
-            accept_loss="accepting" in words,
+            accept_loss="accepting" in args,
             reason=reason,
         )
 
-    def _show(self, words: list[str], line: str) -> None:
+    def _show(self, args: list[str], line: str) -> None:
         """Nodes and groups as status would show them."""
         world, view = self.world, self.world.view()
         for name, node in view.nodes.items():
-            how = condition_of(node, view)
-            world.tell(f"{name}: {how.state.value}" + (f", {how.why}" if how.why else ""))
+            condition = condition_of(node, view)
+            world.log(f"{name}: {condition.state.value}" + (f", {condition.reason}" if condition.reason else ""))
         for name, group in view.groups.items():
             roles = ", ".join(f"{c.node} {role_of(c.node, group, view)}" for c in group.candidates)
-            world.tell(f"{name}: {group.phase.value}@{group.assignment.epoch}; {roles}")
+            world.log(f"{name}: {group.phase.value}@{group.assignment.epoch}; {roles}")
 
 
-def seconds(text: str) -> float:
+def parse_duration(text: str) -> float:
     """``500ms``, ``1.5s``, ``2m``, ``1h``."""
     for unit, factor in (("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0)):
         if text.endswith(unit):

@@ -11,12 +11,12 @@ import pytest
 
 from hasys.model.records import Phase
 from tests.proofs import proves
-from tests.scenarios.language import Story
-from tests.sim.histories import many
+from tests.scenarios.language import Interpreter
+from tests.sim.histories import seed_range
 
 pytestmark = proves("S1b", "S5")
 
-SEEDS = many(3)
+SEEDS = seed_range(3)
 NODES = ("n1", "n2", "n3")
 FAULTS = (
     "power-off {n}", "power-on {n}", "silence {n}", "deafen {n}", "heal {n}", "kill-agent {n}", "start-agent {n}",
@@ -30,57 +30,57 @@ FAULTS = (
 )  # fmt: skip
 
 
-def history(seed: int) -> Story:
+def run_history(seed: int) -> Interpreter:
     """Twenty seconds of trouble."""
-    dice = random.Random(seed)
-    story = Story()
-    story.command("cluster n1 n2 n3 w:Witness")
+    rng = random.Random(seed)
+    interpreter = Interpreter()
+    interpreter.execute("cluster n1 n2 n3 w:Witness")
     for node in NODES:
-        story.command(f"watchdog {node} 4s")
-    story.command("group web n1:100 n2:50 n3:10 stop=3s with web-ip web-app extra~")
-    story.command("group db n2:100 n1:50 with db-app")
-    story.command("group shop n1:100 n3:50 limit=2/10s/15s failback=5s reboots with shop-ip")
-    story.command("group empty n3:100 n1:50")
+        interpreter.execute(f"watchdog {node} 4s")
+    interpreter.execute("group web n1:100 n2:50 n3:10 stop=3s with web-ip web-app extra~")
+    interpreter.execute("group db n2:100 n1:50 with db-app")
+    interpreter.execute("group shop n1:100 n3:50 limit=2/10s/15s failback=5s reboots with shop-ip")
+    interpreter.execute("group empty n3:100 n1:50")
     for _ in range(20):
-        story.command(f"advance {dice.choice(['50ms', '300ms', '1s', '3s'])}")
-        _replicate(story, dice)
-        line = dice.choice(FAULTS).format(n=dice.choice(NODES))
+        interpreter.execute(f"advance {rng.choice(['50ms', '300ms', '1s', '3s'])}")
+        _update_replicas(interpreter, rng)
+        line = rng.choice(FAULTS).format(n=rng.choice(NODES))
         if line.split()[0] in ("power-off", "power-on", "freeze", "kill-agent", "start-agent"):
-            _power(story, line)
-        elif line.startswith("do ") and not story.world.leading:
+            _execute_if_applicable(interpreter, line)
+        elif line.startswith("do ") and not interpreter.world.has_leader:
             continue
         else:
-            story.command(line)
-    return story
+            interpreter.execute(line)
+    return interpreter
 
 
-def _replicate(story: Story, dice: random.Random) -> None:
+def _update_replicas(interpreter: Interpreter, rng: random.Random) -> None:
     """Who runs the database is its primary, and at times has a partner: nobody else may be given the group."""
-    group = story.world.groups["db"]
-    if group.phase is Phase.RUNNING and not group.moving:
-        partner = next(node for node in ("n1", "n2") if node != group.assignment.node)
-        story.command(f"copies db {group.assignment.node} {dice.choice([partner, ''])}".strip())
+    group = interpreter.world.groups["db"]
+    if group.phase is Phase.RUNNING and not group.is_moving:
+        standby = next(node for node in ("n1", "n2") if node != group.assignment.node)
+        interpreter.execute(f"copies db {group.assignment.node} {rng.choice([standby, ''])}".strip())
 
 
-def _power(story: Story, line: str) -> None:
+def _execute_if_applicable(interpreter: Interpreter, line: str) -> None:
     """A machine that is off has no agent to kill; one that is on cannot be switched on."""
-    machine = story.world.machines[line.split()[1]]
+    machine = interpreter.world.machines[line.split()[1]]
     if machine.up != line.startswith("power-on"):
-        story.command(line)
+        interpreter.execute(line)
 
 
-def mend(story: Story) -> None:
+def repair_all(interpreter: Interpreter) -> None:
     """Everything is repaired, every switch is back."""
-    world = story.world
+    world = interpreter.world
     for machine in world.machines.values():
-        machine.silent = machine.deaf = False
-        machine.full = False
+        machine.unreachable = machine.drops_incoming = False
+        machine.disk_full = False
         machine.broken.clear()
         machine.stuck.clear()
         if not machine.up or machine.reset_at is not None:
             world.power_off(machine.name)
             world.boot(machine.name)
-        machine.agent, machine.agent_gone_at = True, None
+        machine.agent_running, machine.agent_gone_at = True, None
     if not world.quorum:
         world.set_quorum(True)
     world.advance(3)
@@ -93,22 +93,22 @@ def mend(story: Story) -> None:
         "gate shop on n1 open",
         "gate shop on n3 open",
     ):
-        story.command(line)
+        interpreter.execute(line)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS, ids=[f"seed{s}" for s in SEEDS])
-def test_every_group_runs_again_once_all_is_mended(seed: int) -> None:
-    story = history(seed)
-    mend(story)
-    story.world.advance(90)
+def test_every_group_runs_again_after_all_faults_are_repaired(seed: int) -> None:
+    interpreter = run_history(seed)
+    repair_all(interpreter)
+    interpreter.world.advance(90)
 
-    phases = {name: (group.phase, group.record.reason) for name, group in story.world.groups.items()}
-    assert phases == dict.fromkeys(phases, (Phase.RUNNING, "")), "\n".join(story.world.lines[-60:])
-    assert story.world.operations == {}, "every operation has an end"
-    before = {name: group.assignment.previous_node for name, group in story.world.groups.items()}
+    phases = {name: (group.phase, group.record.reason) for name, group in interpreter.world.groups.items()}
+    assert phases == dict.fromkeys(phases, (Phase.RUNNING, "")), "\n".join(interpreter.world.output[-60:])
+    assert interpreter.world.operations == {}, "every operation has an end"
+    before = {name: group.assignment.previous_node for name, group in interpreter.world.groups.items()}
     assert before == dict.fromkeys(before, ""), "who is out of a group is forgotten: a deletion waits for that"
 
 
-def test_a_history_replays_exactly() -> None:
-    assert history(3).world.lines == history(3).world.lines
+def test_history_replays_exactly() -> None:
+    assert run_history(3).world.output == run_history(3).world.output

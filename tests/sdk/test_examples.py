@@ -23,35 +23,35 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
 ]
 ROOT = Path(__file__).parents[2]
-PACKAGES = Path(os.environ.get("HASYS_SDK", ROOT / "dist"))
-FIRST = "9096a1b"
-SILENCE = 8.0
+PACKAGE_DIR = Path(os.environ.get("HASYS_SDK", ROOT / "dist"))
+FIRST_VERSION_COMMIT = "9096a1b"
+OUTAGE_SECONDS = 8.0
 """Seconds: longer than any client waits for one answer."""
 
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with lab_or_skip() as lab:
-        made = Cluster(lab)
-        made.start()
-        made.wait_ready()
-        made.apply(group_manifest("web") + address_manifest("10.77.0.100/24"))
-        yield made
+        new_cluster = Cluster(lab)
+        new_cluster.start()
+        new_cluster.wait_ready()
+        new_cluster.apply(group_manifest("web") + address_manifest("10.77.0.100/24"))
+        yield new_cluster
 
 
 def run(*command: str | Path, cwd: Path, **environment: str) -> None:
     subprocess.run(command, cwd=cwd, env={**os.environ, **environment}, check=True)
 
 
-def written(name: str) -> list[Path]:
+def program_versions(name: str) -> list[Path]:
     """The example of the manual, and the program of an earlier one (kept/README.md), if it is another."""
-    example, kept = ROOT / "examples" / name, ROOT / "tests/sdk/kept" / Path(name).name
-    return [kept] if example.read_bytes() == kept.read_bytes() else [example, kept]
+    example, archived = ROOT / "examples" / name, ROOT / "tests/sdk/kept" / Path(name).name
+    return [archived] if example.read_bytes() == archived.read_bytes() else [example, archived]
 
 
 def python(home: Path, program: Path) -> list[str]:
     """With the light package alone."""
-    (package,) = PACKAGES.glob("hasys_client-*.whl")
+    (package,) = PACKAGE_DIR.glob("hasys_client-*.whl")
     run(sys.executable, "-m", "venv", home / "venv", cwd=home)
     run(home / "venv/bin/pip", "install", "-q", "--disable-pip-version-check", package, cwd=home)
     return [str(home / "venv/bin/python"), "-P", str(program)]
@@ -59,15 +59,15 @@ def python(home: Path, program: Path) -> list[str]:
 
 def first_python(home: Path, program: Path) -> list[str]:
     """With the client of the first version, whose programs run with every later cluster."""
-    git = ["git", "-C", str(ROOT), "archive", FIRST, "hasys"]
-    if (made := subprocess.run(git, capture_output=True, check=False)).returncode:
-        pytest.skip(f"needs the commit {FIRST} of this repository: {made.stderr.decode().strip()}")
-    subprocess.run(["tar", "-x", "-C", str(home)], input=made.stdout, check=True)
+    git = ["git", "-C", str(ROOT), "archive", FIRST_VERSION_COMMIT, "hasys"]
+    if (archive := subprocess.run(git, capture_output=True, check=False)).returncode:
+        pytest.skip(f"needs the commit {FIRST_VERSION_COMMIT} of this repository: {archive.stderr.decode().strip()}")
+    subprocess.run(["tar", "-x", "-C", str(home)], input=archive.stdout, check=True)
     return ["env", f"PYTHONPATH={home}", sys.executable, "-P", str(program)]
 
 
 def typescript(home: Path, program: Path) -> list[str]:
-    (package,) = PACKAGES.glob("hasys-client-[0-9]*.tgz")
+    (package,) = PACKAGE_DIR.glob("hasys-client-[0-9]*.tgz")
     (home / "package.json").write_text('{"type": "module"}')
     run("npm", "install", "--silent", "--no-audit", "--no-fund", package, "typescript", "@types/node@20", cwd=home)
     (home / "moves.ts").write_bytes(program.read_bytes())
@@ -77,7 +77,7 @@ def typescript(home: Path, program: Path) -> list[str]:
 
 
 def go(home: Path, program: Path) -> list[str]:
-    (package,) = PACKAGES.glob("hasys-client-go-*.tar.gz")
+    (package,) = PACKAGE_DIR.glob("hasys-client-go-*.tar.gz")
     (home / "src/hasys").mkdir(parents=True)
     run("tar", "-xzf", package, cwd=home / "src/hasys")
     settings = {"GO111MODULE": "off", "GOPATH": f"{home}:/usr/share/gocode"}
@@ -86,52 +86,52 @@ def go(home: Path, program: Path) -> list[str]:
 
 
 PROGRAMS = [
-    *((python, program) for program in written("python/moves.py")),
+    *((python, program) for program in program_versions("python/moves.py")),
     (first_python, ROOT / "tests/sdk/kept/moves.py"),
-    *((typescript, program) for program in written("typescript/moves.ts")),
-    *((go, program) for program in written("go/moves.go")),
+    *((typescript, program) for program in program_versions("typescript/moves.ts")),
+    *((go, program) for program in program_versions("go/moves.go")),
 ]
 
 
 @pytest.mark.parametrize(
     ("make", "program"), PROGRAMS, ids=[f"{make.__name__}-{program.parent.name}" for make, program in PROGRAMS]
 )
-def test_a_program_moves_a_group_and_outlasts_a_frozen_server_a_lost_node_and_a_silence_of_all(
+def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
     cluster: Cluster, make: Callable[[Path, Path], list[str]], program: Path, tmp_path: Path
 ) -> None:
     command = make(tmp_path, program)
     active = cluster.wait_redundant("web")
-    other = next(node for node in cluster.nodes if node != active)
+    standby = next(node for node in cluster.nodes if node != active)
     first = cluster.machine(cluster.members[0])
     frozen = first.freeze("store")  # it takes connections, and answers nothing
-    running = cluster.lab.client.spawn(
-        "env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", other, output=subprocess.PIPE
+    process = cluster.lab.client.spawn(
+        "env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", standby, output=subprocess.PIPE
     )
-    assert running.stdout is not None
+    assert process.stdout is not None
     try:
-        with running.stdout as output:
-            wait_for(f"web runs on {other}", output)
+        with process.stdout as output:
+            wait_for(f"web runs on {standby}", output)
             first.thaw(frozen)
             cluster.wait_settled("web")
-            cluster.lab.power_off(other)
+            cluster.lab.power_off(standby)
             wait_for(f"web runs on {active}", output)
             cluster.settle("web")
 
             cluster.lab.client.drop()  # as a tunnel that ends without a word
             for name in cluster.members:
                 cluster.machine(name).kill("store")
-            pause(SILENCE)
-            now = cluster.settle("web")
-            if now != active:
-                wait_for(f"web runs on {now}", output)
-            last = next(node for node in cluster.nodes if node != now)
-            cluster.hasys("switchover", "web", "--to", last)
-            wait_for(f"web runs on {last}", output)
+            pause(OUTAGE_SECONDS)
+            current = cluster.settle("web")
+            if current != active:
+                wait_for(f"web runs on {current}", output)
+            target = next(node for node in cluster.nodes if node != current)
+            cluster.hasys("switchover", "web", "--to", target)
+            wait_for(f"web runs on {target}", output)
     finally:
-        running.kill()
+        process.kill()
         cluster.settle("web")
 
 
 def wait_for(line: str, output: Iterator[bytes]) -> None:
     """At first it may see where the group was."""
-    assert any(said.decode().strip() == line for said in output), f"ended without: {line}"
+    assert any(received.decode().strip() == line for received in output), f"ended without: {line}"

@@ -12,18 +12,18 @@ from tests.unit.raft import test_engine as raft
 
 
 @pytest.fixture
-async def served(tmp_path: Path) -> AsyncIterator[api.Cluster]:
+async def api_cluster(tmp_path: Path) -> AsyncIterator[api.Cluster]:
     """Three members that serve the API; n1 leads."""
-    async with api.running(tmp_path) as one:
-        yield one
+    async with api.running_cluster(tmp_path) as cluster:
+        yield cluster
 
 
 @pytest.fixture
-async def voters(tmp_path: Path) -> AsyncIterator[raft.Cluster]:
+async def raft_cluster(tmp_path: Path) -> AsyncIterator[raft.Cluster]:
     """Three consensus engines, one of which leads."""
     cluster = raft.Cluster(tmp_path)
     for name in raft.NAMES:
         cluster.start(name)
-    await cluster.until(lambda: cluster.leader() is not None)
+    await cluster.wait_until(lambda: cluster.leader() is not None)
     yield cluster
     await cluster.stop()

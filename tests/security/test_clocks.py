@@ -9,26 +9,26 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.pki import Authority
-from hasys.store.raft.links import about_dates, tls_context
-from hasys.validity import validity
+from hasys.cli.pki import CertificateAuthority
+from hasys.store.raft.links import describe_validity_error, tls_context
+from hasys.validity import read_validity
 
 
-def folder(path: Path, authority: Authority, name: str) -> tuple[Path, Path, Path]:
+def write_tls_files(path: Path, issuer: CertificateAuthority, name: str) -> tuple[Path, Path, Path]:
     path.mkdir()
-    issued = authority.issue_node(name, ["192.0.2.1"])
+    issued = issuer.issue_node(name, ["192.0.2.1"])
     files = path / "ca.crt", path / "node.crt", path / "node.key"
     for file, content in zip(
-        files, (authority.issued.certificate_pem, issued.certificate_pem, issued.key_pem), strict=True
+        files, (issuer.issued.certificate_pem, issued.certificate_pem, issued.key_pem), strict=True
     ):
         file.write_bytes(content)
     return files
 
 
-def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
     """Raises ``ssl.SSLError`` when one end does not believe the other."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = [client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)]
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = [client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)]
     for _ in range(3):
         for end in ends:
             try:
@@ -37,57 +37,60 @@ def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
                 continue
 
 
-def test_a_clock_before_the_own_certificate_keeps_no_member_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("hasys.cli.pki._BACKDATED", datetime.timedelta(days=-365))  # all begin in a year
-    authority = Authority.create("shop", "shop-1")
-    server = tls_context(*folder(tmp_path / "w", authority, "w"), server=True)
-    client = tls_context(*folder(tmp_path / "n1", authority, "n1"), server=False)
-    shake_hands(server, client)
+def test_clock_before_own_certificate_does_not_lock_member_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.cli.pki._BACKDATE", datetime.timedelta(days=-365))  # all begin in a year
+    issuer = CertificateAuthority.create("shop", "shop-1")
+    server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
+    client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
+    handshake(server, client)
 
 
-def test_a_clock_may_be_years_ahead_when_the_cluster_is_made_or_behind_later(tmp_path: Path) -> None:
+def test_certificates_are_backdated_by_years_to_tolerate_wrong_clocks(tmp_path: Path) -> None:
     """Once it is right, the API has to believe what was made by it."""
-    _, certificate, _ = folder(tmp_path / "n1", Authority.create("shop", "shop-1"), "n1")
-    assert validity(certificate).begins < time.time() - 9 * 365 * 86_400
+    _, certificate, _ = write_tls_files(tmp_path / "n1", CertificateAuthority.create("shop", "shop-1"), "n1")
+    assert read_validity(certificate).not_before < time.time() - 9 * 365 * 86_400
 
 
-def test_a_clock_that_is_behind_when_the_cluster_is_made_ends_no_certificate_before_its_time(
+def test_slow_clock_at_cluster_creation_does_not_shorten_certificate_lifetime(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = time.time() + 3 * 365 * 86_400
-    monkeypatch.setattr("hasys.cli.pki._program_made", lambda: now)
-    ca, certificate, _ = folder(tmp_path / "n1", Authority.create("shop", "shop-1"), "n1")
-    assert validity(certificate).ends > now + 700 * 86_400
-    assert validity(ca).ends > now + 3600 * 86_400
+    monkeypatch.setattr("hasys.cli.pki._program_mtime", lambda: now)
+    ca, certificate, _ = write_tls_files(tmp_path / "n1", CertificateAuthority.create("shop", "shop-1"), "n1")
+    assert read_validity(certificate).not_after > now + 700 * 86_400
+    assert read_validity(ca).not_after > now + 3600 * 86_400
 
 
-def test_a_clock_that_may_be_right_is_believed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    authority = Authority.create("shop", "shop-1")
-    client = tls_context(*folder(tmp_path / "n1", authority, "n1"), server=False)
+def test_expired_certificate_is_rejected_when_clock_is_plausible(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    issuer = CertificateAuthority.create("shop", "shop-1")
+    client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
     monkeypatch.setattr("hasys.cli.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
-    server = tls_context(*folder(tmp_path / "n2", authority, "n2"), server=True)
+    server = tls_context(*write_tls_files(tmp_path / "n2", issuer, "n2"), server=True)
     with pytest.raises(ssl.SSLCertVerificationError, match="has expired"):
-        shake_hands(server, client)
+        handshake(server, client)
 
 
-def test_who_is_refused_for_a_date_learns_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    authority = Authority.create("shop", "shop-1")
-    server = tls_context(*folder(tmp_path / "w", authority, "w"), server=True)
+def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    issuer = CertificateAuthority.create("shop", "shop-1")
+    server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
     monkeypatch.setattr("hasys.cli.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
-    client = tls_context(*folder(tmp_path / "n1", authority, "n1"), server=False)
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    dials, accepts = client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)
+    client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client_end, server_end = (
+        client.wrap_bio(to_client, to_server),
+        server.wrap_bio(to_server, to_client, server_side=True),
+    )
     with pytest.raises(ssl.SSLWantReadError):
-        dials.do_handshake()
+        client_end.do_handshake()
     with pytest.raises(ssl.SSLWantReadError):
-        accepts.do_handshake()
-    dials.do_handshake()  # with TLS 1.3 it is done before the other end has looked at the certificate
+        server_end.do_handshake()
+    client_end.do_handshake()  # with TLS 1.3 it is done before the other end has looked at the certificate
     with pytest.raises(ssl.SSLError) as refusal:
-        accepts.do_handshake()
-    assert about_dates(refusal.value).startswith("by this clock its certificate has ended")
-    with pytest.raises(ssl.SSLError) as word:
-        dials.read(1)
-    assert about_dates(word.value).startswith("by its clock this certificate has ended")
-    assert about_dates(ConnectionResetError()) == about_dates(None) == ""
+        server_end.do_handshake()
+    assert describe_validity_error(refusal.value).startswith("by this clock its certificate has ended")
+    with pytest.raises(ssl.SSLError) as alert:
+        client_end.read(1)
+    assert describe_validity_error(alert.value).startswith("by its clock this certificate has ended")
+    assert describe_validity_error(ConnectionResetError()) == describe_validity_error(None) == ""

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from hasys.cli import door as doors
+from hasys.cli import door as join_server
 from hasys.cli import doorlist
 from hasys.cli.folders import write_cluster
-from hasys.cli.seed import parse_member, plan
-from hasys.joining import proof as joinproof
-from hasys.joining import token as jointoken
-from hasys.joining.ask import Introduction, Visitor, ask
-from hasys.joining.token import Token
+from hasys.cli.seed import parse_member, plan_cluster
+from hasys.joining import proof as join_proof
+from hasys.joining import token as join_token
+from hasys.joining.ask import JoinHandler, JoinOffer, fetch_files
+from hasys.joining.token import JoinToken
 from hasys.model.errors import HasysError, Refused, Unreached
 from tests.proofs import proves
 
@@ -34,22 +34,22 @@ def anyio_backend() -> str:
 
 
 @dataclass
-class Open:
+class InvitedServer:
     """A door on loopback with one invitation, for n2."""
 
-    home: Path
-    token: Token
+    directory: Path
+    token: JoinToken
 
-    def invite(self) -> Token:
+    def invite(self) -> JoinToken:
         """Another token for n2."""
-        self.token = jointoken.create(self.token.address, self.token.port)
-        doorlist.write(self.home, doorlist.read(self.home).invite("n2", self.token.secret))
+        self.token = join_token.create_token(self.token.address, self.token.port)
+        doorlist.write(self.directory, doorlist.read(self.directory).with_invitation("n2", self.token.secret))
         return self.token
 
     @property
-    def whole(self) -> bool:
+    def is_unclaimed(self) -> bool:
         """Nobody had the folder."""
-        return (self.home / "n2" / "node.key").exists() and doorlist.read(self.home).all[-1].open()
+        return (self.directory / "n2" / "node.key").exists() and doorlist.read(self.directory).all[-1].is_usable()
 
 
 @contextlib.asynccontextmanager
@@ -65,232 +65,239 @@ async def listening(serve: Callable[[socket.socket], Any]) -> AsyncIterator[int]
 
 
 @pytest.fixture
-async def opened(tmp_path: Path) -> AsyncIterator[Open]:
+async def server(tmp_path: Path) -> AsyncIterator[InvitedServer]:
     members = [parse_member(f"n{i}=127.0.0.{i}", "Voter") for i in (1, 2, 3)]
-    write_cluster(plan("demo", members, "default"), tmp_path)
-    async with listening(doors.Door(tmp_path).listen) as port:
-        one = Open(tmp_path, jointoken.create("127.0.0.1", port))
-        one.invite()
-        yield one
+    write_cluster(plan_cluster("demo", members, "default"), tmp_path)
+    async with listening(join_server.JoinServer(tmp_path).listen) as port:
+        invited = InvitedServer(tmp_path, join_token.create_token("127.0.0.1", port))
+        invited.invite()
+        yield invited
 
 
-class Saved(dict[str, str]):
+class SavedFiles(dict[str, str]):
     """What a newcomer got."""
 
-    def visitor(self, number: str = "1") -> Visitor:
-        return Visitor(number, lambda met: None, self._save)
+    def handler(self, joiner_id: str = "1") -> JoinHandler:
+        return JoinHandler(joiner_id, lambda offer: None, self._save)
 
-    def _save(self, met: Introduction, files: dict[str, str]) -> None:
+    def _save(self, offer: JoinOffer, files: dict[str, str]) -> None:
         self.update(files)
 
 
-async def test_who_knows_the_token_gets_the_folder_of_one_member_and_nothing_of_the_authority(opened: Open) -> None:
-    expected = {f"n2/{file.name}": file.read_text() for file in (opened.home / "n2").iterdir()}
-    got = Saved()
-    await ask(opened.token, got.visitor())
-    assert got == expected
-    assert not opened.whole
+async def test_token_holder_receives_files_of_one_member_and_nothing_of_ca(server: InvitedServer) -> None:
+    expected = {f"n2/{file.name}": file.read_text() for file in (server.directory / "n2").iterdir()}
+    saved = SavedFiles()
+    await fetch_files(server.token, saved.handler())
+    assert saved == expected
+    assert not server.is_unclaimed
 
 
 @proves("T35")
-async def test_somebody_in_the_middle_gets_no_folder_and_can_hand_none_out(opened: Open) -> None:
+async def test_man_in_the_middle_can_neither_obtain_nor_supply_files(server: InvitedServer) -> None:
     """He shows a certificate of his own and passes every word on in both directions."""
-    tls, _ = doors._certificate()
-    passed = bytearray()
+    tls, _ = join_server._create_tls_context()
+    relayed = bytearray()
 
-    async def between(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        blind = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
-        there, out = await asyncio.open_connection("127.0.0.1", opened.token.port, ssl=blind)
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        insecure_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        insecure_tls.check_hostname, insecure_tls.verify_mode = False, ssl.CERT_NONE
+        upstream_reader, upstream_writer = await asyncio.open_connection(
+            "127.0.0.1", server.token.port, ssl=insecure_tls
+        )
 
-        async def copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+        async def pipe(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
             while data := await source.read(4096):
-                passed.extend(data)
+                relayed.extend(data)
                 target.write(data)
             target.close()
 
         with contextlib.suppress(OSError):
-            await asyncio.gather(copy(reader, out), copy(there, writer))
+            await asyncio.gather(pipe(reader, upstream_writer), pipe(upstream_reader, writer))
 
-    async with await asyncio.start_server(between, "127.0.0.1", 0, ssl=tls) as middle:
-        port = middle.sockets[0].getsockname()[1]
-        got = Saved()
+    async with await asyncio.start_server(relay, "127.0.0.1", 0, ssl=tls) as proxy:
+        port = proxy.sockets[0].getsockname()[1]
+        saved = SavedFiles()
         with pytest.raises(Refused, match="does not know this token"):
-            await ask(Token("127.0.0.1", port, opened.token.secret), got.visitor())
-    assert (dict(got), opened.whole) == ({}, True)
-    assert b"proof" in passed
-    assert opened.token.secret.encode() not in passed
+            await fetch_files(JoinToken("127.0.0.1", port, server.token.secret), saved.handler())
+    assert (dict(saved), server.is_unclaimed) == ({}, True)
+    assert b"proof" in relayed
+    assert server.token.secret.encode() not in relayed
 
 
 @proves("T36")
-async def test_a_door_that_does_not_know_the_secret_is_not_believed(opened: Open) -> None:
-    tls, _ = doors._certificate()
+async def test_server_that_does_not_know_secret_is_rejected(server: InvitedServer) -> None:
+    tls, _ = join_server._create_tls_context()
 
     async def impostor(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await joinproof.hear(reader)
-        await joinproof.say(writer, {"nonce": "00" * 32})
-        asked = await joinproof.hear(reader)
-        await joinproof.say(writer, {"proof": asked["proof"], "member": "n2", "cluster": "x", "files": {}})
+        await join_proof.receive_message(reader)
+        await join_proof.send_message(writer, {"nonce": "00" * 32})
+        request = await join_proof.receive_message(reader)
+        await join_proof.send_message(writer, {"proof": request["proof"], "member": "n2", "cluster": "x", "files": {}})
         writer.close()
 
-    async with await asyncio.start_server(impostor, "127.0.0.1", 0, ssl=tls) as there:
-        port = there.sockets[0].getsockname()[1]
-        got = Saved()
+    async with await asyncio.start_server(impostor, "127.0.0.1", 0, ssl=tls) as fake_server:
+        port = fake_server.sockets[0].getsockname()[1]
+        saved = SavedFiles()
         with pytest.raises(Refused, match="it does not know the token's secret"):
-            await ask(Token("127.0.0.1", port, opened.token.secret), got.visitor())
-    assert not got
+            await fetch_files(JoinToken("127.0.0.1", port, server.token.secret), saved.handler())
+    assert not saved
 
 
-async def connected(opened: Open) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    blind = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    blind.check_hostname, blind.verify_mode = False, ssl.CERT_NONE
-    return await asyncio.open_connection("127.0.0.1", opened.token.port, ssl=blind)
+async def connect(server: InvitedServer) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    insecure_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    insecure_tls.check_hostname, insecure_tls.verify_mode = False, ssl.CERT_NONE
+    return await asyncio.open_connection("127.0.0.1", server.token.port, ssl=insecure_tls)
 
 
 @proves("T37")
-async def test_a_proof_that_was_heard_before_opens_nothing(opened: Open) -> None:
+async def test_replayed_proof_is_rejected(server: InvitedServer) -> None:
     """The same certificate, the same number of the newcomer, his proof: the door's number is another one."""
     proof = ""
     for _ in range(2):
-        reader, writer = await connected(opened)
-        shown = joinproof.fingerprint(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
-        await joinproof.say(writer, {"nonce": "11" * 32})
-        theirs = bytes.fromhex((await joinproof.hear(reader))["nonce"])
-        proof = proof or joinproof.proof(
-            opened.token.secret, joinproof.NEWCOMER, shown, (bytes.fromhex("11" * 32), theirs)
+        reader, writer = await connect(server)
+        fingerprint = join_proof.fingerprint(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
+        await join_proof.send_message(writer, {"nonce": "11" * 32})
+        server_nonce = bytes.fromhex((await join_proof.receive_message(reader))["nonce"])
+        proof = proof or join_proof.compute_proof(
+            server.token.secret, join_proof.CLIENT_SIDE, fingerprint, (bytes.fromhex("11" * 32), server_nonce)
         )
-        await joinproof.say(writer, {"proof": proof, "newcomer": "x"})
-        answer = await joinproof.hear(reader)
+        await join_proof.send_message(writer, {"proof": proof, "newcomer": "x"})
+        response = await join_proof.receive_message(reader)
         writer.close()
-    assert answer == {"refused": "unknown"}
+    assert response == {"refused": "unknown"}
 
 
 @proves("T38")
-async def test_wrong_tokens_are_few_and_a_new_invitation_forgives(opened: Open) -> None:
-    wrong = jointoken.create("127.0.0.1", opened.token.port)
-    for _ in range(doors.WRONG):
+async def test_wrong_tokens_are_limited_per_address_until_new_invitation(server: InvitedServer) -> None:
+    wrong = join_token.create_token("127.0.0.1", server.token.port)
+    for _ in range(join_server.MAX_FAILURES_PER_ADDRESS):
         with pytest.raises(Refused, match="does not know this token"):
-            await ask(wrong, Saved().visitor())
+            await fetch_files(wrong, SavedFiles().handler())
     with pytest.raises(Unreached, match="too many wrong tokens came from here"):
-        await ask(opened.token, Saved().visitor())
-    got = Saved()
-    await ask(opened.invite(), got.visitor())
-    assert got
+        await fetch_files(server.token, SavedFiles().handler())
+    saved = SavedFiles()
+    await fetch_files(server.invite(), saved.handler())
+    assert saved
 
 
 @proves("T39")
-async def test_of_two_machines_with_one_token_one_becomes_the_member(opened: Open) -> None:
+async def test_only_one_of_two_machines_with_same_token_joins(server: InvitedServer) -> None:
     """Both fetch the folder before either has said that it is saved."""
-    both, got = asyncio.Event(), [Saved(), Saved()]
+    both_fetched, saved = asyncio.Event(), [SavedFiles(), SavedFiles()]
     loop, fetched = asyncio.get_running_loop(), []
 
-    def visitor(number: int) -> Visitor:
-        def save(met: Introduction, files: dict[str, str]) -> None:
+    def make_handler(number: int) -> JoinHandler:
+        def save(offer: JoinOffer, files: dict[str, str]) -> None:
             fetched.append(number)
             if len(fetched) == 2:
-                loop.call_soon_threadsafe(both.set)
-            asyncio.run_coroutine_threadsafe(both.wait(), loop).result(10)
-            got[number].update(files)
+                loop.call_soon_threadsafe(both_fetched.set)
+            asyncio.run_coroutine_threadsafe(both_fetched.wait(), loop).result(10)
+            saved[number].update(files)
 
-        return Visitor(str(number), lambda met: None, save)
+        return JoinHandler(str(number), lambda offer: None, save)
 
-    ended = await asyncio.gather(*(ask(opened.token, visitor(n)) for n in (0, 1)), return_exceptions=True)
-    assert sorted(type(one).__name__ for one in ended) == ["NoneType", "Used"]
+    results = await asyncio.gather(
+        *(fetch_files(server.token, make_handler(n)) for n in (0, 1)), return_exceptions=True
+    )
+    assert sorted(type(result).__name__ for result in results) == ["NoneType", "Used"]
 
 
-async def test_trouble_of_the_first_machine_is_told_on_the_second_and_the_token_stays_good(
-    opened: Open, monkeypatch: pytest.MonkeyPatch
+async def test_server_error_is_reported_to_joining_machine_and_token_stays_valid(
+    server: InvitedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> None:
+    def raise_disk_full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patched:
-        patched.setattr(doorlist, "write", full)
+        patched.setattr(doorlist, "write", raise_disk_full)
         with pytest.raises(Refused, match=r"127\.0\.0\.1 cannot hand the folder out: .*No space left on device"):
-            await ask(opened.token, Saved().visitor())
-    assert opened.whole
-    await ask(opened.token, Saved().visitor())
+            await fetch_files(server.token, SavedFiles().handler())
+    assert server.is_unclaimed
+    await fetch_files(server.token, SavedFiles().handler())
 
 
 @proves("T42")
-async def test_who_says_nothing_or_too_much_is_cut(opened: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(doors, "HANDSHAKE", 0.2)
-    reader, writer = await asyncio.open_connection("127.0.0.1", opened.token.port)
+async def test_idle_or_oversized_connection_is_closed(server: InvitedServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(join_server, "HANDSHAKE_TIMEOUT_SECONDS", 0.2)
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.token.port)
     async with asyncio.timeout(5):
         with contextlib.suppress(ConnectionError):
             assert await reader.read(1) == b""
     writer.close()
-    reader, writer = await connected(opened)
+    reader, writer = await connect(server)
     async with asyncio.timeout(5):
         with contextlib.suppress(OSError):
             for _ in range(100):
-                writer.write(b"x" * joinproof.SHORT)
+                writer.write(b"x" * join_proof.MAX_REQUEST_BYTES)
                 await writer.drain()
         with contextlib.suppress(OSError):
             assert await reader.read(1) == b""
     writer.close()
-    monkeypatch.setattr(doors, "VISIT", 0.2)
-    reader, writer = await connected(opened)
+    monkeypatch.setattr(join_server, "CONNECTION_TIMEOUT_SECONDS", 0.2)
+    reader, writer = await connect(server)
     async with asyncio.timeout(5):
         assert await reader.read(1) == b""
     writer.close()
-    assert opened.whole
+    assert server.is_unclaimed
 
 
 @proves("T42")
-async def test_one_address_cannot_take_every_place(opened: Open) -> None:
-    silent = [await asyncio.open_connection("127.0.0.1", opened.token.port) for _ in range(doors.MOST_OF_ONE + 1)]
+async def test_connections_per_address_are_limited(server: InvitedServer) -> None:
+    idle = [
+        await asyncio.open_connection("127.0.0.1", server.token.port)
+        for _ in range(join_server.MAX_CONNECTIONS_PER_ADDRESS + 1)
+    ]
     async with asyncio.timeout(5):
         with contextlib.suppress(ConnectionError):
-            assert await silent[-1][0].read(1) == b""
-    for _, writer in silent:
+            assert await idle[-1][0].read(1) == b""
+    for _, writer in idle:
         writer.close()
 
 
 @proves("T43")
-async def test_tls_below_1_3_is_refused(opened: Open) -> None:
+async def test_tls_below_1_3_is_refused(server: InvitedServer) -> None:
     old = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     old.check_hostname, old.verify_mode, old.maximum_version = False, ssl.CERT_NONE, ssl.TLSVersion.TLSv1_2
     with pytest.raises((ssl.SSLError, ConnectionError)):
-        await asyncio.open_connection("127.0.0.1", opened.token.port, ssl=old)
+        await asyncio.open_connection("127.0.0.1", server.token.port, ssl=old)
 
 
 @proves("T44")
 @pytest.mark.parametrize(
     "name", ["../n2/node.yaml", "n2/../../x", "/etc/passwd", "n3/node.yaml", "n2/a/b", "ca/ca.key"]
 )
-async def test_a_folder_that_reaches_out_of_its_place_is_refused(
-    opened: Open, monkeypatch: pytest.MonkeyPatch, name: str
+async def test_file_name_outside_member_directory_is_refused(
+    server: InvitedServer, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    monkeypatch.setattr(doors, "_contents", lambda home, member: {"n2/node.yaml": "", name: "x"})
-    got = Saved()
+    monkeypatch.setattr(join_server, "_read_member_files", lambda home, member: {"n2/node.yaml": "", name: "x"})
+    saved = SavedFiles()
     with pytest.raises(HasysError, match="a folder came that is none of hasys"):
-        await ask(opened.token, got.visitor())
-    assert not got
+        await fetch_files(server.token, saved.handler())
+    assert not saved
 
 
-async def test_invitations_are_their_owners_alone(opened: Open) -> None:
-    assert doorlist.file_of(opened.home).stat().st_mode & 0o777 == 0o600
+async def test_invitations_file_is_readable_only_by_owner(server: InvitedServer) -> None:
+    assert doorlist.invitations_path(server.directory).stat().st_mode & 0o777 == 0o600
 
 
-async def test_the_door_closes_when_nobody_is_expected_and_the_next_one_opens_at_once(
-    opened: Open, monkeypatch: pytest.MonkeyPatch
+async def test_server_exits_without_open_invitations_and_can_restart_immediately(
+    server: InvitedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(doors, "LOOK", 0.01)
-    monkeypatch.setattr(doors, "LINGER", 0.1)
-    lock = doorlist.take_door(opened.home)
+    monkeypatch.setattr(join_server, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(join_server, "LINGER_SECONDS", 0.1)
+    lock = doorlist.acquire_server_lock(server.directory)
     assert lock is not None
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         listener.setblocking(False)
-        serving = asyncio.create_task(doors.serve(opened.home, lock, [listener]))
-        got = Saved()
-        await ask(Token("127.0.0.1", port, opened.token.secret), got.visitor())
-        assert got
-        assert doorlist.take_door(opened.home) is None, "it stays a while, should its last word be lost"
+        server_task = asyncio.create_task(join_server.serve(server.directory, lock, [listener]))
+        saved = SavedFiles()
+        await fetch_files(JoinToken("127.0.0.1", port, server.token.secret), saved.handler())
+        assert saved
+        assert doorlist.acquire_server_lock(server.directory) is None, "it stays a while, should its last word be lost"
         async with asyncio.timeout(10):
-            await serving
-    again = doorlist.take_door(opened.home)
-    assert again is not None
-    os.close(again)
+            await server_task
+    new_lock = doorlist.acquire_server_lock(server.directory)
+    assert new_lock is not None
+    os.close(new_lock)
     socket.create_server(("127.0.0.1", port)).close()

@@ -9,62 +9,62 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import load_context
-from hasys.cli.pki import Authority
+from hasys.cli.pki import CertificateAuthority
 from hasys.config.reading import load
-from hasys.files import private_folder
-from hasys.guard.plan import Book, PlanFile
+from hasys.files import ensure_private_directory
+from hasys.guard.plan import PersistentState, StateFile
 from hasys.model.errors import ConfigRefused
-from hasys.store.raft.disk import Folder
+from hasys.store.raft.disk import LogDirectory
 from tests.proofs import proves
-from tests.unit.cli.conftest import Run, folders, hasys  # noqa: F401  (fixtures)
+from tests.unit.cli.conftest import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
 
 
 @proves("T53")
 @pytest.mark.parametrize(
-    ("file", "named"), [("node.key", "tls.key"), ("node.secret", "nodeSecret"), ("lease.secret", "leaseSecret")]
+    ("file", "setting"), [("node.key", "tls.key"), ("node.secret", "nodeSecret"), ("lease.secret", "leaseSecret")]
 )
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660])
-def test_a_nodes_secret_that_others_may_read_is_refused(folders: Path, file: str, named: str, mode: int) -> None:  # noqa: F811
-    load(folders / "n1")
-    (folders / "n1" / file).chmod(mode)
-    with pytest.raises(ConfigRefused, match=rf"{named}: .*{file} can be read by others .*chmod 600"):
-        load(folders / "n1")
+def test_node_secret_readable_by_others_is_refused(cluster_dir: Path, file: str, setting: str, mode: int) -> None:  # noqa: F811
+    load(cluster_dir / "n1")
+    (cluster_dir / "n1" / file).chmod(mode)
+    with pytest.raises(ConfigRefused, match=rf"{setting}: .*{file} can be read by others .*chmod 600"):
+        load(cluster_dir / "n1")
 
 
 @proves("T54")
-def test_a_clients_key_that_others_may_read_is_refused(folders: Path) -> None:  # noqa: F811
-    load_context(folders / "client")
-    (folders / "client" / "client.key").chmod(0o644)
+def test_client_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  # noqa: F811
+    load_context(cluster_dir / "client")
+    (cluster_dir / "client" / "client.key").chmod(0o644)
     with pytest.raises(ConfigRefused, match=r"client\.key can be read by others"):
-        load_context(folders / "client")
+        load_context(cluster_dir / "client")
 
 
 @proves("T54")
-def test_the_authoritys_key_that_others_may_read_is_refused(folders: Path) -> None:  # noqa: F811
-    Authority.load(folders / "ca")
-    (folders / "ca" / "ca.key").chmod(0o644)
+def test_ca_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  # noqa: F811
+    CertificateAuthority.load(cluster_dir / "ca")
+    (cluster_dir / "ca" / "ca.key").chmod(0o644)
     with pytest.raises(ConfigRefused, match=r"ca\.key can be read by others"):
-        Authority.load(folders / "ca")
+        CertificateAuthority.load(cluster_dir / "ca")
 
 
 @proves("T55")
-def test_a_renewed_key_is_private_and_nothing_is_left_beside_it(hasys: Run, folders: Path) -> None:  # noqa: F811
+def test_renewed_key_is_private_and_leaves_no_temporary_file(hasys: Run, cluster_dir: Path) -> None:  # noqa: F811
     mask = os.umask(0)
     try:
-        assert hasys("cert", "renew", folders / "n1", "--ca", folders / "ca").exit_code == 0
+        assert hasys("cert", "renew", cluster_dir / "n1", "--ca", cluster_dir / "ca").exit_code == 0
     finally:
         os.umask(mask)
-    assert stat.S_IMODE((folders / "n1" / "node.key").stat().st_mode) == 0o600
-    assert [p.name for p in (folders / "n1").iterdir() if p.name.endswith(".new")] == []
+    assert stat.S_IMODE((cluster_dir / "n1" / "node.key").stat().st_mode) == 0o600
+    assert [p.name for p in (cluster_dir / "n1").iterdir() if p.name.endswith(".new")] == []
 
 
 @proves("T57")
-def test_the_journal_is_its_owners_alone_whatever_the_mask(tmp_path: Path) -> None:
+def test_journal_is_private_regardless_of_umask(tmp_path: Path) -> None:
     mask = os.umask(0)
     try:
-        disk = Folder(tmp_path / "data")
+        disk = LogDirectory(tmp_path / "data")
         disk.create("journal", b"x")
-        assert disk.lock()
+        assert disk.try_lock()
         disk.close()
     finally:
         os.umask(mask)
@@ -73,48 +73,48 @@ def test_the_journal_is_its_owners_alone_whatever_the_mask(tmp_path: Path) -> No
 
 
 @proves("T57")
-def test_an_existing_data_folder_is_closed_to_others(tmp_path: Path) -> None:
+def test_existing_data_directory_is_made_private(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir(mode=0o755)
-    Folder(tmp_path / "data").close()
+    LogDirectory(tmp_path / "data").close()
     assert stat.S_IMODE((tmp_path / "data").stat().st_mode) == 0o700
 
 
 @proves("T59")
-def test_a_run_folder_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_run_directory_is_created_private(tmp_path: Path) -> None:
     mask = os.umask(0)
     try:
-        private_folder(tmp_path / "run" / "demo-n1")
-        PlanFile(tmp_path / "other" / "plan").save(Book())
+        ensure_private_directory(tmp_path / "run" / "demo-n1")
+        StateFile(tmp_path / "other" / "plan").save(PersistentState())
     finally:
         os.umask(mask)
-    for made in (tmp_path / "run" / "demo-n1", tmp_path / "run", tmp_path / "other"):
-        assert stat.S_IMODE(made.stat().st_mode) & 0o022 == 0, made
+    for directory in (tmp_path / "run" / "demo-n1", tmp_path / "run", tmp_path / "other"):
+        assert stat.S_IMODE(directory.stat().st_mode) & 0o022 == 0, directory
     assert stat.S_IMODE((tmp_path / "run" / "demo-n1").stat().st_mode) == 0o700
 
 
 @proves("T59")
-def test_a_run_folder_that_is_a_link_or_belongs_to_others_is_refused(tmp_path: Path) -> None:
+def test_run_directory_that_is_symlink_or_controlled_by_others_is_refused(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "elsewhere")
     with pytest.raises(ConfigRefused, match="link is a symbolic link"):
-        private_folder(tmp_path / "link")
+        ensure_private_directory(tmp_path / "link")
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
     with pytest.raises(ConfigRefused, match="can be written by others"):
-        private_folder(tmp_path / "open")
+        ensure_private_directory(tmp_path / "open")
     if os.geteuid() == 0:
         (tmp_path / "theirs").mkdir()
         os.chown(tmp_path / "theirs", 65534, 65534)
         with pytest.raises(ConfigRefused, match="belongs to another user"):
-            private_folder(tmp_path / "theirs")
+            ensure_private_directory(tmp_path / "theirs")
 
 
 @proves("T60")
-def test_a_prepared_link_beside_the_plan_is_not_followed(tmp_path: Path) -> None:
+def test_symlink_at_temporary_path_of_state_file_is_not_followed(tmp_path: Path) -> None:
     victim = tmp_path / "victim"
     victim.write_text("precious")
     plan = tmp_path / "plan"
     plan.with_suffix(".new").symlink_to(victim)
-    PlanFile(plan).save(Book())
+    StateFile(plan).save(PersistentState())
     assert victim.read_text() == "precious"
     assert not plan.is_symlink()

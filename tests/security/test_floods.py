@@ -15,80 +15,80 @@ from hasys.lease.wire import Grant
 from hasys.store.raft.accepting import MAX_HANDSHAKES
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
-from tests.unit.lease.test_lease_server import TIMING, Guard, serving
+from tests.unit.lease.test_lease_server import TIMING, FakeGuard, running_server
 from tests.unit.raft import test_engine as raft
 
 pytestmark = pytest.mark.anyio
-CONNECTIONS = 300
-PER_CONNECTION = 256 * 1024
+CONNECTION_COUNT = 300
+MAX_BYTES_PER_CONNECTION = 256 * 1024
 """Bytes that one silent connection may cost."""
 
 
-def resident() -> int:
+def resident_bytes() -> int:
     """Bytes of memory that this process has."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-async def connect(host: str, port: int, count: int) -> list[socket.socket]:
+async def open_connections(host: str, port: int, count: int) -> list[socket.socket]:
     loop = asyncio.get_running_loop()
-    found = []
+    sockets = []
     for _ in range(count):
         sock = socket.socket()
         sock.setblocking(False)
         with contextlib.suppress(OSError):
             await loop.sock_connect(sock, (host, port))
-        found.append(sock)
-    return found
+        sockets.append(sock)
+    return sockets
 
 
 @proves("T12")
-async def test_many_silent_connections_keep_no_caller_of_the_api_out(served: Cluster) -> None:
-    files = served.authority.issue("admin", "admin")
-    host, _, port = served.context(files, "n1").servers[0].rpartition(":")
-    client = await served.client("admin", "admin", "n1")
+async def test_many_idle_connections_do_not_lock_out_api_clients(api_cluster: Cluster) -> None:
+    files = api_cluster.authority.issue("admin", "admin")
+    host, _, port = api_cluster.context(files, "n1").servers[0].rpartition(":")
+    client = await api_cluster.client("admin", "admin", "n1")
     await client.list("Node")
-    before = resident()
-    flood = await connect(host, int(port), CONNECTIONS)
-    late = await served.client("admin", "late", "n1")
-    assert len((await late.list("Node")).objects) == 3
-    assert resident() - before < CONNECTIONS * PER_CONNECTION
+    before = resident_bytes()
+    flood = await open_connections(host, int(port), CONNECTION_COUNT)
+    new_client = await api_cluster.client("admin", "late", "n1")
+    assert len((await new_client.list("Node")).objects) == 3
+    assert resident_bytes() - before < CONNECTION_COUNT * MAX_BYTES_PER_CONNECTION
     for sock in flood:
         sock.close()
 
 
 @proves("T23")
-async def test_many_silent_connections_do_not_stop_consensus(voters: raft.Cluster) -> None:
-    port, engine = voters.members[0].raft_port, voters.running["n1"].engine
-    before, refused = resident(), engine.refusals
-    flood = await connect("127.0.0.1", port, CONNECTIONS)
+async def test_many_idle_connections_do_not_stop_consensus(raft_cluster: raft.Cluster) -> None:
+    port, engine = raft_cluster.members[0].raft_port, raft_cluster.running["n1"].engine
+    before, refused = resident_bytes(), engine.refusals
+    flood = await open_connections("127.0.0.1", port, CONNECTION_COUNT)
     assert (await engine.propose(b"goes on", timeout=5)).index
-    await voters.until(lambda: engine.refusals - refused >= CONNECTIONS - MAX_HANDSHAKES - 1)
-    assert resident() - before < CONNECTIONS * PER_CONNECTION
+    await raft_cluster.wait_until(lambda: engine.refusals - refused >= CONNECTION_COUNT - MAX_HANDSHAKES - 1)
+    assert resident_bytes() - before < CONNECTION_COUNT * MAX_BYTES_PER_CONNECTION
     for sock in flood:
         sock.close()
 
 
-async def granted(guard: Guard) -> bool:
+async def is_granted_in_time(guard: FakeGuard) -> bool:
     """Does the guard get a grant within a lease, asking as often as it does? A lost keep-alive costs it one turn."""
     for _ in range(int(TIMING.ttl / TIMING.keepalive)):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(TIMING.keepalive):
-                return isinstance(await guard.ask(), Grant)
+                return isinstance(await guard.request_grant(), Grant)
     return False
 
 
 @proves("T34")
-async def test_a_flood_of_datagrams_delays_no_grant_beyond_a_lease_and_costs_no_memory(tmp_path: Path) -> None:
-    async with serving(tmp_path) as setting:
-        await setting.n1.ask()
+async def test_datagram_flood_delays_no_grant_beyond_lease_and_uses_bounded_memory(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as setting:
+        await setting.n1.request_grant()
         flood = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         garbage = [secrets.token_bytes(size) for size in (0, 1, 60, 1400, 60_000)]
-        before = resident()
+        before = resident_bytes()
         for round_ in range(40):
             for _ in range(20):
-                for piece in garbage:
-                    flood.sendto(piece, ("127.0.0.1", setting.port))
-            assert await granted(setting.n1), round_
+                for datagram in garbage:
+                    flood.sendto(datagram, ("127.0.0.1", setting.port))
+            assert await is_granted_in_time(setting.n1), round_
         flood.close()
         assert len(setting.server.refused) <= 8, setting.server.refused
-        assert resident() - before < 8 * 2**20
+        assert resident_bytes() - before < 8 * 2**20

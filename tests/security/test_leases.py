@@ -6,8 +6,8 @@ import itertools
 import random
 import secrets
 
-from hasys.lease.effects import Extend, Ignored, Permit
-from hasys.lease.keeping import Keeper
+from hasys.lease.effects import Extend, GrantIgnored, Permit
+from hasys.lease.keeping import LeaseHolder
 from hasys.lease.wire import Grant, decode, derive_key, encode
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
@@ -16,51 +16,51 @@ TIMING = PROFILES["default"]
 KEY = derive_key(b"s" * 32, "n1")
 
 
-def guard(boot: str) -> Keeper:
-    return Keeper("c", "n1", ("n1", "n2", "w"), TIMING, boot, lambda: secrets.randbits(64))
+def make_holder(boot: str) -> LeaseHolder:
+    return LeaseHolder("c", "n1", ("n1", "n2", "w"), TIMING, boot, lambda: secrets.randbits(64))
 
 
-def answer(keeper: Keeper, now: float, version: int = 1) -> bytes:
+def encoded_grant(holder: LeaseHolder, now: float, version: int = 1) -> bytes:
     """The grant of an honest leader to what the guard asks now, as it goes over the wire."""
-    asked = keeper.keepalive(now)[0]
-    grant = Grant("c", "n2", 1, "n1", asked.seq, asked.nonce, version, 0.01, TIMING.ttl, (("web", 1, 7),))
+    keepalive = holder.make_keepalive(now)[0]
+    grant = Grant("c", "n2", 1, "n1", keepalive.seq, keepalive.nonce, version, 0.01, TIMING.ttl, (("web", 1, 7),))
     return encode(grant, KEY)
 
 
-def heard(datagram: bytes) -> Grant:
+def decode_grant(datagram: bytes) -> Grant:
     message = decode(datagram, "c", lambda _: KEY)
     assert isinstance(message, Grant)
     return message
 
 
 @proves("T30")
-def test_a_grant_recorded_before_a_reboot_permits_nothing_after_it() -> None:
-    earlier = guard("boot-1")
-    recorded = heard(answer(earlier, 10.0))
-    later = guard("boot-2")
-    later.plan("web", 1, 7, 10.0)
-    later.keepalive(10.0)  # the same sequence number as the recorded one
-    assert later.received(recorded, 10.1) == [Ignored("unknown nonce")]
-    assert later.holdings() == guard("boot-3").holdings()
+def test_grant_recorded_before_reboot_permits_nothing_after_it() -> None:
+    earlier = make_holder("boot-1")
+    recorded = decode_grant(encoded_grant(earlier, 10.0))
+    later = make_holder("boot-2")
+    later.register_plan("web", 1, 7, 10.0)
+    later.make_keepalive(10.0)  # the same sequence number as the recorded one
+    assert later.on_grant(recorded, 10.1) == [GrantIgnored("unknown nonce")]
+    assert later.holdings() == make_holder("boot-3").holdings()
 
 
 @proves("T29")
-def test_grants_that_are_replayed_and_reordered_never_extend_a_lease() -> None:
+def test_replayed_and_reordered_grants_never_extend_lease() -> None:
     """Whatever comes again, and in whatever order: the lease ends where the newest honest answer put its end."""
     for seed in range(50):
-        order = random.Random(seed)
-        keeper = guard("boot")
-        keeper.plan("web", 1, 7, 10.0)
-        sent = [(10.0 + 0.1 * i, answer(keeper, 10.0 + 0.1 * i)) for i in range(5)]
+        rng = random.Random(seed)
+        holder = make_holder("boot")
+        holder.register_plan("web", 1, 7, 10.0)
+        sent = [(10.0 + 0.1 * i, encoded_grant(holder, 10.0 + 0.1 * i)) for i in range(5)]
         latest = 10.4 - 0.01 + TIMING.ttl
-        replayed = [heard(d) for _, d in sent] * 3
-        order.shuffle(replayed)
-        ends = []
+        replayed = [decode_grant(d) for _, d in sent] * 3
+        rng.shuffle(replayed)
+        expiries = []
         for i, grant in zip(itertools.count(), replayed, strict=False):
-            for effect in keeper.received(grant, 10.41 + 0.001 * i):
+            for effect in holder.on_grant(grant, 10.41 + 0.001 * i):
                 if isinstance(effect, Permit):
-                    ends.append(effect.until)
+                    expiries.append(effect.until)
                 elif isinstance(effect, Extend):
-                    ends += effect.until.values()
-        assert ends
-        assert max(ends) <= latest
+                    expiries += effect.until.values()
+        assert expiries
+        assert max(expiries) <= latest

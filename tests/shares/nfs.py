@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 PORT, MOUNT_PORT = 12049, 12048
-_SERVER = """
+_SERVER_CONFIG = """
 NFS_CORE_PARAM {{
     NFS_Port = {port}; MNT_Port = {mount}; Protocols = 3; mount_path_pseudo = true;
     Enable_NLM = false; Enable_RQUOTA = false; Enable_UDP = false;
@@ -21,7 +21,7 @@ EXPORT {{
     Access_Type = RW; Squash = No_Root_Squash; SecType = sys; FSAL {{ Name = VFS; fsid_type = Major64; }}
 }}
 """
-_START = """
+_START_SCRIPT = """
 mount -t tmpfs tmpfs /run
 rpcbind -f -w & registry=$!
 trap 'kill -9 $registry $server; exit' TERM
@@ -29,7 +29,7 @@ sleep 0.3
 ganesha.nfsd -F -f {folder}/conf -L {folder}/log -p {folder}/pid & server=$!
 wait $server
 """
-_CLIENT = f"""
+_CLIENT_SCRIPT = f"""
 import ctypes, os, sys
 nfs = ctypes.CDLL("libnfs.so.13")
 nfs.nfs_init_context.restype = ctypes.c_void_p
@@ -58,7 +58,7 @@ while True:
 """Opens one file, and never again."""
 
 
-class Network:
+class NetworkNamespace:
     """Has an interface of its own, and nothing else."""
 
     def __init__(self) -> None:
@@ -67,26 +67,26 @@ class Network:
 
     def spawn(self, *argv: str, stdout: Path | None = None) -> subprocess.Popen[bytes]:
         """Something in it, with a view of its own of what is mounted now."""
-        words = ["nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "unshare", "-m", *argv]
+        command = ["nsenter", f"--net=/proc/{self._holder.pid}/ns/net", "unshare", "-m", *argv]
         if stdout is None:
-            return subprocess.Popen(words)
+            return subprocess.Popen(command)
         with stdout.open("ab") as output:
-            return subprocess.Popen(words, stdout=output, stderr=output)
+            return subprocess.Popen(command, stdout=output, stderr=output)
 
     def close(self) -> None:
         self._holder.kill()
         self._holder.wait()
 
 
-class Server:
+class NfsServer:
     """Offers a directory."""
 
-    def __init__(self, network: Network, path: Path, folder: Path) -> None:
-        folder.mkdir()
-        (folder / "conf").write_text(_SERVER.format(path=path, folder=folder, port=PORT, mount=MOUNT_PORT))
-        self._process, self._log = network.spawn("sh", "-c", _START.format(folder=folder)), folder / "log"
+    def __init__(self, network: NetworkNamespace, path: Path, state_dir: Path) -> None:
+        state_dir.mkdir()
+        (state_dir / "conf").write_text(_SERVER_CONFIG.format(path=path, folder=state_dir, port=PORT, mount=MOUNT_PORT))
+        self._process, self._log = network.spawn("sh", "-c", _START_SCRIPT.format(folder=state_dir)), state_dir / "log"
 
-    def runs(self) -> bool:
+    def is_ready(self) -> bool:
         """It takes clients."""
         return self._log.exists() and "NFS SERVER INITIALIZED" in self._log.read_text(errors="replace")
 
@@ -95,6 +95,6 @@ class Server:
         self._process.wait()
 
 
-def client(network: Network, said: Path) -> subprocess.Popen[bytes]:
+def start_client(network: NetworkNamespace, output: Path) -> subprocess.Popen[bytes]:
     """Writes number after number into one file, each with an fsync, and says which ones were confirmed."""
-    return network.spawn(sys.executable, "-c", _CLIENT, stdout=said)
+    return network.spawn(sys.executable, "-c", _CLIENT_SCRIPT, stdout=output)

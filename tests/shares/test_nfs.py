@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.directories.stage import stage, until
+from tests.directories.stage import create_environment, wait_until
 from tests.proofs import proves
-from tests.shares.nfs import Network, Server, client
+from tests.shares.nfs import NetworkNamespace, NfsServer, start_client
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root"),
@@ -21,33 +21,36 @@ pytestmark = [
 
 
 @proves("D9")
-def test_d9_a_file_that_an_nfs_client_has_open_goes_on_after_a_failover_and_has_all_that_was_confirmed(
+def test_d9_open_nfs_file_survives_a_failover_with_all_acknowledged_writes(
     tmp_path: Path,
 ) -> None:
-    said = tmp_path / "said"
-    said.touch()
+    client_log = tmp_path / "said"
+    client_log.touch()
 
-    def confirmed() -> list[int]:
-        return [int(line) for line in said.read_text().split("\n") if line.strip()]
+    def acknowledged() -> list[int]:
+        return [int(line) for line in client_log.read_text().split("\n") if line.strip()]
 
-    with closing(Network()) as network, stage(tmp_path, directories={"data": {"exported": True}}) as s:
-        n1, n2 = s.nodes
-        s.form()
-        for node in s.nodes:
+    with (
+        closing(NetworkNamespace()) as network,
+        create_environment(tmp_path, directories={"data": {"exported": True}}) as env,
+    ):
+        n1, n2 = env.nodes
+        env.init_replica_set()
+        for node in env.nodes:
             node.start()
-        n1.write()
-        s.in_step(n1, n2)
-        with closing(Server(network, n1.path, tmp_path / "first")) as first:
-            until(first.runs, "the server runs")
-            writer = client(network, said)
-            until(lambda: len(confirmed()) > 100, f"the client is confirmed: {said.read_text()[-200:]}")
+        n1.promote()
+        env.wait_in_sync(n1, n2)
+        with closing(NfsServer(network, n1.path, tmp_path / "first")) as first:
+            wait_until(first.is_ready, "the server runs")
+            writer = start_client(network, client_log)
+            wait_until(lambda: len(acknowledged()) > 100, f"the client is confirmed: {client_log.read_text()[-200:]}")
         n1.kill()  # the group's address is silent before anything else happens there
-        before = len(confirmed())
-        n2.write()
-        with closing(Server(network, n2.path, tmp_path / "second")):
-            until(lambda: len(confirmed()) > before + 100, "the client goes on")
+        before = len(acknowledged())
+        n2.promote()
+        with closing(NfsServer(network, n2.path, tmp_path / "second")):
+            wait_until(lambda: len(acknowledged()) > before + 100, "the client goes on")
             writer.kill()
             writer.wait()
             journal = (n2.path / "journal").read_text().split()
-        assert {str(number) for number in confirmed()} <= set(journal)
-        assert confirmed() == list(range(len(confirmed()))), "nothing was written twice, and no error was seen"
+        assert {str(number) for number in acknowledged()} <= set(journal)
+        assert acknowledged() == list(range(len(acknowledged()))), "nothing was written twice, and no error was seen"

@@ -10,7 +10,7 @@ import pytest
 from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
-from tests.lab.copied import PATH, VIP, Copied, give_disks
+from tests.lab.copied import PATH, VIP, DirectoryWorkload, mount_node_disks
 from tests.lab.stage import lab_or_skip
 from tests.lab.watched import Cluster
 from tests.proofs import proves
@@ -19,8 +19,8 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.skipif(shutil.which("smbd") is None, reason="needs samba and smbclient"),
 ]
-FOLDER = f"{PATH}/plans"
-SHARE = f"{{path: {FOLDER}, protocol: SMB, clients: [10.77.0.0/24], options: [guest ok = yes], after: [data]}}"
+SHARE_DIR = f"{PATH}/plans"
+SHARE_SPEC = f"{{path: {SHARE_DIR}, protocol: SMB, clients: [10.77.0.0/24], options: [guest ok = yes], after: [data]}}"
 MANIFEST = f"""{group_manifest("shop")}---
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
@@ -30,52 +30,54 @@ spec: {{path: {PATH}, firstCopy: n1}}
 apiVersion: hasys/v1
 kind: Share
 metadata: {{name: plans, group: shop}}
-spec: {SHARE}
+spec: {SHARE_SPEC}
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
 metadata: {{name: shop-ip, group: shop}}
 spec: {{address: {VIP}/24, interface: eth0, after: [plans]}}
 """
-SESSION = f"(echo put /etc/hostname open; while [ ! -e $0 ]; do sleep 0.1; done; echo ls) | smbclient //{VIP}/plans -N"
+SESSION_SCRIPT = (
+    f"(echo put /etc/hostname open; while [ ! -e $0 ]; do sleep 0.1; done; echo ls) | smbclient //{VIP}/plans -N"
+)
 """One connection, from before the failover until after it."""
 
 
-def samba(machine: Machine, folder: Path) -> None:
+def start_samba(machine: Machine, base_dir: Path) -> None:
     """A server as a distribution runs it, with the one line that hasys asks for."""
-    own = folder / machine.name
-    own.mkdir()
+    state_dir = base_dir / machine.name
+    state_dir.mkdir()
     kinds = ("private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir")
-    places = "".join(f"{kind} = {own}\n" for kind in kinds)
-    settings = own / "smb.conf"
+    directories = "".join(f"{kind} = {state_dir}\n" for kind in kinds)
+    settings = state_dir / "smb.conf"
     settings.write_text(
-        f"[global]\n{places}log file = {own}/log\nmap to guest = bad user\ninclude = /run/hasys/smb.conf\n"
+        f"[global]\n{directories}log file = {state_dir}/log\nmap to guest = bad user\ninclude = /run/hasys/smb.conf\n"
     )
     machine.run("mount", "--bind", str(settings), "/etc/samba/smb.conf")
     machine.run("smbd", "-D")
 
 
 @proves("D9")
-def test_d9_what_a_client_of_samba_has_stored_is_there_after_a_failover_and_it_connects_again(tmp_path: Path) -> None:
+def test_d9_samba_client_reconnects_after_a_failover_and_its_files_survive(tmp_path: Path) -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
-        give_disks(cluster)
+        mount_node_disks(cluster)
         cluster.wait_ready()
         for node in cluster.nodes:
-            samba(lab.machines[node], tmp_path)
+            start_samba(lab.machines[node], tmp_path)
         plans = cluster.machine("n1").disk / "srv/plans"
         plans.mkdir()
         plans.chmod(0o777)
         cluster.apply(MANIFEST)
-        stage = Copied(cluster, tmp_path / "said")
-        assert stage.wait_in_step() == "n1"
+        replicated = DirectoryWorkload(cluster, tmp_path / "said")
+        assert replicated.wait_in_sync() == "n1"
 
         def smb(command: str) -> str:
             return lab.client.run("smbclient", f"//{VIP}/plans", "-N", "-c", command, timeout=10)
 
-        moved, said = tmp_path / "moved", tmp_path / "told"
-        lab.client.spawn("sh", "-c", f"({SESSION}) >{said} 2>&1", str(moved))
+        moved, session_log = tmp_path / "moved", tmp_path / "told"
+        lab.client.spawn("sh", "-c", f"({SESSION_SCRIPT}) >{session_log} 2>&1", str(moved))
         until((plans / "open").exists, 20, "the client to store a file")
         stored = 0
         while stored < 10:
@@ -83,15 +85,15 @@ def test_d9_what_a_client_of_samba_has_stored_is_there_after_a_failover_and_it_c
             stored += 1
         lab.power_off("n1")
 
-        def again() -> bool:
+        def try_put() -> bool:
             try:
                 smb(f"put /etc/passwd {stored}")
             except LabError:
                 return False
             return True
 
-        until(again, 40, "the client to store more")
+        until(try_put, 40, "the client to store more")
         moved.touch()
-        there = {path.name for path in (cluster.machine("n2").disk / "srv/plans").iterdir()}
-        assert there == {"open", *map(str, range(stored + 1))}
-        until(lambda: "NT_STATUS_" in said.read_text(), 60, "the old connection to end")
+        present = {path.name for path in (cluster.machine("n2").disk / "srv/plans").iterdir()}
+        assert present == {"open", *map(str, range(stored + 1))}
+        until(lambda: "NT_STATUS_" in session_log.read_text(), 60, "the old connection to end")

@@ -9,33 +9,33 @@ from typing import TypeVar
 
 from tests.sim.grants.world import Violation
 
-TIMES = int(os.environ.get("HASYS_TIMES") or 1)
-Rules = TypeVar("Rules")
+SEED_MULTIPLIER = int(os.environ.get("HASYS_TIMES") or 1)
+VariantT = TypeVar("VariantT")
 
 
-def many(count: int) -> range:
+def seed_range(count: int) -> range:
     """The seeds of a test that wants ``count`` histories; ``make histories`` asks for more of each."""
-    return range(count * TIMES)
+    return range(count * SEED_MULTIPLIER)
 
 
 def assert_caught(
-    play: Callable[[int, Rules], object],
-    broken: Rules,
-    right: Rules,
+    run: Callable[[int, VariantT], object],
+    mutated: VariantT,
+    correct: VariantT,
     seeds: Iterable[int],
     match: str = "",
     failure: type[Exception] = Violation,
 ) -> None:
     """One of the histories finds the broken rule, as what ``match`` says, and nothing wrong with the right one."""
-    seed, said = _first_caught(lambda seed: play(seed, broken), seeds, failure)
-    assert re.search(match, said), f"seed {seed}: {said}"
-    play(seed, right)
+    seed, message = _first_failure(lambda seed: run(seed, mutated), seeds, failure)
+    assert re.search(match, message), f"seed {seed}: {message}"
+    run(seed, correct)
 
 
-def _first_caught(play: Callable[[int], object], seeds: Iterable[int], failure: type[Exception]) -> tuple[int, str]:
+def _first_failure(run: Callable[[int], object], seeds: Iterable[int], failure: type[Exception]) -> tuple[int, str]:
     for seed in seeds:
         try:
-            play(seed)
-        except failure as found:
-            return seed, str(found)
+            run(seed)
+        except failure as error:
+            return seed, str(error)
     raise AssertionError(f"not caught in {seeds}")

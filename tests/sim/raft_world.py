@@ -11,12 +11,12 @@ import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from hasys.model.timing import PROFILES, RHO, Timing, over
-from hasys.store.port import Applied
-from hasys.store.raft.core import Core
-from hasys.store.raft.journal import Job, open_journal
-from hasys.store.raft.log import Failure
-from hasys.store.raft.state import Outgoing
+from hasys.model.timing import PROFILES, RHO, Timing, with_drift
+from hasys.store.port import ApplyResult
+from hasys.store.raft.core import RaftCore
+from hasys.store.raft.journal import WriteJob, open_journal
+from hasys.store.raft.log import ProposalFailure
+from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
 from tests.memory import voters
 from tests.sim.raft_disk import PowerCut, SimulatedDisk
@@ -24,19 +24,21 @@ from tests.sim.raft_disk import PowerCut, SimulatedDisk
 TIMING = PROFILES["default"]
 
 
-def _too_young(earlier: int, at: float, later: int, since: float) -> str:
+def _proof_overlap_message(earlier: int, at: float, later: int, since: float) -> str:
     return f"term {earlier} had proof at {at}, term {later} counts from {since}"
 
 
-class Ledger:
+class RecordingStateMachine:
     """A state machine that remembers every command, and checks it against all other members' at once."""
 
-    def __init__(self, truth: dict[int, bytes]) -> None:
-        self.truth = truth
+    def __init__(self, applied_commands: dict[int, bytes]) -> None:
+        self.applied_commands = applied_commands
         self.entries: dict[int, bytes] = {}
 
     def apply(self, index: int, command: bytes) -> bytes:
-        assert self.truth.setdefault(index, command) == command, f"two commands were applied as entry {index}"
+        assert self.applied_commands.setdefault(index, command) == command, (
+            f"two commands were applied as entry {index}"
+        )
         assert index > max(self.entries, default=0), f"entry {index} was applied twice or out of order"
         self.entries[index] = command
         return b"answer to " + command
@@ -46,14 +48,14 @@ class Ledger:
 
     def snapshot_parts(self) -> Iterator[bytes]:
         data = self.snapshot()
-        return (data[at : at + 100] for at in range(0, len(data), 100))
+        return (data[offset : offset + 100] for offset in range(0, len(data), 100))
 
     def restore(self, index: int, data: bytes) -> None:
         self.entries = {}
         for line in data.splitlines():
-            at, command = line.split(b" ", 1)
-            self.entries[int(at)] = command
-            assert self.truth.get(int(at)) == command, "a snapshot holds what was never applied"
+            entry_index, command = line.split(b" ", 1)
+            self.entries[int(entry_index)] = command
+            assert self.applied_commands.get(int(entry_index)) == command, "a snapshot holds what was never applied"
 
 
 @dataclass
@@ -64,21 +66,21 @@ class Machine:
     disk: SimulatedDisk
     rate: float
     offset: float
-    core: Core | None = None
-    ledger: Ledger | None = None
-    life: int = 0
+    core: RaftCore | None = None
+    recorder: RecordingStateMachine | None = None
+    incarnation: int = 0
     """Grows with each start and stop: what belongs to an earlier life is void."""
-    job: Job | None = None
+    job: WriteJob | None = None
     disk_delay: tuple[float, float] = (0.0001, 0.004)
     frozen_until: float = 0.0
     wake_at: float = float("inf")
     seen: dict[int, int] = field(default_factory=dict)
 
-    def local(self, true: float) -> float:
-        return self.offset + true * self.rate
+    def to_local(self, true_time: float) -> float:
+        return self.offset + true_time * self.rate
 
-    def true(self, local: float) -> float:
-        return (local - self.offset) / self.rate
+    def to_true(self, local_time: float) -> float:
+        return (local_time - self.offset) / self.rate
 
 
 class World:
@@ -91,22 +93,22 @@ class World:
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._serial = 0
         names = [f"n{i + 1}" for i in range(count)]
-        self.machines = {n: self._machine(n) for n in names}
-        self.cut: set[tuple[str, str]] = set()
+        self.machines = {n: self._make_machine(n) for n in names}
+        self.cuts: set[tuple[str, str]] = set()
         """(from, to): what is sent that way is lost."""
         self.loss = 0.0
         self.delay = (0.0002, 0.003)
-        self.truth: dict[int, bytes] = {}
+        self.applied_commands: dict[int, bytes] = {}
         self.acknowledged: dict[bytes, int] = {}
         self.leaders: dict[int, str] = {}
         self.logs: dict[tuple[int, int], bytes] = {}
-        self.authority: dict[int, float] = {}
+        self.latest_proofs: dict[int, float] = {}
         """Term: latest true time of a proof that could back a grant."""
-        self.silent: dict[int, float] = {}
+        self.silent_since: dict[int, float] = {}
         """Term: true time since which its leader takes earlier proofs as impossible."""
         self._writes = 0
 
-    def _machine(self, name: str) -> Machine:
+    def _make_machine(self, name: str) -> Machine:
         rate = 1 + self.rng.uniform(-RHO, RHO)
         return Machine(name, SimulatedDisk(), rate, self.rng.uniform(0, 1e6))
 
@@ -135,29 +137,29 @@ class World:
     def start(self, name: str) -> None:
         machine = self.machines[name]
         assert machine.core is None
-        machine.life += 1
+        machine.incarnation += 1
         machine.job = None
         machine.wake_at = float("inf")
         machine.core = self.make_core(machine)
         for other in self.machines.values():
             if other.core is not None and other is not machine:
-                machine.core.connected(machine.local(self.now), other.name)
-                other.core.connected(other.local(self.now), name)
+                machine.core.on_connected(machine.to_local(self.now), other.name)
+                other.core.on_connected(other.to_local(self.now), name)
                 self._pump(other)
         self._pump(machine)
 
-    def make_core(self, machine: Machine) -> Core:
+    def make_core(self, machine: Machine) -> RaftCore:
         """A member's process opens its journal and its state."""
-        machine.ledger = Ledger(self.truth)
-        core = Core(
+        machine.recorder = RecordingStateMachine(self.applied_commands)
+        core = RaftCore(
             machine.name,
             voters(*self.machines),
             timing=self.timing,
             opened=open_journal(machine.disk),
-            machine=machine.ledger,
-            now=machine.local(self.now),
+            machine=machine.recorder,
+            now=machine.to_local(self.now),
         )
-        core.compaction.written, core.compaction.entries, core.compaction.keep_entries = 2000, 40, 10
+        core.compactor.threshold_bytes, core.compactor.threshold_entries, core.compactor.keep_entries = 2000, 40, 10
         return core
 
     def start_all(self) -> None:
@@ -168,22 +170,22 @@ class World:
         """The process dies; with ``power`` its disk forgets what was not synced."""
         machine = self.machines[name]
         if machine.job is not None:
-            machine.disk.fuse = self.rng.randint(0, 5)
+            machine.disk.operations_until_crash = self.rng.randint(0, 5)
             with contextlib.suppress(PowerCut, OSError):  # the disk may fail it first
                 machine.job.run()
-            machine.disk.fuse = None
-        machine.core = machine.ledger = machine.job = None
-        machine.life += 1
+            machine.disk.operations_until_crash = None
+        machine.core = machine.recorder = machine.job = None
+        machine.incarnation += 1
         if power:
             machine.disk.power_cut(self.rng)
         if wipe:
             machine.disk.wipe()
         for other in self.machines.values():
             if other.core is not None:
-                local = other.local(self.now)
+                local = other.to_local(self.now)
                 if not power:
-                    other.core.peer_closed(local, name)
-                other.core.disconnected(local, name)
+                    other.core.on_peer_closed(local, name)
+                other.core.on_disconnected(local, name)
                 self._pump(other)
 
     def freeze(self, name: str, seconds: float) -> None:
@@ -193,46 +195,46 @@ class World:
     def _pump(self, machine: Machine) -> None:
         core = machine.core
         assert core is not None
-        local = machine.local(self.now)
+        local = machine.to_local(self.now)
         core.advance(local)
         for out in core.take_outgoing():
             self._transmit(machine.name, out)
         if machine.job is None and (job := core.take_job(local)) is not None:
             machine.job = job
-            life = machine.life
-            self.at(self.rng.uniform(*machine.disk_delay), lambda: self._written(machine, job, life))
+            incarnation = machine.incarnation
+            self.at(self.rng.uniform(*machine.disk_delay), lambda: self._on_written(machine, job, incarnation))
         self._check(machine, core)
-        self._wake_later(machine, core)
+        self._schedule_wakeup(machine, core)
 
-    def _wake_later(self, machine: Machine, core: Core) -> None:
+    def _schedule_wakeup(self, machine: Machine, core: RaftCore) -> None:
         deadline = core.next_deadline()
         if deadline == float("inf"):
             return
-        at = max(self.now, machine.true(deadline)) + 1e-6
+        at = max(self.now, machine.to_true(deadline)) + 1e-6
         if at < machine.wake_at or machine.wake_at <= self.now:
             machine.wake_at = at
-            life = machine.life
-            self.at(at - self.now, lambda: self._woken(machine, at, life))
+            incarnation = machine.incarnation
+            self.at(at - self.now, lambda: self._on_wakeup(machine, at, incarnation))
 
-    def _woken(self, machine: Machine, at: float, life: int) -> None:
-        if machine.life != life or machine.wake_at != at:
+    def _on_wakeup(self, machine: Machine, at: float, incarnation: int) -> None:
+        if machine.incarnation != incarnation or machine.wake_at != at:
             return
-        if self._postponed(machine, lambda: self._woken(machine, at, life)):
+        if self._defer_if_frozen(machine, lambda: self._on_wakeup(machine, at, incarnation)):
             return
         machine.wake_at = float("inf")
         self._pump(machine)
 
-    def _written(self, machine: Machine, job: Job, life: int) -> None:
-        if machine.life != life or machine.core is None:
+    def _on_written(self, machine: Machine, job: WriteJob, incarnation: int) -> None:
+        if machine.incarnation != incarnation or machine.core is None:
             return
-        if self._postponed(machine, lambda: self._written(machine, job, life)):
+        if self._defer_if_frozen(machine, lambda: self._on_written(machine, job, incarnation)):
             return
         job.run()
         machine.job = None
-        machine.core.persisted(machine.local(self.now), job)
+        machine.core.on_persisted(machine.to_local(self.now), job)
         self._pump(machine)
 
-    def _postponed(self, machine: Machine, event: Callable[[], None]) -> bool:
+    def _defer_if_frozen(self, machine: Machine, event: Callable[[], None]) -> bool:
         """Events of a frozen machine happen when it thaws."""
         if machine.frozen_until <= self.now:
             return False
@@ -240,21 +242,21 @@ class World:
         return True
 
     # ------------------------------------------------------------ network
-    def _transmit(self, sender: str, out: Outgoing) -> None:
-        for network in range(2 if out.everywhere else 1):
+    def _transmit(self, sender: str, out: OutgoingMessage) -> None:
+        for network in range(2 if out.all_networks else 1):
             for _ in range(2 if self.rng.random() < 0.02 else 1):
-                if (sender, out.peer) not in self.cut and self.rng.random() >= self.loss:
+                if (sender, out.peer) not in self.cuts and self.rng.random() >= self.loss:
                     raw = out.message.SerializeToString()
-                    self.at(self.rng.uniform(*self.delay), self._arrival(sender, out.peer, raw, network))
+                    self.at(self.rng.uniform(*self.delay), self._make_delivery(sender, out.peer, raw, network))
 
-    def _arrival(self, sender: str, to: str, raw: bytes, network: int) -> Callable[[], None]:
+    def _make_delivery(self, sender: str, to: str, raw: bytes, network: int) -> Callable[[], None]:
         machine = self.machines[to]
-        life = machine.life
+        incarnation = machine.incarnation
 
         def arrive() -> None:
-            if machine.life != life or machine.core is None or self._postponed(machine, arrive):
+            if machine.incarnation != incarnation or machine.core is None or self._defer_if_frozen(machine, arrive):
                 return
-            machine.core.receive(machine.local(self.now), sender, pb.Message.FromString(raw), network)
+            machine.core.receive(machine.to_local(self.now), sender, pb.Message.FromString(raw), network)
             self._pump(machine)
 
         return arrive
@@ -262,10 +264,10 @@ class World:
     def isolate(self, name: str) -> None:
         for other in self.machines:
             if other != name:
-                self.cut |= {(name, other), (other, name)}
+                self.cuts |= {(name, other), (other, name)}
 
     def heal(self) -> None:
-        self.cut.clear()
+        self.cuts.clear()
 
     # ------------------------------------------------------------ clients
     def write(self, name: str) -> bytes | None:
@@ -276,13 +278,13 @@ class World:
         self._writes += 1
         command = b"w%d " % self._writes + b"." * self.rng.choice((1, 10, 300))
 
-        def done(result: Applied | Failure) -> None:
-            if isinstance(result, Applied):
-                assert self.truth[result.index] == command, "acknowledged, but another command has its place"
-                assert result.answer == b"answer to " + command
+        def on_result(result: ApplyResult | ProposalFailure) -> None:
+            if isinstance(result, ApplyResult):
+                assert self.applied_commands[result.index] == command, "acknowledged, but another command has its place"
+                assert result.response == b"answer to " + command
                 self.acknowledged[command] = result.index
 
-        machine.core.propose(machine.local(self.now), command, done)
+        machine.core.propose(machine.to_local(self.now), command, on_result)
         self._pump(machine)
         return command
 
@@ -290,33 +292,33 @@ class World:
     def leader(self) -> str | None:
         """The member that leads with a committed entry of its term, if there is one now."""
         for machine in self.machines.values():
-            if machine.core is not None and machine.core.leading and machine.core.authority() is not None:
+            if machine.core is not None and machine.core.is_leader and machine.core.leadership_proof() is not None:
                 return machine.name
         return None
 
-    def _check(self, machine: Machine, core: Core) -> None:
-        if core.leading:
+    def _check(self, machine: Machine, core: RaftCore) -> None:
+        if core.is_leader:
             holder = self.leaders.setdefault(core.term, machine.name)
             assert holder == machine.name, f"{holder} and {machine.name} both lead in term {core.term}"
         for command, index, term in core.journal.items[1:][-4:]:
             assert self.logs.setdefault((index, term), command) == command, f"logs differ at {index} of term {term}"
-        authority = core.authority()
-        if authority is not None:
-            self._check_authority(machine, authority.term, authority.t_q, authority.silent_since)
+        proof = core.leadership_proof()
+        if proof is not None:
+            self._check_proof(machine, proof.term, proof.t_q, proof.silent_since)
 
-    def _check_authority(self, machine: Machine, term: int, t_q: float, silent_since: float) -> None:
+    def _check_proof(self, machine: Machine, term: int, t_q: float, silent_since: float) -> None:
         """No proof of an earlier leader is younger than this one believes (design, "silence")."""
-        proof = machine.true(t_q)
+        proof = machine.to_true(t_q)
         assert proof <= self.now + 1e-9
-        slack = over(self.timing.ttl) * (1 - RHO) - self.timing.ttl * (1 + RHO) + 2 * RHO * self.timing.ttl
-        if term not in self.silent:
-            self.silent[term] = since = machine.true(silent_since)
-            for earlier, at in self.authority.items():
-                assert earlier >= term or at <= since + slack, _too_young(earlier, at, term, since)
-        if proof > self.authority.get(term, float("-inf")):
-            self.authority[term] = proof
-            for later, since in self.silent.items():
-                assert term >= later or proof <= since + slack, _too_young(term, proof, later, since)
+        slack = with_drift(self.timing.ttl) * (1 - RHO) - self.timing.ttl * (1 + RHO) + 2 * RHO * self.timing.ttl
+        if term not in self.silent_since:
+            self.silent_since[term] = since = machine.to_true(silent_since)
+            for earlier, at in self.latest_proofs.items():
+                assert earlier >= term or at <= since + slack, _proof_overlap_message(earlier, at, term, since)
+        if proof > self.latest_proofs.get(term, float("-inf")):
+            self.latest_proofs[term] = proof
+            for later, since in self.silent_since.items():
+                assert term >= later or proof <= since + slack, _proof_overlap_message(term, proof, later, since)
 
     def settle(self, limit: float = 30.0) -> None:
         """Everything is repaired: one leader, every acknowledged write on every member, and writes work."""
@@ -326,17 +328,19 @@ class World:
             machine.disk_delay = (0.0001, 0.004)
             if machine.core is None:
                 self.start(machine.name)
-        self.run_until(self._quiet, limit)
-        self._write_at_last(5.0)
+        self.run_until(self._is_stable, limit)
+        self._write_with_retries(5.0)
         acknowledged = dict(self.acknowledged)
         index = max(acknowledged.values())
         self.run_until(lambda: all(self._applied(m) >= index for m in self.machines.values()), 5.0)
         for machine in self.machines.values():
-            assert machine.ledger is not None
-            for written, at in acknowledged.items():
-                assert machine.ledger.entries.get(at) == written, f"{machine.name} has lost entry {at}"
+            assert machine.recorder is not None
+            for written, entry_index in acknowledged.items():
+                assert machine.recorder.entries.get(entry_index) == written, (
+                    f"{machine.name} has lost entry {entry_index}"
+                )
 
-    def _write_at_last(self, limit: float) -> None:
+    def _write_with_retries(self, limit: float) -> None:
         """A client that repeats what is refused gets through."""
         until = self.now + limit
         while True:
@@ -347,11 +351,11 @@ class World:
                 return
             assert self.now < until, f"no write was taken within {limit} s"
 
-    def _quiet(self) -> bool:
+    def _is_stable(self) -> bool:
         cores = [m.core for m in self.machines.values()]
         leader = self.leader()
-        return leader is not None and all(c is not None and c.voting and c.leader == leader for c in cores)
+        return leader is not None and all(c is not None and c.is_voting and c.leader == leader for c in cores)
 
     @staticmethod
     def _applied(machine: Machine) -> int:
-        return 0 if machine.core is None else machine.core.applied
+        return 0 if machine.core is None else machine.core.applied_index

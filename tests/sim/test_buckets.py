@@ -6,18 +6,18 @@ from dataclasses import dataclass, fields, replace
 
 import pytest
 
-from hasys.lease.buckets import Buckets
-from hasys.model.buckets import ALL
-from hasys.model.timing import over
-from hasys.placement.shares import shared
+from hasys.lease.buckets import BucketTracker
+from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.timing import with_drift
+from hasys.placement.shares import distribute_buckets
 from tests.proofs import proves
-from tests.sim.grants.world import Clock, Violation, Weather, World
-from tests.sim.histories import assert_caught, many
+from tests.sim.grants.world import Clock, NetworkConditions, Violation, World
+from tests.sim.histories import assert_caught, seed_range
 
 pytestmark = proves("E1", "E2")
 
 NODES = ("n1", "n2", "n3")
-TTL, PERIOD = 1.0, 0.2
+TTL, KEEPALIVE_INTERVAL = 1.0, 0.2
 
 
 @dataclass(frozen=True)
@@ -36,18 +36,18 @@ class KeepAlive:
     boot: int
     seq: int
     confirmed: tuple[int, int]
-    opened: int
-    asked: float
+    open_buckets: int
+    sent_at: float
 
 
 @dataclass(frozen=True)
 class Grant:
     boot: int
-    asked: float
+    keepalive_sent_at: float
     age: float
     term: int
     number: int
-    named: int
+    buckets: int
 
 
 class Guard:
@@ -59,42 +59,44 @@ class Guard:
         self.boot = self.seq = 0
         self.frozen = False
         self.until = 0.0
-        self.opened = 0
-        self.taken = (0, 0)
+        self.open_buckets = 0
+        self.latest_grant = (0, 0)
 
-    def ask(self) -> None:
+    def send_keepalive(self) -> None:
         world = self.farm.world
         if not self.frozen:
             self.seq += 1
-            word = KeepAlive(self.name, self.boot, self.seq, self.taken, self.live(), self.clock.at(world.now))
+            keepalive = KeepAlive(
+                self.name, self.boot, self.seq, self.latest_grant, self.active_buckets(), self.clock.to_local(world.now)
+            )
             for leader in self.farm.leaders:
-                world.send(self.name, leader.name, lambda to=leader: to.heard(word))
-        world.at(world.now + self.clock.lasts(PERIOD), self.ask)
+                world.send(self.name, leader.name, lambda to=leader: to.heard(keepalive))
+        world.at(world.now + self.clock.true_duration(KEEPALIVE_INTERVAL), self.send_keepalive)
 
-    def live(self) -> int:
-        return self.opened if self.clock.at(self.farm.world.now) < self.until else 0
+    def active_buckets(self) -> int:
+        return self.open_buckets if self.clock.to_local(self.farm.world.now) < self.until else 0
 
-    def take(self, grant: Grant) -> None:
+    def receive_grant(self, grant: Grant) -> None:
         """Close first, then extend, then open."""
-        if self.frozen or grant.boot != self.boot or (grant.term, grant.number) <= self.taken:
+        if self.frozen or grant.boot != self.boot or (grant.term, grant.number) <= self.latest_grant:
             return
-        self.taken = grant.term, grant.number
-        ends = grant.asked + TTL - grant.age
-        if ends > self.clock.at(self.farm.world.now):
-            self.opened = grant.named if self.farm.rules.closes_first else self.opened | grant.named
-            self.until = max(self.until, ends)
+        self.latest_grant = grant.term, grant.number
+        expires_at = grant.keepalive_sent_at + TTL - grant.age
+        if expires_at > self.clock.to_local(self.farm.world.now):
+            self.open_buckets = grant.buckets if self.farm.rules.closes_first else self.open_buckets | grant.buckets
+            self.until = max(self.until, expires_at)
         self.farm.check()
 
     def restart(self) -> None:
         """A new guard closes everything."""
-        self.boot, self.opened, self.taken, self.frozen = self.boot + 1, 0, (0, 0), False
+        self.boot, self.open_buckets, self.latest_grant, self.frozen = self.boot + 1, 0, (0, 0), False
 
 
-class Forgetful(Buckets):
+class IgnoresUnconfirmedGrants(BucketTracker):
     """Believes that the newest word tells everything."""
 
-    def _may_have(self, node):
-        return super()._may_have(node) & node.said
+    def _effective_buckets(self, node):
+        return super()._effective_buckets(node) & node.said
 
 
 class Leader:
@@ -102,30 +104,30 @@ class Leader:
         self.farm, self.term, self.name = farm, term, f"s{term}"
         self.clock = farm.world.drifting_clock()
         self.number = 0
-        self.deposed: float | None = None
-        earlier = self.clock.at(silent_since) + over(TTL) if farm.rules.waits_for_earlier_leaders else 0.0
-        self.known = (Buckets if farm.rules.counts_unconfirmed_grants else Forgetful)(earlier)
-        self.known.expect(frozenset(NODES))
-        self.seen: dict[str, tuple[int, int]] = {}
+        self.deposed_at: float | None = None
+        earlier = self.clock.to_local(silent_since) + with_drift(TTL) if farm.rules.waits_for_earlier_leaders else 0.0
+        self.tracker = (BucketTracker if farm.rules.counts_unconfirmed_grants else IgnoresUnconfirmedGrants)(earlier)
+        self.tracker.add_nodes(frozenset(NODES))
+        self.latest_keepalives: dict[str, tuple[int, int]] = {}
 
-    def heard(self, word: KeepAlive) -> None:
-        now = self.clock.at(self.farm.world.now)
-        if (word.boot, word.seq) <= self.seen.get(word.node, (-1, 0)):
+    def receive_keepalive(self, keepalive: KeepAlive) -> None:
+        now = self.clock.to_local(self.farm.world.now)
+        if (keepalive.boot, keepalive.seq) <= self.latest_keepalives.get(keepalive.node, (-1, 0)):
             return
-        self.seen[word.node] = word.boot, word.seq
-        term, number = word.confirmed
+        self.latest_keepalives[keepalive.node] = keepalive.boot, keepalive.seq
+        term, number = keepalive.confirmed
         if term == self.term or not self.farm.rules.one_term:
-            self.known.heard(word.node, str(word.boot), number, word.opened)
-        proven = now if self.deposed is None else min(now, self.clock.at(self.deposed))
-        if now - proven >= TTL:
+            self.tracker.on_keepalive(keepalive.node, str(keepalive.boot), number, keepalive.open_buckets)
+        proof_time = now if self.deposed_at is None else min(now, self.clock.to_local(self.deposed_at))
+        if now - proof_time >= TTL:
             return
         self.number += 1
-        ends = proven + over(TTL)
-        share = self.farm.shares.get(word.node, 0)
-        named = self.known.grant(word.node, self.number, share, now, ends)
-        grant = Grant(word.boot, word.asked, now - proven, self.term, self.number, named)
-        guard = self.farm.guards[word.node]
-        self.farm.world.send(self.name, word.node, lambda: guard.take(grant))
+        expires_at = proof_time + with_drift(TTL)
+        share = self.farm.shares.get(keepalive.node, 0)
+        buckets = self.tracker.grant(keepalive.node, self.number, share, now, expires_at)
+        grant = Grant(keepalive.boot, keepalive.sent_at, now - proof_time, self.term, self.number, buckets)
+        guard = self.farm.guards[keepalive.node]
+        self.farm.world.send(self.name, keepalive.node, lambda: guard.receive_grant(grant))
 
 
 class Farm:
@@ -133,29 +135,29 @@ class Farm:
 
     def __init__(self, seed: int, rules: Rules) -> None:
         self.rules = rules
-        self.world = World(seed, weather=Weather(loss=0.1, duplicate=0.1, late=0.2, latest=2.5))
-        self.shares = shared({}, dict.fromkeys(NODES, 1))
+        self.world = World(seed, network=NetworkConditions(loss=0.1, duplicate=0.1, delay=0.2, max_delay=2.5))
+        self.shares = distribute_buckets({}, dict.fromkeys(NODES, 1))
         self.leaders = [Leader(self, 1, 0.0)]
         self.guards = {name: Guard(self, name) for name in NODES}
         for guard in self.guards.values():
-            guard.ask()
+            guard.send_keepalive()
 
     def check(self) -> None:
         taken = 0
         for name, guard in self.guards.items():
-            if both := taken & guard.live():
+            if both := taken & guard.active_buckets():
                 raise Violation(f"{both.bit_count()} buckets are open on {name} and on another node")
-            taken |= guard.live()
+            taken |= guard.active_buckets()
 
-    def strike(self) -> None:
+    def inject_fault(self) -> None:
         """Something happens, and something else soon."""
         world, rng = self.world, self.world.rng
         guard = self.guards[rng.choice(NODES)]
         match rng.choice(("weights", "weights", "leader", "freeze", "restart", "cut")):
             case "weights":
-                self.shares = shared(self.shares, {name: rng.choice((0, 1, 1, 3)) for name in NODES})
+                self.shares = distribute_buckets(self.shares, {name: rng.choice((0, 1, 1, 3)) for name in NODES})
             case "leader":
-                self.leaders[-1].deposed = world.now
+                self.leaders[-1].deposed_at = world.now
                 self.leaders = [*self.leaders[-2:], Leader(self, self.leaders[-1].term + 1, world.now)]
             case "freeze":
                 guard.frozen = True
@@ -163,44 +165,44 @@ class Farm:
             case "restart":
                 guard.restart()
             case "cut":
-                ways = {(guard.name, leader.name) for leader in self.leaders}
-                world.cuts |= ways
-                world.at(world.now + rng.uniform(0.1, 3.0), lambda: world.cuts.difference_update(ways))
-        world.at(world.now + rng.expovariate(1.0), self.strike)
+                links = {(guard.name, leader.name) for leader in self.leaders}
+                world.cuts |= links
+                world.at(world.now + rng.uniform(0.1, 3.0), lambda: world.cuts.difference_update(links))
+        world.at(world.now + rng.expovariate(1.0), self.inject_fault)
 
 
-def play(seed: int, rules: Rules) -> Farm:
+def run_simulation(seed: int, rules: Rules) -> Farm:
     farm = Farm(seed, rules)
-    farm.strike()
+    farm.inject_fault()
     farm.world.run(60.0)
     return farm
 
 
-def test_no_bucket_is_open_twice() -> None:
-    for seed in many(40):
-        play(seed, Rules())
+def test_bucket_is_never_open_on_two_nodes() -> None:
+    for seed in seed_range(40):
+        run_simulation(seed, Rules())
 
 
-def test_in_quiet_every_node_serves_its_share() -> None:
+def test_every_node_serves_its_share_without_faults() -> None:
     farm = Farm(1, Rules())
-    farm.world.weather = Weather()
+    farm.world.network = NetworkConditions()
     farm.world.run(5.0)
-    assert {name: guard.live() for name, guard in farm.guards.items()} == farm.shares
-    farm.shares = shared(farm.shares, {"n1": 1, "n3": 3})
+    assert {name: guard.active_buckets() for name, guard in farm.guards.items()} == farm.shares
+    farm.shares = distribute_buckets(farm.shares, {"n1": 1, "n3": 3})
     farm.world.run(6.0)
-    assert {name: guard.live() for name, guard in farm.guards.items()} == {**farm.shares, "n2": 0}
+    assert {name: guard.active_buckets() for name, guard in farm.guards.items()} == {**farm.shares, "n2": 0}
 
 
-def test_buckets_of_a_dead_node_are_open_elsewhere_once_its_lease_is_over() -> None:
+def test_buckets_of_dead_node_open_elsewhere_after_its_lease_expires() -> None:
     farm = Farm(1, Rules())
-    farm.world.weather = Weather()
+    farm.world.network = NetworkConditions()
     farm.world.run(5.0)
     farm.guards["n2"].frozen = True
-    farm.shares = shared(farm.shares, {"n1": 1, "n3": 1})
-    farm.world.run(5.0 + over(TTL) + 2 * PERIOD)
-    assert farm.guards["n1"].live() | farm.guards["n3"].live() == ALL
+    farm.shares = distribute_buckets(farm.shares, {"n1": 1, "n3": 1})
+    farm.world.run(5.0 + with_drift(TTL) + 2 * KEEPALIVE_INTERVAL)
+    assert farm.guards["n1"].active_buckets() | farm.guards["n3"].active_buckets() == ALL_BUCKETS
 
 
-@pytest.mark.parametrize("rule", [one.name for one in fields(Rules)])
-def test_each_rule_taken_out_is_caught(rule: str) -> None:
-    assert_caught(play, replace(Rules(), **{rule: False}), Rules(), range(400))
+@pytest.mark.parametrize("rule", [field.name for field in fields(Rules)])
+def test_disabling_any_rule_is_detected(rule: str) -> None:
+    assert_caught(run_simulation, replace(Rules(), **{rule: False}), Rules(), range(400))

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.replication.company import SLOW
+from hasys.replication.company import SLOW_DISK_REASON
 from hasys.replication.stalls import StallMeter
-from tests.sim.directories.stage import Stage
+from tests.sim.directories.stage import ScriptedWorld
 
 
-def _commit_for(stage: Stage, seconds: float, pause: float) -> None:
+def _commit_for(world: ScriptedWorld, seconds: float, pause: float) -> None:
     """Call fsync in a loop, as a database does."""
-    end = stage.clock.now + seconds
-    while stage.clock.now < end and len(stage.members()) == 2:
-        confirmed = stage.history.confirmations
-        stage.app()._flush(stage.id("f"))
-        while stage.history.confirmations == confirmed:
-            assert stage.clock.step() < end + 10
+    end = world.clock.now + seconds
+    while world.clock.now < end and len(world.members()) == 2:
+        confirmed = world.history.confirmations
+        world.app()._flush(world.object_id("f"))
+        while world.history.confirmations == confirmed:
+            assert world.clock.step() < end + 10
         if pause:
-            stage.run(pause)
+            world.run(pause)
 
 
 @pytest.mark.parametrize(
@@ -33,15 +33,15 @@ def _commit_for(stage: Stage, seconds: float, pause: float) -> None:
 def test_replica_is_dropped_only_if_it_stalls_the_application_most_of_the_time(
     active: float, standby: float, pause: float, is_dropped: bool
 ) -> None:
-    stage = Stage()
-    stage.make("f")
-    stage.nodes["n1"].disk.slow, stage.nodes["n2"].disk.slow = active, standby
-    _commit_for(stage, 30, pause)
-    assert ("n2" not in stage.members()) == is_dropped
-    assert any(SLOW in line for line in stage.log) == is_dropped
+    world = ScriptedWorld()
+    world.create("f")
+    world.nodes["n1"].disk.sync_seconds, world.nodes["n2"].disk.sync_seconds = active, standby
+    _commit_for(world, 30, pause)
+    assert ("n2" not in world.members()) == is_dropped
+    assert any(SLOW_DISK_REASON in line for line in world.log) == is_dropped
 
 
-def test_pause_of_the_writer_itself_is_not_counted_against_the_replica() -> None:
+def test_pause_of_the_primary_is_not_counted_against_the_replica() -> None:
     meter = StallMeter()
     meter.sample(7, 0.25)
     meter.sample(7, 60.0)

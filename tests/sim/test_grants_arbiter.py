@@ -9,283 +9,292 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.ballots import Claim, Look
-from hasys.lease.granting import Granter
+from hasys.lease.ballots import DiskRound, LockClaim
+from hasys.lease.granting import Grantor
 from tests.proofs import proves
-from tests.sim.grants.arbiter import FOCI, ArbiterNodes, Deaf, Rude, RudeNodes, rudely
-from tests.sim.grants.history import Parts
-from tests.sim.grants.rows import ArbiterRow
+from tests.sim.grants.arbiter import (
+    ARBITER_PROFILES,
+    AggressiveArbiterSimulation,
+    AggressiveLocks,
+    ArbiterSimulation,
+    LeaderIgnoringHolder,
+    aggressive_components,
+)
+from tests.sim.grants.history import Components
+from tests.sim.grants.rows import ArbiterScenario
 from tests.sim.grants.world import Violation
-from tests.sim.histories import many
+from tests.sim.histories import seed_range
 
-HISTORIES = 8
+SEEDS_PER_PROFILE = 8
 """Per focus; ``make histories`` plays thirty times as many."""
-WITH_TAKEOVERS = 25
+SEEDS_FOR_TAKEOVER = 25
 """So many that something is taken over in each focus."""
-BREAKING = 60
+MAX_MUTATION_SEEDS = 60
 
 
 @proves("arbiter-11")
 @pytest.mark.slow
-@pytest.mark.parametrize("focus", FOCI)
-def test_no_two_nodes_ever_speak_and_a_healed_pair_serves_every_group(focus: str) -> None:
+@pytest.mark.parametrize("profile", ARBITER_PROFILES)
+def test_group_is_never_active_twice_and_is_served_after_faults_end(profile: str) -> None:
     taken_over = 0
-    for seed in many(WITH_TAKEOVERS):
-        history = ArbiterNodes(seed, focus=focus)
-        history.run()
-        taken_over += history.taken_over
-    assert taken_over or focus == "moves", "nothing was ever taken over: the histories prove nothing"
+    for seed in seed_range(SEEDS_FOR_TAKEOVER):
+        simulation = ArbiterSimulation(seed, focus=profile)
+        simulation.run()
+        taken_over += simulation.takeover_count
+    assert taken_over or profile == "moves", "nothing was ever taken over: the histories prove nothing"
 
 
 @proves("S1a", "arbiter-11")
 @pytest.mark.slow
-@pytest.mark.parametrize("focus", FOCI)
-def test_no_two_nodes_ever_speak_however_rudely_they_claim(focus: str) -> None:
-    for seed in many(HISTORIES):
-        RudeNodes(seed, focus=focus).run()
+@pytest.mark.parametrize("profile", ARBITER_PROFILES)
+def test_group_is_never_active_twice_with_aggressive_claims(profile: str) -> None:
+    for seed in seed_range(SEEDS_PER_PROFILE):
+        AggressiveArbiterSimulation(seed, focus=profile).run()
 
 
 # ---------------------------------------------------------------------- the rows
 
 
 @pytest.fixture(params=range(5))
-def row(request: pytest.FixtureRequest) -> ArbiterRow:
-    made = ArbiterRow(request.param)
-    made.begin()
-    return made
+def scenario(request: pytest.FixtureRequest) -> ArbiterScenario:
+    created = ArbiterScenario(request.param)
+    created.start()
+    return created
 
 
 @proves("arbiter-1")
-def test_a_cut_link_moves_nothing_for_who_has_the_lock_goes_on(row: ArbiterRow) -> None:
-    row.cut_link()
-    row.always("n1", 20.0)
-    row.world.cuts.clear()
-    row.always("n1", 5.0)
+def test_lock_holder_keeps_serving_when_link_is_cut(scenario: ArbiterScenario) -> None:
+    scenario.cut_link()
+    scenario.assert_stays_active("n1", 20.0)
+    scenario.world.cuts.clear()
+    scenario.assert_stays_active("n1", 5.0)
 
 
 @proves("arbiter-2")
-def test_a_lost_active_is_taken_over_and_is_standby_when_it_is_back(row: ArbiterRow) -> None:
-    row.power("n1", on=False)
-    assert row.wait(5.0) == "n2"
-    row.power("n1", on=True)
-    row.always("n2", 10.0)
+def test_failed_active_is_taken_over_and_returns_as_standby(scenario: ArbiterScenario) -> None:
+    scenario.set_power("n1", on=False)
+    assert scenario.active_after(5.0) == "n2"
+    scenario.set_power("n1", on=True)
+    scenario.assert_stays_active("n2", 10.0)
 
 
 @proves("arbiter-7")
-def test_a_lost_disk_moves_nothing_while_both_see_each_other(row: ArbiterRow) -> None:
-    row.away |= {"n1", "n2"}
-    row.always("n1", 10.0)
-    row.away.clear()
-    row.always("n1", 5.0)
+def test_disk_loss_moves_nothing_while_nodes_reach_each_other(scenario: ArbiterScenario) -> None:
+    scenario.without_disk |= {"n1", "n2"}
+    scenario.assert_stays_active("n1", 10.0)
+    scenario.without_disk.clear()
+    scenario.assert_stays_active("n1", 5.0)
 
 
 @proves("arbiter-8")
-def test_who_sees_neither_the_disk_nor_the_peer_stops_and_the_other_takes_over(row: ArbiterRow) -> None:
-    row.away.add("n1")
-    row.cut_link()
-    assert row.wait(6.0) == "n2"
-    row.away.clear()
-    row.always("n2", 5.0)
-    row.world.cuts.clear()
-    row.always("n2", 5.0)
+def test_node_without_disk_and_peer_stops_and_peer_takes_over(scenario: ArbiterScenario) -> None:
+    scenario.without_disk.add("n1")
+    scenario.cut_link()
+    assert scenario.active_after(6.0) == "n2"
+    scenario.without_disk.clear()
+    scenario.assert_stays_active("n2", 5.0)
+    scenario.world.cuts.clear()
+    scenario.assert_stays_active("n2", 5.0)
 
 
 @proves("arbiter-9")
-def test_without_link_and_disk_nobody_serves_and_the_first_that_returns_mends_it(row: ArbiterRow) -> None:
-    row.away |= {"n1", "n2"}
-    row.cut_link()
-    assert row.wait(3.0) is None
-    row.always(None, 10.0)
-    row.world.cuts.clear()
-    assert row.wait(3.0) is not None
+def test_service_stops_without_link_and_disk_and_resumes_when_link_returns(scenario: ArbiterScenario) -> None:
+    scenario.without_disk |= {"n1", "n2"}
+    scenario.cut_link()
+    assert scenario.active_after(3.0) is None
+    scenario.assert_stays_active(None, 10.0)
+    scenario.world.cuts.clear()
+    assert scenario.active_after(3.0) is not None
 
 
-def test_a_frozen_active_that_is_alone_is_taken_over_and_finds_its_lock_lost(row: ArbiterRow) -> None:
-    row.cut_link()
-    guard = row.machines["n1"].guard
+def test_frozen_isolated_active_is_taken_over_and_loses_its_lock(scenario: ArbiterScenario) -> None:
+    scenario.cut_link()
+    guard = scenario.machines["n1"].guard
     assert guard is not None
     guard.freeze(8.0)
-    row.world.run(row.world.now + 2.0)
-    assert row.wait(5.0) in (None, "n2")
-    row.wait(3.0)
-    row.always(row.world.holder("web"), 5.0)
+    scenario.world.run(scenario.world.now + 2.0)
+    assert scenario.active_after(5.0) in (None, "n2")
+    scenario.active_after(3.0)
+    scenario.assert_stays_active(scenario.world.active_node("web"), 5.0)
 
 
-def test_who_took_over_was_active_last_and_the_one_before_does_not_start_alone(row: ArbiterRow) -> None:
+def test_former_active_does_not_start_alone_after_a_takeover(scenario: ArbiterScenario) -> None:
     """Where policy safe cannot know, the disk does."""
-    row.power("n1", on=False)
-    assert row.wait(5.0) == "n2"
-    row.power("n2", on=False)
-    row.world.run(row.world.now + 1.0)
-    row.cut_link()
-    row.power("n1", on=True)
-    row.always(None, 20.0)
-    row.power("n2", on=True)
-    assert row.wait(6.0) == "n2"
-    row.world.cuts.clear()
-    row.always("n2", 5.0)
+    scenario.set_power("n1", on=False)
+    assert scenario.active_after(5.0) == "n2"
+    scenario.set_power("n2", on=False)
+    scenario.world.run(scenario.world.now + 1.0)
+    scenario.cut_link()
+    scenario.set_power("n1", on=True)
+    scenario.assert_stays_active(None, 20.0)
+    scenario.set_power("n2", on=True)
+    assert scenario.active_after(6.0) == "n2"
+    scenario.world.cuts.clear()
+    scenario.assert_stays_active("n2", 5.0)
 
 
 @proves("arbiter-10")
-def test_who_was_cut_off_while_the_active_went_on_does_not_take_over_what_it_does_not_know(row: ArbiterRow) -> None:
-    row.cut_link()
-    row.always("n1", 5.0)
-    row.power("n1", on=False)
-    assert row.wait(2.0) is None
-    row.always(None, 15.0)
-    row.power("n1", on=True)
-    row.world.cuts.clear()
-    assert row.wait(5.0) == "n1"
+def test_stale_standby_does_not_take_over_after_active_continued_without_it(scenario: ArbiterScenario) -> None:
+    scenario.cut_link()
+    scenario.assert_stays_active("n1", 5.0)
+    scenario.set_power("n1", on=False)
+    assert scenario.active_after(2.0) is None
+    scenario.assert_stays_active(None, 15.0)
+    scenario.set_power("n1", on=True)
+    scenario.world.cuts.clear()
+    assert scenario.active_after(5.0) == "n1"
 
 
 # ---------------------------------------------------------------------- seeded faults
 
 
-class OwnsAtOnce(Rude):
+class OwnsImmediately(AggressiveLocks):
     """A claim is owned when it is written, whatever the other may still hold."""
 
-    def looked(self, look: Look, now: float) -> Any:
-        self.ballots._waits = dict.fromkeys(self.ballots._waits, -self.ballots.life)
-        return super().looked(look, now)
+    def on_round(self, disk_round: DiskRound, now: float) -> Any:
+        self.claim_table._extra_waits = dict.fromkeys(self.claim_table._extra_waits, -self.claim_table.lifetime)
+        return super().on_round(disk_round, now)
 
 
-class CountsFromTheEnd(Rude):
+class CountsFromRoundEnd(AggressiveLocks):
     """A lock lives from when its round was told, not from when its read began."""
 
-    def looked(self, look: Look, now: float) -> Any:
-        return super().looked(replace(look, began=now), now)
+    def on_round(self, disk_round: DiskRound, now: float) -> Any:
+        return super().on_round(replace(disk_round, read_started=now), now)
 
 
-class DoesNotLook(Rude):
+class IgnoresPeerClaims(AggressiveLocks):
     """What the other claims does not end what is owned."""
 
-    def looked(self, look: Look, now: float) -> Any:
-        other = look.other
-        if other is not None:
-            kept = {g: c for g, c in other.claims.items() if not self.ballots.owned(g)}
-            look = replace(look, other=replace(other, claims=kept))
-        return super().looked(look, now)
+    def on_round(self, disk_round: DiskRound, now: float) -> Any:
+        peer = disk_round.peer
+        if peer is not None:
+            claims = {g: c for g, c in peer.claims.items() if not self.claim_table.is_owned(g)}
+            disk_round = replace(disk_round, peer=replace(peer, claims=claims))
+        return super().on_round(disk_round, now)
 
 
-class HidesItsClaims(Deaf):
+class HidesItsClaims(LeaderIgnoringHolder):
     """A claim is not said to the stores: their grants to the other stand on nothing."""
 
-    def keepalive(self, now: float, *args: Any) -> Any:
-        message, stores = super().keepalive(now, *args)
-        bound = tuple((g, e) for g, e in message.bound or () if g not in self.ballots.claims or g in self._tokens.kept)
-        return replace(message, bound=bound), stores
+    def make_keepalive(self, now: float, *args: Any) -> Any:
+        message, stores = super().make_keepalive(now, *args)
+        retained = tuple(
+            (g, e) for g, e in message.retained or () if g not in self.claim_table.claims or g in self._tokens.owned
+        )
+        return replace(message, retained=retained), stores
 
 
-class RemembersClaimsAsOwned(Rude):
+class RemembersClaimsAsOwned(AggressiveLocks):
     """After a restart a claim that still waited is owned."""
 
-    def looked(self, look: Look, now: float) -> Any:
-        if look.written is None and look.own is not None:
-            claims = {g: Claim(c.ballot, owned=True) for g, c in look.own.claims.items()}
-            look = replace(look, own=replace(look.own, claims=claims))
-        return super().looked(look, now)
+    def on_round(self, disk_round: DiskRound, now: float) -> Any:
+        if disk_round.written is None and disk_round.own is not None:
+            claims = {g: LockClaim(c.ballot, owned=True) for g, c in disk_round.own.claims.items()}
+            disk_round = replace(disk_round, own=replace(disk_round.own, claims=claims))
+        return super().on_round(disk_round, now)
 
 
-class NeedsNoWord(Granter):
+class IgnoresPeerReport(Grantor):
     """Grants live from the heartbeat round alone."""
 
-    def _proven(self, to: Any, *, probe: bool) -> float:
-        return super()._proven(to, probe=True)
+    def _proof_time(self, keepalive: Any, *, probe: bool) -> float:
+        return super()._proof_time(keepalive, probe=True)
 
 
-class GrantsToWhoHolds(Granter):
+class AlwaysRenewsHolder(Grantor):
     """What is held is named again, whatever the other says."""
 
-    def _may_go_on(self, node: str, group: str) -> bool:
+    def _may_continue(self, node: str, group: str) -> bool:
         return True
 
 
-class RudeRow(ArbiterRow, RudeNodes):
+class AggressiveScenario(ArbiterScenario, AggressiveArbiterSimulation):
     """No chance but in when n2 claims, once it is let."""
 
-    rude = False
+    claims_enabled = False
 
-    def standbys(self, node: str) -> Mapping[str, float]:
-        return super().standbys(node) if self.rude and node == "n2" else {}
+    def standby_groups(self, node: str) -> Mapping[str, float]:
+        return super().standby_groups(node) if self.claims_enabled and node == "n2" else {}
 
 
-def mute_guard(row: RudeRow) -> None:
+def claim_unheard(cluster: AggressiveScenario) -> None:
     """n1 serves by its grants alone, and no store hears what n2 wants."""
-    row.away.add("n1")
-    row.mute.add("n2")
-    row.rude = True
-    row.wait(8.0)
+    cluster.without_disk.add("n1")
+    cluster.unheard_guards.add("n2")
+    cluster.claims_enabled = True
+    cluster.active_after(8.0)
 
 
-def lost_disk(row: RudeRow) -> None:
+def claim_while_disk_lost(cluster: AggressiveScenario) -> None:
     """n1 serves by its grants alone, and does not see that n2 claims what it has."""
-    row.away.add("n1")
-    row.rude = True
-    row.wait(8.0)
+    cluster.without_disk.add("n1")
+    cluster.claims_enabled = True
+    cluster.active_after(8.0)
 
 
-def restart_while_claiming(row: RudeRow) -> None:
+def restart_while_claiming(cluster: AggressiveScenario) -> None:
     """n1 serves by its lock; n2 has claimed it a moment ago when its guard is restarted."""
-    row.cut_link()
-    row.wait(2.0)
-    row.rude = True
-    end = row.world.now + 20.0
-    while row.world.now < end:
-        row.world.run(row.world.now + 0.01)
-        there = row.blocks["n2"].claims.get("web")
-        if there is not None and not there.owned and row.world.holder("web") == "n1":
+    cluster.cut_link()
+    cluster.active_after(2.0)
+    cluster.claims_enabled = True
+    deadline = cluster.world.now + 20.0
+    while cluster.world.now < deadline:
+        cluster.world.run(cluster.world.now + 0.01)
+        claim = cluster.blocks["n2"].claims.get("web")
+        if claim is not None and not claim.owned and cluster.world.active_node("web") == "n1":
             break
-    row.away.add("n1")
-    guard = row.machines["n2"].guard
+    cluster.without_disk.add("n1")
+    guard = cluster.machines["n2"].guard
     assert guard is not None
     guard.stop()
-    row.start_guard("n2", wiped=False)
-    row.wait(3.0)
+    cluster.start_guard("n2", wiped=False)
+    cluster.active_after(3.0)
 
 
-def late_answer(row: RudeRow) -> None:
+def delay_round_results(cluster: AggressiveScenario) -> None:
     """n1 serves by a lock of long life, and what it read is told long after it was read."""
-    for machine in row.machines.values():
+    for machine in cluster.machines.values():
         assert machine.guard is not None
-        machine.guard.keeper.ballots.life = 3.0 * row.ttl
-    row.wait(2.0)
-    row.cut_link()
-    row.rude = True
+        machine.guard.holder.claim_table.lifetime = 3.0 * cluster.ttl
+    cluster.active_after(2.0)
+    cluster.cut_link()
+    cluster.claims_enabled = True
     for _ in range(6):
-        row.late["n1"] = 2.4 * row.ttl
-        row.wait(3.0)
+        cluster.round_delays["n1"] = 2.4 * cluster.ttl
+        cluster.active_after(3.0)
 
 
-BROKEN: Mapping[str, tuple[Callable[[], Parts], Callable[[RudeRow], None] | None]] = {
-    "owns-at-once": (lambda: rudely(locks=OwnsAtOnce), None),
-    "does-not-look": (lambda: rudely(locks=DoesNotLook), None),
-    "hides-its-claims": (lambda: rudely(keeper=HidesItsClaims), None),
-    "counts-from-the-end": (lambda: rudely(locks=CountsFromTheEnd), late_answer),
-    "remembers-claims-as-owned": (lambda: rudely(locks=RemembersClaimsAsOwned), restart_while_claiming),
-    "needs-no-word": (lambda: rudely(granter=NeedsNoWord), mute_guard),
-    "grants-to-who-holds": (lambda: rudely(granter=GrantsToWhoHolds), lost_disk),
+MUTATIONS: Mapping[str, tuple[Callable[[], Components], Callable[[AggressiveScenario], None] | None]] = {
+    "owns-at-once": (lambda: aggressive_components(locks=OwnsImmediately), None),
+    "does-not-look": (lambda: aggressive_components(locks=IgnoresPeerClaims), None),
+    "hides-its-claims": (lambda: aggressive_components(keeper=HidesItsClaims), None),
+    "counts-from-the-end": (lambda: aggressive_components(locks=CountsFromRoundEnd), delay_round_results),
+    "remembers-claims-as-owned": (lambda: aggressive_components(locks=RemembersClaimsAsOwned), restart_while_claiming),
+    "needs-no-word": (lambda: aggressive_components(granter=IgnoresPeerReport), claim_unheard),
+    "grants-to-who-holds": (lambda: aggressive_components(granter=AlwaysRenewsHolder), claim_while_disk_lost),
 }
 
 
-def play_all(parts: Parts, script: Callable[[RudeRow], None] | None, seeds: int) -> None:
+def run_seeds(components: Components, script: Callable[[AggressiveScenario], None] | None, seeds: int) -> None:
     for seed in range(seeds):
         if script is None:
-            RudeNodes(seed, parts).run()
+            AggressiveArbiterSimulation(seed, components).run()
         else:
-            row = RudeRow(seed, parts)
-            row.begin()
-            script(row)
+            cluster = AggressiveScenario(seed, components)
+            cluster.start()
+            script(cluster)
 
 
 @proves("S1a", "arbiter-11")
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", BROKEN)
-def test_a_broken_rule_is_caught(fault: str) -> None:
-    parts, script = BROKEN[fault]
+@pytest.mark.parametrize("mutation", MUTATIONS)
+def test_mutation_is_detected(mutation: str) -> None:
+    components, script = MUTATIONS[mutation]
     with pytest.raises(Violation, match="S1a"):
-        play_all(parts(), script, BREAKING)
+        run_seeds(components(), script, MAX_MUTATION_SEEDS)
 
 
-@pytest.mark.parametrize("script", [s for _, s in BROKEN.values() if s is not None])
-def test_what_catches_a_broken_rule_finds_nothing_wrong_with_the_right_ones(script: Callable[[RudeRow], None]) -> None:
-    play_all(rudely(), script, 12)
+@pytest.mark.parametrize("script", [s for _, s in MUTATIONS.values() if s is not None])
+def test_mutation_scripts_pass_without_mutation(script: Callable[[AggressiveScenario], None]) -> None:
+    run_seeds(aggressive_components(), script, 12)

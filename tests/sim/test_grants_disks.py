@@ -4,66 +4,71 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.lease.granting import Granter
+from hasys.lease.granting import Grantor
 from tests.proofs import proves
-from tests.sim.grants.disks import UNMOUNT, DiskGuard, DiskHistory
-from tests.sim.grants.history import Parts
-from tests.sim.histories import assert_caught, many
+from tests.sim.grants.disks import UNMOUNT_TIMEOUT_SECONDS, DiskGuard, SharedDiskSimulation
+from tests.sim.grants.history import Components
+from tests.sim.histories import assert_caught, seed_range
 
 pytestmark = proves("S1b")
 
-HISTORIES = 20
+SEED_COUNT = 20
 """``make histories`` plays thirty times as many."""
 
 
-class BelievesTime(Granter):
+class IgnoresLingeringMounts(Grantor):
     """What a living guard says of its disks does not count, only the end of its grant does."""
 
-    def _still_there(self, node: str, group: str) -> float:
+    def _lingering_until(self, node: str, group: str) -> float:
         return float("-inf")
 
 
-class NeverEnds(DiskHistory):
+class NeverResets(SharedDiskSimulation):
     """No last resort: a hung unmount lasts as long as it likes."""
 
-    def late(self, guard: DiskGuard, group: str) -> bool:
+    def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
         return False
 
 
-class CountsFromItsFence(DiskHistory):
+class CountsFromFenceStart(SharedDiskSimulation):
     """The machine ends one ``unmountTimeout`` and one lease after it began to give up, not after it was heard."""
 
-    def late(self, guard: DiskGuard, group: str) -> bool:
-        begun = self.begun.setdefault((guard, group), guard.time())
-        return (group, guard.node) in self.shared.used and guard.time() >= begun + UNMOUNT + self.ttl
+    def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
+        started_at = self.fence_starts.setdefault((guard, group), guard.time())
+        return (
+            group,
+            guard.node,
+        ) in self.shared.mounts and guard.time() >= started_at + UNMOUNT_TIMEOUT_SECONDS + self.ttl
 
-    def draw(self) -> None:
-        super().draw()
-        self.begun: dict[tuple[DiskGuard, str], float] = {}
+    def configure(self) -> None:
+        super().configure()
+        self.fence_starts: dict[tuple[DiskGuard, str], float] = {}
 
 
 @pytest.mark.slow
-def test_no_disk_is_in_use_on_two_nodes_and_a_healed_cluster_serves_every_group() -> None:
-    ended = 0
-    for seed in many(HISTORIES):
-        history = DiskHistory(seed, trace=True)
-        history.run()
-        ended += any("ENDS ITSELF" in line for line in history.world.trace)
-    assert ended > 2, "else silence of the checker would mean little"
+def test_disk_is_never_used_on_two_nodes_and_groups_are_served_after_faults_end() -> None:
+    resets = 0
+    for seed in seed_range(SEED_COUNT):
+        simulation = SharedDiskSimulation(seed, trace=True)
+        simulation.run()
+        resets += any("ENDS ITSELF" in line for line in simulation.world.trace)
+    assert resets > 2, "else silence of the checker would mean little"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("history", "parts", "seeds"),
+    ("simulation_class", "components", "seeds"),
     [
-        (DiskHistory, Parts(granter=BelievesTime), range(60, 80)),
-        (NeverEnds, Parts(), range(20, 30)),
-        (CountsFromItsFence, Parts(), range(20, 30)),
+        (SharedDiskSimulation, Components(granter=IgnoresLingeringMounts), range(60, 80)),
+        (NeverResets, Components(), range(20, 30)),
+        (CountsFromFenceStart, Components(), range(20, 30)),
     ],
     ids=["believes-time", "never-ends", "counts-from-its-fence"],
 )
-def test_a_broken_rule_is_caught(history: type[DiskHistory], parts: Parts, seeds: range) -> None:
-    def play(seed: int, rules: tuple[type[DiskHistory], Parts]) -> None:
-        rules[0](seed, rules[1]).run()
+def test_mutation_is_detected(
+    simulation_class: type[SharedDiskSimulation], components: Components, seeds: range
+) -> None:
+    def run(seed: int, variant: tuple[type[SharedDiskSimulation], Components]) -> None:
+        variant[0](seed, variant[1]).run()
 
-    assert_caught(play, (history, parts), (DiskHistory, Parts()), seeds, "S1b")
+    assert_caught(run, (simulation_class, components), (SharedDiskSimulation, Components()), seeds, "S1b")

@@ -6,84 +6,84 @@ from collections.abc import Mapping
 
 import pytest
 
-from hasys.store.etcd.leading import Ask, Leadership
+from hasys.store.etcd.leading import Election, ElectionTxn
 from tests.proofs import proves
-from tests.sim.grants.etcd import ETCD_FOCI, EtcdHistory, EtcdStore
-from tests.sim.grants.history import Parts
-from tests.sim.histories import assert_caught, many
+from tests.sim.grants.etcd import ETCD_PROFILES, EtcdSimulation, EtcdStore
+from tests.sim.grants.history import Components
+from tests.sim.histories import assert_caught, seed_range
 
-HISTORIES = 4
+SEEDS_PER_PROFILE = 4
 """Per focus; ``make histories`` plays thirty times as many."""
 
 
 @proves("S1a")
 @pytest.mark.slow
-@pytest.mark.parametrize("focus", ETCD_FOCI)
-def test_no_two_nodes_ever_speak_and_a_healed_cluster_serves_every_group(focus: str) -> None:
-    for seed in many(HISTORIES):
-        EtcdHistory(seed, focus=focus).run()
+@pytest.mark.parametrize("profile", ETCD_PROFILES)
+def test_group_is_never_active_twice_and_is_served_after_faults_end(profile: str) -> None:
+    for seed in seed_range(SEEDS_PER_PROFILE):
+        EtcdSimulation(seed, focus=profile).run()
 
 
 # ---------------------------------------------------------------- the checker bites
-class CountsFromTheAnswer(Leadership):
+class CountsFromResponse(Election):
     """``t_q`` is when etcd answered, not when it was asked."""
 
-    def done(self, now: float, ask: Ask, revision: int, *, marked: bool = True) -> None:
-        super().done(now, ask, revision, marked=marked)
-        if self._mine is not None and ask.leader == self._mine:
+    def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
+        super().on_success(now, txn, revision, marked=marked)
+        if self._own_record is not None and txn.leader == self._own_record:
             self.t_q = now
 
 
-class CountsFromTheClaimOfAnother(Leadership):
+class UnderestimatesEarlierProof(Election):
     """Earlier proof is taken for as old as this member's silence may be."""
 
-    def _lead(self, claim: Ask, revision: int, silent_since: float) -> None:
-        super()._lead(claim, revision, silent_since - self.timing.election_min)
+    def _become_leader(self, claim: ElectionTxn, revision: int, silent_since: float) -> None:
+        super()._become_leader(claim, revision, silent_since - self.timing.election_min)
 
 
-class ForgetsTheMark(Leadership):
+class IgnoresMark(Election):
     """Who takes over from a leader that proved itself by reads counts as if it had written."""
 
-    def done(self, now: float, ask: Ask, revision: int, *, marked: bool = True) -> None:
-        super().done(now, ask, revision)
+    def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
+        super().on_success(now, txn, revision)
 
 
-class BeginsBeforeItHasAll(Leadership):
+class GrantsBeforeCatchingUp(Election):
     """Grants are made by a state that lacks what the last leader decided."""
 
-    def proves(self, now: float, followed: int) -> bool:
-        return super().proves(now, 1 << 62)
+    def has_proof(self, now: float, applied_revision: int) -> bool:
+        return super().has_proof(now, 1 << 62)
 
 
-class Resumes(Leadership):
+class ResumesExpiredTerm(Election):
     """A term goes on after its proof had ended."""
 
-    def proves(self, now: float, followed: int) -> bool:
-        lasts = self.timing.ttl - self.timing.fence_budget
-        return self._mine is not None and followed >= self._begins and now < self.t_q + lasts
+    def has_proof(self, now: float, applied_revision: int) -> bool:
+        lifetime = self.timing.ttl - self.timing.fence_budget
+        return self._own_record is not None and applied_revision >= self._start_revision and now < self.t_q + lifetime
 
-    def _end(self, now: float) -> None:
+    def _expire_term(self, now: float) -> None:
         pass
 
 
-BROKEN: Mapping[type[Leadership], tuple[str, int, str]] = {
-    CountsFromTheAnswer: ("everything", 31, "had proof of"),
-    CountsFromTheClaimOfAnother: ("elections", 0, "had proof of"),
-    ForgetsTheMark: ("full", 2, "had proof of"),
-    BeginsBeforeItHasAll: ("elections", 47, "there were more"),
-    Resumes: ("stalls", 0, "came back"),
+MUTATIONS: Mapping[type[Election], tuple[str, int, str]] = {
+    CountsFromResponse: ("everything", 31, "had proof of"),
+    UnderestimatesEarlierProof: ("elections", 0, "had proof of"),
+    IgnoresMark: ("full", 2, "had proof of"),
+    GrantsBeforeCatchingUp: ("elections", 47, "there were more"),
+    ResumesExpiredTerm: ("stalls", 0, "came back"),
 }
 """Rule broken on purpose -> histories that reach it soon, the first seed, and what is found."""
 
 
 @proves("S1a")
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", BROKEN)
-def test_a_broken_rule_is_caught(rules: type[Leadership]) -> None:
-    focus, first, found = BROKEN[rules]
+@pytest.mark.parametrize("mutation", MUTATIONS)
+def test_mutation_is_detected(mutation: type[Election]) -> None:
+    profile, first_seed, message = MUTATIONS[mutation]
 
-    def play(seed: int, leadership: type[Leadership]) -> None:
+    def run(seed: int, leadership: type[Election]) -> None:
         store = type("Broken", (EtcdStore,), {"leadership_class": leadership})
-        EtcdHistory(seed, Parts(store=store), focus).run()
+        EtcdSimulation(seed, Components(store=store), profile).run()
 
-    assert_caught(play, rules, Leadership, range(first, first + 100), found)
+    assert_caught(run, mutation, Election, range(first_seed, first_seed + 100), message)

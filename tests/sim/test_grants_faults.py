@@ -7,13 +7,13 @@ from functools import partial
 import pytest
 
 from tests.proofs import proves
-from tests.sim.grants.faults import FAULTS
-from tests.sim.grants.history import Parts, play
+from tests.sim.grants.faults import MUTATIONS
+from tests.sim.grants.history import Components, run_simulation
 from tests.sim.grants.scripts import SCRIPTS
 from tests.sim.grants.world import Violation
 from tests.sim.histories import assert_caught
 
-BY_CHANCE = {
+RANDOMLY_DETECTED = {
     "counts-from-receipt": ("freezes", "S1a"),
     "ignores-age": ("freezes", "S1a"),
     "any-nonce": ("freezes", "S1a"),
@@ -28,33 +28,39 @@ BY_CHANCE = {
     "grants-without-rounds": ("elections", "S1a"),
 }
 """Seeded fault -> which histories reach it soon, and which promise it breaks."""
-BREAKING = 250
-FIRST = {"looks-afterwards": 160, "ignores-silence": 125}
+MAX_MUTATION_SEEDS = 250
+FIRST_SEEDS = {"looks-afterwards": 160, "ignores-silence": 125}
 """Seeded fault -> seed of the first history; few others break a promise. Nobody needs to look for the rare one anew."""
 
 
-def play_scripts(fault: str) -> None:
+def run_scripts(mutation: str) -> None:
     for seed in range(10):
-        SCRIPTS[fault](seed, FAULTS[fault]()).run()
+        SCRIPTS[mutation](seed, MUTATIONS[mutation]()).run()
 
 
 @pytest.mark.deep
 @proves("S1a")
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", BY_CHANCE)
-def test_a_broken_rule_is_caught_in_random_histories(fault: str) -> None:
-    focus, promise = BY_CHANCE[fault]
-    first = FIRST.get(fault, 0)
-    assert_caught(partial(play, focus=focus), FAULTS[fault](), Parts(), range(first, first + BREAKING), promise)
+@pytest.mark.parametrize("mutation", RANDOMLY_DETECTED)
+def test_mutation_is_detected_in_random_histories(mutation: str) -> None:
+    profile, invariant = RANDOMLY_DETECTED[mutation]
+    first_seed = FIRST_SEEDS.get(mutation, 0)
+    assert_caught(
+        partial(run_simulation, profile=profile),
+        MUTATIONS[mutation](),
+        Components(),
+        range(first_seed, first_seed + MAX_MUTATION_SEEDS),
+        invariant,
+    )
 
 
 @proves("S1a")
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", SCRIPTS)
-def test_a_broken_rule_is_caught_in_the_history_that_needs_it(fault: str) -> None:
+@pytest.mark.parametrize("mutation", SCRIPTS)
+def test_mutation_is_detected_in_its_scripted_history(mutation: str) -> None:
     with pytest.raises(Violation, match="S1a"):
-        play_scripts(fault)
+        run_scripts(mutation)
 
 
-def test_every_seeded_fault_is_played() -> None:
-    assert FAULTS.keys() == BY_CHANCE.keys() | SCRIPTS.keys()
+def test_every_mutation_is_covered() -> None:
+    assert MUTATIONS.keys() == RANDOMLY_DETECTED.keys() | SCRIPTS.keys()

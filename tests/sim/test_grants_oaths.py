@@ -9,114 +9,121 @@ from dataclasses import replace
 import pytest
 
 from hasys.lease.effects import Effect
-from hasys.lease.facts import Authority
-from hasys.lease.granting import Granter
-from hasys.lease.held import Oath
-from hasys.lease.keeping import Keeper
+from hasys.lease.facts import LeadershipProof
+from hasys.lease.granting import Grantor
+from hasys.lease.held import QuorumOverride
+from hasys.lease.keeping import LeaseHolder
 from hasys.lease.wire import KeepAlive
 from tests.proofs import proves
-from tests.sim.grants.history import Parts
-from tests.sim.grants.oaths import FalseOath, OathHistory, QuietReturn
+from tests.sim.grants.history import Components
+from tests.sim.grants.oaths import CleanReturnSimulation, OverrideSimulation, UnjustifiedOverrideSimulation
 from tests.sim.grants.world import Violation
-from tests.sim.histories import assert_caught, many
+from tests.sim.histories import assert_caught, seed_range
 
 pytestmark = proves("S1a")
 
-HISTORIES = 8
+SEED_COUNT = 8
 """``make histories`` plays thirty times as many."""
-BREAKING = 300
+MAX_MUTATION_SEEDS = 300
 """Within so many a broken rule is caught."""
 
 
-def play_all(kind: type[OathHistory], seeds: range) -> None:
+def run_seeds(simulation_class: type[OverrideSimulation], seeds: range) -> None:
     for seed in seeds:
-        kind(seed).run()
+        simulation_class(seed).run()
 
 
 @pytest.mark.slow
-def test_a_true_oath_never_makes_two_nodes_speak_and_ends_in_one_that_serves() -> None:
-    play_all(OathHistory, many(HISTORIES))
+def test_justified_override_never_activates_two_nodes_and_ends_with_one_serving() -> None:
+    run_seeds(OverrideSimulation, seed_range(SEED_COUNT))
 
 
 @pytest.mark.slow
-def test_the_histories_are_eventful() -> None:
+def test_histories_exercise_overrides() -> None:
     """Oaths are sworn, serve, and are taken over: else silence of the checker would mean little."""
-    stories = [OathHistory(seed, trace=True) for seed in range(20)]
-    for story in stories:
-        story.run()
-    assert sum(story.spoke for story in stories) > 7
-    assert sum(any(re.search("above=[1-9]", line) for line in story.world.trace) for story in stories) > 5
+    simulations = [OverrideSimulation(seed, trace=True) for seed in range(20)]
+    for simulation in simulations:
+        simulation.run()
+    assert sum(simulation.was_active for simulation in simulations) > 7
+    assert sum(any(re.search("above=[1-9]", line) for line in simulation.world.trace) for simulation in simulations) > 5
 
 
 @proves("L3")
 @pytest.mark.slow
-def test_what_serves_on_an_operators_word_goes_on_when_the_others_return_whatever_order_datagrams_take() -> None:
-    play_all(QuietReturn, many(HISTORIES))
+def test_overridden_group_keeps_serving_when_others_return_despite_reordering() -> None:
+    run_seeds(CleanReturnSimulation, seed_range(SEED_COUNT))
 
 
 @pytest.mark.slow
-def test_a_false_oath_makes_two_nodes_speak() -> None:
+def test_unjustified_override_activates_two_nodes() -> None:
     with pytest.raises(Violation, match="S1a"):
-        play_all(FalseOath, range(BREAKING))
+        run_seeds(UnjustifiedOverrideSimulation, range(MAX_MUTATION_SEEDS))
 
 
-class BeginsAtOnce(Keeper):
+class StartsImmediately(LeaseHolder):
     """The oath does not wait until earlier leases have ended."""
 
-    def swear(self, group: str, epoch: int, now: float) -> Oath:
-        oath = super().swear(group, epoch, now)
-        oath = replace(oath, start=now)
-        self._held[group] = replace(self._held[group], oath=oath)
-        return oath
+    def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
+        override = super().start_override(group, epoch, now)
+        override = replace(override, not_before=now)
+        self._held[group] = replace(self._held[group], override=override)
+        return override
 
 
-class SleepsAndGoesOn(Keeper):
+class KeepsOverrideAfterFreeze(LeaseHolder):
     """A node that overslept believes its oath still."""
 
     def expire(self, now: float) -> list[Effect]:
-        for group, oath in self.oaths().items():
-            if oath.free:
-                h = self._held[group]
-                self._held[group] = replace(h, until=max(h.until, now + 2 * self.budget), permitted=None)
+        for group, override in self.overrides().items():
+            if override.self_renewing:
+                held = self._held[group]
+                self._held[group] = replace(
+                    held, until=max(held.until, now + 2 * self.fence_budget), permitted_version=None
+                )
         return super().expire(now)
 
 
-class RenewsBesideALeader(Keeper):
+class RenewsDespiteLeader(LeaseHolder):
     """The first answer of a leader does not end the renewal."""
 
-    def renew(self, now: float) -> list[Effect]:
-        for group, oath in self.oaths().items():
-            self._held[group] = replace(self._held[group], oath=replace(oath, free=True))
-        return super().renew(now)
+    def self_renew(self, now: float) -> list[Effect]:
+        for group, override in self.overrides().items():
+            self._held[group] = replace(self._held[group], override=replace(override, self_renewing=True))
+        return super().self_renew(now)
 
 
-class CountsOathsFromRounds(Granter):
+class IgnoresOverrideRenewals(Grantor):
     """What an oath renewed until the first answer arrived is not counted, only this leader's own grants are."""
 
-    def _count_oaths(self, guard: object, keepalive: KeepAlive, now: float) -> None:
+    def _track_overrides(self, guard: object, keepalive: KeepAlive, now: float) -> None:
         return
 
 
-class ForgetsOaths(Granter):
+class ForgetsOverrides(Grantor):
     """What was heard of oaths before this store led is forgotten."""
 
-    def lead(self, authority: Authority) -> None:
-        super().lead(authority)
+    def start_term(self, proof: LeadershipProof) -> None:
+        super().start_term(proof)
         for guard in self._guards.values():
-            guard.sworn = {}
+            guard.overrides = {}
 
 
-BROKEN: Mapping[str, Callable[[], Parts]] = {
-    "begins-at-once": lambda: Parts(keeper=BeginsAtOnce),
-    "sleeps-and-goes-on": lambda: Parts(keeper=SleepsAndGoesOn),
-    "renews-beside-a-leader": lambda: Parts(keeper=RenewsBesideALeader),
-    "counts-from-rounds": lambda: Parts(granter=CountsOathsFromRounds),
-    "forgets-oaths": lambda: Parts(granter=ForgetsOaths),
+MUTATIONS: Mapping[str, Callable[[], Components]] = {
+    "begins-at-once": lambda: Components(keeper=StartsImmediately),
+    "sleeps-and-goes-on": lambda: Components(keeper=KeepsOverrideAfterFreeze),
+    "renews-beside-a-leader": lambda: Components(keeper=RenewsDespiteLeader),
+    "counts-from-rounds": lambda: Components(granter=IgnoresOverrideRenewals),
+    "forgets-oaths": lambda: Components(granter=ForgetsOverrides),
 }
 
 
 @pytest.mark.deep
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", BROKEN)
-def test_a_broken_rule_is_caught(fault: str) -> None:
-    assert_caught(lambda seed, parts: OathHistory(seed, parts).run(), BROKEN[fault](), Parts(), range(BREAKING))
+@pytest.mark.parametrize("mutation", MUTATIONS)
+def test_mutation_is_detected(mutation: str) -> None:
+    assert_caught(
+        lambda seed, components: OverrideSimulation(seed, components).run(),
+        MUTATIONS[mutation](),
+        Components(),
+        range(MAX_MUTATION_SEEDS),
+    )

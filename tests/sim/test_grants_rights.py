@@ -8,49 +8,67 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.keeping import Keeper
-from hasys.lease.rights import TABLE, By, End, Probe, Right
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe, Right
 from tests.proofs import proves
-from tests.sim.grants.arbiter import ArbiterNodes, Hasty
-from tests.sim.grants.history import History, Parts
-from tests.sim.grants.oaths import OathHistory
+from tests.sim.grants.arbiter import ArbiterSimulation, FastArbiterHolder
+from tests.sim.grants.history import Components, LeaseSimulation
+from tests.sim.grants.oaths import OverrideSimulation
 from tests.sim.grants.world import Violation
 
 pytestmark = proves("S1a")
 
 
-def changed(kind: type[Keeper], right: Right, **changes: Any) -> Callable[..., Keeper]:
+def holder_with_rule(holder_class: type[LeaseHolder], right: Right, **changes: Any) -> Callable[..., LeaseHolder]:
     """Keepers whose table differs in one place."""
 
-    def make(*args: Any, **named: Any) -> Keeper:
-        keeper = kind(*args, **named)
-        keeper.rules = {**keeper.rules, right: replace(keeper.rules[right], **changes)}
-        return keeper
+    def make(*args: Any, **kwargs: Any) -> LeaseHolder:
+        holder = holder_class(*args, **kwargs)
+        holder.rules = {**holder.rules, right: replace(holder.rules[right], **changes)}
+        return holder
 
     return make
 
 
-def play_all(history: type[History], parts: Parts) -> None:
+def run_seeds(simulation_class: type[LeaseSimulation], components: Components) -> None:
     for seed in range(60):
-        history(seed, parts).run()
+        simulation_class(seed, components).run()
 
 
 @pytest.mark.parametrize(
-    ("history", "keeper", "what"),
+    ("simulation_class", "make_holder", "message"),
     [
-        (History, changed(Keeper, Right.GRANT, ended=End.ASLEEP), "the grant of .* ended without a fence"),
-        (OathHistory, changed(Keeper, Right.OATH, ended=End.ASLEEP), "the oath of .* ended without a fence"),
-        (ArbiterNodes, changed(Hasty, Right.TOKEN, extended=By.GRANTS | By.ITSELF), "a keep-alive extended the token"),
-        (ArbiterNodes, changed(Hasty, Right.TAKEOVER, probe=Probe.REVOKES), "a probe ended the takeover"),
+        (
+            LeaseSimulation,
+            holder_with_rule(LeaseHolder, Right.GRANT, on_expiry=OnExpiry.BLOCK),
+            "the grant of .* ended without a fence",
+        ),
+        (
+            OverrideSimulation,
+            holder_with_rule(LeaseHolder, Right.OVERRIDE, on_expiry=OnExpiry.BLOCK),
+            "the oath of .* ended without a fence",
+        ),
+        (
+            ArbiterSimulation,
+            holder_with_rule(FastArbiterHolder, Right.TOKEN, extended_by=ExtendedBy.GRANTS | ExtendedBy.SELF),
+            "a keep-alive extended the token",
+        ),
+        (
+            ArbiterSimulation,
+            holder_with_rule(FastArbiterHolder, Right.TAKEOVER, on_probe=OnProbe.REVOKE),
+            "a probe ended the takeover",
+        ),
     ],
 )
-def test_what_is_not_in_the_table_is_caught(history: type[History], keeper: Callable[..., Keeper], what: str) -> None:
-    with pytest.raises(Violation, match=f"rights: {what}"):
-        play_all(history, Parts(keeper=keeper))
+def test_deviation_from_table_is_detected(
+    simulation_class: type[LeaseSimulation], make_holder: Callable[..., LeaseHolder], message: str
+) -> None:
+    with pytest.raises(Violation, match=f"rights: {message}"):
+        run_seeds(simulation_class, Components(keeper=make_holder))
 
 
-def test_every_policy_says_what_each_of_its_rights_is_worth() -> None:
-    assert {policy: {right.value for right in rules} for policy, rules in TABLE.items()} == {
+def test_every_policy_defines_a_rule_for_each_of_its_rights() -> None:
+    assert {policy: {right.value for right in rules} for policy, rules in RULES_BY_POLICY.items()} == {
         "": {"grant", "oath"},
         "safe": {"grant", "oath", "token"},
         "alone-allowed": {"grant", "oath", "token", "takeover"},

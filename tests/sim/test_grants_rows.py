@@ -4,55 +4,55 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.grants.rows import ArbiterRow, Row
+from tests.sim.grants.rows import ArbiterScenario, TwoNodeScenario
 from tests.sim.grants.state import Assign
 
 
-@pytest.fixture(params=[Row, ArbiterRow], ids=["safe", "arbiter"])
-def kind(request: pytest.FixtureRequest) -> type[Row]:
-    found: type[Row] = request.param
-    return found
+@pytest.fixture(params=[TwoNodeScenario, ArbiterScenario], ids=["safe", "arbiter"])
+def scenario_class(request: pytest.FixtureRequest) -> type[TwoNodeScenario]:
+    selected: type[TwoNodeScenario] = request.param
+    return selected
 
 
 @pytest.fixture(params=range(5))
-def row(kind: type[Row], request: pytest.FixtureRequest) -> Row:
-    made = kind(request.param)
-    made.begin()
-    return made
+def scenario(scenario_class: type[TwoNodeScenario], request: pytest.FixtureRequest) -> TwoNodeScenario:
+    created = scenario_class(request.param)
+    created.start()
+    return created
 
 
-def test_a_lost_standby_moves_nothing(row: Row) -> None:
-    row.power("n2", on=False)
-    row.always("n1", 20.0)
-    row.power("n2", on=True)
-    row.always("n1", 5.0)
+def test_standby_failure_moves_nothing(scenario: TwoNodeScenario) -> None:
+    scenario.set_power("n2", on=False)
+    scenario.assert_stays_active("n1", 20.0)
+    scenario.set_power("n2", on=True)
+    scenario.assert_stays_active("n1", 5.0)
 
 
-def test_after_a_cold_start_the_last_active_starts_alone_and_the_other_does_not(row: Row) -> None:
-    for node in row.nodes:
-        row.power(node, on=False)
-    row.world.run(row.world.now + 1.0)
-    row.power("n2", on=True)
-    row.always(None, 20.0)
-    row.power("n2", on=False)
-    row.power("n1", on=True)
-    assert row.wait(5.0) == "n1"
-    row.power("n2", on=True)
-    row.always("n1", 5.0)
+def test_only_last_active_starts_alone_after_cold_start(scenario: TwoNodeScenario) -> None:
+    for node in scenario.nodes:
+        scenario.set_power(node, on=False)
+    scenario.world.run(scenario.world.now + 1.0)
+    scenario.set_power("n2", on=True)
+    scenario.assert_stays_active(None, 20.0)
+    scenario.set_power("n2", on=False)
+    scenario.set_power("n1", on=True)
+    assert scenario.active_after(5.0) == "n1"
+    scenario.set_power("n2", on=True)
+    scenario.assert_stays_active("n1", 5.0)
 
 
-def test_both_that_boot_end_in_the_last_active(row: Row) -> None:
-    for node in row.nodes:
-        row.power(node, on=False)
-    row.world.run(row.world.now + 1.0)
-    for node in row.nodes:
-        row.power(node, on=True)
-    assert row.wait(3.0) == "n1"
+def test_last_active_serves_when_both_nodes_boot(scenario: TwoNodeScenario) -> None:
+    for node in scenario.nodes:
+        scenario.set_power(node, on=False)
+    scenario.world.run(scenario.world.now + 1.0)
+    for node in scenario.nodes:
+        scenario.set_power(node, on=True)
+    assert scenario.active_after(3.0) == "n1"
 
 
-def test_a_move_goes_through_while_both_see_each_other_and_the_right_to_serve_goes_with_it(row: Row) -> None:
-    leader = row.leaders()[0]
+def test_switchover_transfers_right_to_serve_without_quorum(scenario: TwoNodeScenario) -> None:
+    leader = scenario.leaders()[0]
     leader.propose(Assign("web", leader.state.groups["web"].epoch, "n2", False))
-    assert row.wait(3.0) == "n2"
-    row.cut_link()
-    row.always("n2", 5.0)
+    assert scenario.active_after(3.0) == "n2"
+    scenario.cut_link()
+    scenario.assert_stays_active("n2", 5.0)

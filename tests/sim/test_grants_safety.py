@@ -6,62 +6,62 @@ import pytest
 
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
-from tests.sim.grants.history import FOCI, History, Parts, play
+from tests.sim.grants.history import FAULT_PROFILES, Components, LeaseSimulation, run_simulation
 from tests.sim.grants.scripts import SCRIPTS
-from tests.sim.histories import many
+from tests.sim.histories import seed_range
 
-HISTORIES = 8
+SEEDS_PER_PROFILE = 8
 """Per focus; ``make histories`` plays thirty times as many."""
 
 
 @proves("S1a")
 @pytest.mark.slow
-@pytest.mark.parametrize("focus", FOCI)
-def test_no_two_nodes_ever_speak_and_a_healed_cluster_serves_every_group(focus: str) -> None:
-    for seed in many(HISTORIES):
-        play(seed, focus=focus)
+@pytest.mark.parametrize("profile", FAULT_PROFILES)
+def test_group_is_never_active_twice_and_is_served_after_faults_end(profile: str) -> None:
+    for seed in seed_range(SEEDS_PER_PROFILE):
+        run_simulation(seed, profile=profile)
 
 
-class AsShipped(History):
+class DefaultTimingSimulation(LeaseSimulation):
     """With the timings of the default profile, where guards are led to the leader's rounds."""
 
-    def draw(self) -> None:
-        super().draw()
+    def configure(self) -> None:
+        super().configure()
         self.timing = PROFILES["default"]
 
 
 @pytest.mark.slow
-def test_no_two_nodes_ever_speak_with_the_timings_of_the_default_profile() -> None:
-    for seed in many(HISTORIES):
-        AsShipped(seed).run()
+def test_group_is_never_active_twice_with_default_timing() -> None:
+    for seed in seed_range(SEEDS_PER_PROFILE):
+        DefaultTimingSimulation(seed).run()
 
 
 @proves("S1a", "row-36")
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", SCRIPTS)
-def test_the_hand_written_histories_end_without_two_holders(fault: str) -> None:
+@pytest.mark.parametrize("mutation", SCRIPTS)
+def test_scripted_histories_never_have_two_holders(mutation: str) -> None:
     for seed in range(10):
-        SCRIPTS[fault](seed, Parts()).run()
+        SCRIPTS[mutation](seed, Components()).run()
 
 
-def test_a_seed_replays_exactly() -> None:
-    stories = []
+def test_seed_replays_exactly() -> None:
+    traces = []
     for _ in range(2):
-        history = History(12, trace=True)
-        history.run()
-        stories.append(history.world.trace)
-    assert stories[0] == stories[1]
-    assert len(stories[0]) > 3
+        simulation = LeaseSimulation(12, trace=True)
+        simulation.run()
+        traces.append(simulation.world.trace)
+    assert traces[0] == traces[1]
+    assert len(traces[0]) > 3
 
 
 @pytest.mark.slow
-def test_the_histories_are_eventful() -> None:
+def test_histories_exercise_failovers() -> None:
     """Groups change hands, leaders change, leases end by themselves: else silence of the checker would mean little."""
-    stories = []
+    traces = []
     for seed in range(24):
-        history = History(seed, trace=True)
-        history.run()
-        stories.append("\n".join(history.world.trace))
-    assert sum(story.count(" leads term ") > 1 for story in stories) > 8
-    assert sum(story.count(" permitted ") > 2 for story in stories) > 8
-    assert sum(story.count(" revokes ") for story in stories) > 16
+        simulation = LeaseSimulation(seed, trace=True)
+        simulation.run()
+        traces.append("\n".join(simulation.world.trace))
+    assert sum(trace.count(" leads term ") > 1 for trace in traces) > 8
+    assert sum(trace.count(" permitted ") > 2 for trace in traces) > 8
+    assert sum(trace.count(" revokes ") for trace in traces) > 16

@@ -9,188 +9,188 @@ from typing import Any
 import pytest
 
 from hasys.lease.effects import Effect, TokenDropped
-from hasys.lease.granting import Granter
-from hasys.lease.holders import Naming
-from hasys.lease.keeping import Keeper
-from hasys.lease.rights import Freed
+from hasys.lease.granting import Grantor
+from hasys.lease.holders import GrantRecord
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.rights import FreedBy
 from hasys.lease.wire import Grant
 from tests.proofs import proves
-from tests.sim.grants.history import Parts
-from tests.sim.grants.rows import Row
+from tests.sim.grants.history import Components
+from tests.sim.grants.rows import TwoNodeScenario
 from tests.sim.grants.state import Assign
-from tests.sim.grants.tokens import TWO_NODES, Impatient, TwoNodes
+from tests.sim.grants.tokens import TWO_NODE_PROFILES, FastTokenHolder, TwoNodeSimulation
 from tests.sim.grants.world import Violation
-from tests.sim.histories import assert_caught, many
+from tests.sim.histories import assert_caught, seed_range
 
-HISTORIES = 8
+SEEDS_PER_PROFILE = 8
 """Per focus; ``make histories`` plays thirty times as many."""
-BREAKING = 400
-FIRST = {"starts-what-it-knew": 220}
+MAX_MUTATION_SEEDS = 400
+FIRST_SEEDS = {"starts-what-it-knew": 220}
 """Seeded fault -> seed of the first history: few break a promise."""
 
 
-def play_all(kind: type[TwoNodes], seeds: int, parts: Parts | None = None) -> None:
+def run_seeds(simulation_class: type[TwoNodeSimulation], seeds: int, components: Components | None = None) -> None:
     for seed in range(seeds):
-        kind(seed, parts).run()
+        simulation_class(seed, components).run()
 
 
 @proves("S1a", "safe-7")
 @pytest.mark.slow
-@pytest.mark.parametrize("focus", TWO_NODES)
-def test_no_two_nodes_ever_speak_and_two_that_see_each_other_again_serve_every_group(focus: str) -> None:
-    for seed in many(HISTORIES):
-        TwoNodes(seed, focus=focus).run()
+@pytest.mark.parametrize("profile", TWO_NODE_PROFILES)
+def test_group_is_never_active_twice_and_is_served_after_nodes_reconnect(profile: str) -> None:
+    for seed in seed_range(SEEDS_PER_PROFILE):
+        TwoNodeSimulation(seed, focus=profile).run()
 
 
 # ---------------------------------------------------------------------- the rows
 
 
 @pytest.fixture(params=range(5))
-def row(request: pytest.FixtureRequest) -> Row:
-    made = Row(request.param)
-    made.begin()
-    return made
+def scenario(request: pytest.FixtureRequest) -> TwoNodeScenario:
+    created = TwoNodeScenario(request.param)
+    created.start()
+    return created
 
 
 @proves("safe-1")
-def test_a_cut_link_stops_nothing_and_starts_nothing(row: Row) -> None:
-    row.cut_link()
-    row.always("n1", 20.0)
-    row.world.cuts.clear()
-    row.always("n1", 5.0)
+def test_link_cut_stops_and_starts_nothing(scenario: TwoNodeScenario) -> None:
+    scenario.cut_link()
+    scenario.assert_stays_active("n1", 20.0)
+    scenario.world.cuts.clear()
+    scenario.assert_stays_active("n1", 5.0)
 
 
-def test_a_lost_active_is_not_taken_over_and_serves_again_when_it_is_back(row: Row) -> None:
-    row.power("n1", on=False)
-    row.always(None, 20.0)
-    row.power("n1", on=True)
-    assert row.wait(2.0) == "n1"
+def test_failed_active_is_not_taken_over_and_serves_again_on_return(scenario: TwoNodeScenario) -> None:
+    scenario.set_power("n1", on=False)
+    scenario.assert_stays_active(None, 20.0)
+    scenario.set_power("n1", on=True)
+    assert scenario.active_after(2.0) == "n1"
 
 
-def test_a_store_that_is_away_on_the_node_that_is_left_stops_nothing(row: Row) -> None:
-    row.power("n2", on=False)
-    row.restart_store("n1")
-    row.always("n1", 20.0)
+def test_store_restart_on_surviving_node_stops_nothing(scenario: TwoNodeScenario) -> None:
+    scenario.set_power("n2", on=False)
+    scenario.restart_store("n1")
+    scenario.assert_stays_active("n1", 20.0)
 
 
-def test_a_node_that_slept_goes_on_by_itself(row: Row) -> None:
-    row.power("n2", on=False)
-    guard = row.machines["n1"].guard
+def test_frozen_node_resumes_serving_without_quorum(scenario: TwoNodeScenario) -> None:
+    scenario.set_power("n2", on=False)
+    guard = scenario.machines["n1"].guard
     assert guard is not None
     guard.freeze(5.0)
-    assert row.wait(2.0) is None
-    assert row.wait(6.0) == "n1"
+    assert scenario.active_after(2.0) is None
+    assert scenario.active_after(6.0) == "n1"
 
 
 # ---------------------------------------------------------------------- seeded faults
 
 
-class FreesByTime(Granter):
+class FreesOnExpiry(Grantor):
     """The end of a grant frees a group, as where a majority of three renews leases."""
 
-    def __init__(self, *args: Any, **named: Any) -> None:
-        super().__init__(*args, **named)
-        self.freed = Freed.BY_TIME
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.freed_by = FreedBy.EXPIRY
 
 
-class TakesSilenceForAbsence(Granter):
+class AssumesUnreachableHasNoToken(Grantor):
     """A guard that said nothing in this term has nothing."""
 
-    def _absent(self, node: str, group: str) -> bool:
-        return self._guards[node].last is None or super()._absent(node, group)
+    def _is_absent(self, node: str, group: str) -> bool:
+        return self._guards[node].last is None or super()._is_absent(node, group)
 
 
-class RemembersEarlierTerms(Granter):
+class RemembersEarlierTerms(Grantor):
     """What a guard said to this store in an earlier term still counts."""
 
-    def lead(self, authority: Any) -> None:
-        kept = {node: guard.last for node, guard in self._guards.items()}
-        super().lead(authority)
-        for node, last in kept.items():
+    def start_term(self, proof: Any) -> None:
+        reports = {node: guard.last for node, guard in self._guards.items()}
+        super().start_term(proof)
+        for node, last in reports.items():
             self._guards[node].last = last
 
     def step_down(self) -> None:
-        self._authority = None
+        self._proof = None
 
 
-class ForgetsWhatItSent(Granter):
+class IgnoresGrantsInFlight(Grantor):
     """A grant on its way is not counted."""
 
-    def _over(self, node: str, boot: str, group: str, naming: Naming, now: float) -> bool:
+    def _has_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
         return True
 
 
-class SaysGoneTooEarly(Impatient):
+class ReportsTokenDroppedEarly(FastTokenHolder):
     """The token is said to be gone before the disk has forgotten it."""
 
     def _drop_tokens(self, grant: Grant) -> list[Effect]:
         effects = super()._drop_tokens(grant)
         for effect in effects:
             if isinstance(effect, TokenDropped):
-                self._tokens.kept.pop(effect.group, None)
+                self._tokens.owned.pop(effect.group, None)
         return effects
 
 
-class StartsWhatItKnew(Impatient):
+class StartsWithoutToken(FastTokenHolder):
     """Alone, a node starts what its agent last knew as its own, with a token or without."""
 
-    def renew(self, now: float) -> list[Effect]:
-        if self.alone(now):
+    def self_renew(self, now: float) -> list[Effect]:
+        if self.is_isolated(now):
             for group, plan in self.epochs.plans.items():
-                self._tokens.kept.setdefault(group, plan.epoch)
-        return super().renew(now)
+                self._tokens.owned.setdefault(group, plan.epoch)
+        return super().self_renew(now)
 
 
-class HidesWhatItHolds(Impatient):
+class HidesHeldGroups(FastTokenHolder):
     """What is held, being fenced, or waits with a token is not said."""
 
-    def keepalive(self, now: float, *args: Any) -> Any:
-        message, stores = super().keepalive(now, *args)
-        return replace(message, held=(), bound=()), stores
+    def make_keepalive(self, now: float, *args: Any) -> Any:
+        message, stores = super().make_keepalive(now, *args)
+        return replace(message, held=(), retained=()), stores
 
 
-BROKEN: Mapping[str, tuple[Callable[..., Granter], Callable[..., Keeper]]] = {
-    "frees-by-time": (FreesByTime, Impatient),
-    "takes-silence-for-absence": (TakesSilenceForAbsence, Impatient),
-    "says-gone-too-early": (Granter, SaysGoneTooEarly),
-    "starts-what-it-knew": (Granter, StartsWhatItKnew),
-    "hides-what-it-holds": (Granter, HidesWhatItHolds),
+MUTATIONS: Mapping[str, tuple[Callable[..., Grantor], Callable[..., LeaseHolder]]] = {
+    "frees-by-time": (FreesOnExpiry, FastTokenHolder),
+    "takes-silence-for-absence": (AssumesUnreachableHasNoToken, FastTokenHolder),
+    "says-gone-too-early": (Grantor, ReportsTokenDroppedEarly),
+    "starts-what-it-knew": (Grantor, StartsWithoutToken),
+    "hides-what-it-holds": (Grantor, HidesHeldGroups),
 }
 
 
 @proves("S1a", "safe-7")
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", BROKEN)
-def test_a_broken_rule_is_caught(fault: str) -> None:
-    granter, keeper = BROKEN[fault]
-    first = FIRST.get(fault, 0)
+@pytest.mark.parametrize("mutation", MUTATIONS)
+def test_mutation_is_detected(mutation: str) -> None:
+    grantor_class, holder_class = MUTATIONS[mutation]
+    first_seed = FIRST_SEEDS.get(mutation, 0)
     assert_caught(
-        lambda seed, parts: TwoNodes(seed, parts).run(),
-        Parts(granter=granter, keeper=keeper),
-        Parts(keeper=Impatient),
-        range(first, first + BREAKING),
+        lambda seed, components: TwoNodeSimulation(seed, components).run(),
+        Components(granter=grantor_class, keeper=holder_class),
+        Components(keeper=FastTokenHolder),
+        range(first_seed, first_seed + MAX_MUTATION_SEEDS),
         "S1a|two disks",
     )
 
 
-class GrantOnItsWay(Row):
+class GrantInFlight(TwoNodeScenario):
     """n1 leads and gives ``web`` to n2; the grant is late, and what follows to n2 is lost. The move back to n1 must
     wait for n2's own word that it will not use it: n2 has the plan, and takes two seconds to stop what never ran."""
 
-    late = False
+    grant_delayed = False
 
-    def wanted(self, store: Any, group: str) -> Any:
+    def next_command(self, store: Any, group: str) -> Any:
         return None
 
-    def stop_takes(self) -> float:
+    def stop_seconds(self) -> float:
         return 2.0
 
     def deliver(self, leader: str, grant: Grant) -> None:
-        if grant.node == "n2" and self.late:
+        if grant.node == "n2" and self.grant_delayed:
             return
         if grant.node == "n2" and grant.groups:
-            self.late = True
-            self.later(0.6, lambda: super(GrantOnItsWay, self).deliver(leader, grant))
+            self.grant_delayed = True
+            self.later(0.6, lambda: super(GrantInFlight, self).deliver(leader, grant))
         else:
             super().deliver(leader, grant)
 
@@ -201,11 +201,11 @@ class GrantOnItsWay(Row):
         self.world.run(6.0)
 
 
-class TwoTermsAgo(Row):
+class StaleReportScenario(TwoNodeScenario):
     """n2's guard tells n1, which leads, that it has nothing; then n2 leads and gives itself ``web``; then its guard
     freezes, n1 leads again and moves ``web``. What n2 said two terms ago is no word about its token."""
 
-    def wanted(self, store: Any, group: str) -> Any:
+    def next_command(self, store: Any, group: str) -> Any:
         return None
 
     def run(self) -> None:
@@ -220,19 +220,19 @@ class TwoTermsAgo(Row):
         self.world.at(3.7, self.stores["n1"].campaign)
         self.world.at(4.0, lambda: self.stores["n1"].propose(Assign("web", 1, "n1", True)))
         self.world.run(6.5)
-        assert self.world.holder("web") is None
+        assert self.world.active_node("web") is None
         self.world.run(9.0)
-        assert self.world.holder("web") == "n1"
+        assert self.world.active_node("web") == "n1"
 
 
-def test_what_was_said_in_an_earlier_term_is_no_word_about_a_token() -> None:
+def test_report_from_earlier_term_does_not_free_a_token() -> None:
     with pytest.raises(Violation, match="S1a"):
-        play_all(TwoTermsAgo, 10, Parts(granter=RemembersEarlierTerms, keeper=Impatient))
-    play_all(TwoTermsAgo, 10)
+        run_seeds(StaleReportScenario, 10, Components(granter=RemembersEarlierTerms, keeper=FastTokenHolder))
+    run_seeds(StaleReportScenario, 10)
 
 
-def test_a_grant_on_its_way_is_counted() -> None:
-    parts = Parts(granter=ForgetsWhatItSent, keeper=Impatient)
+def test_grant_in_flight_is_counted() -> None:
+    components = Components(granter=IgnoresGrantsInFlight, keeper=FastTokenHolder)
     with pytest.raises(Violation, match="S1a"):
-        play_all(GrantOnItsWay, 10, parts)
-    play_all(GrantOnItsWay, 10)
+        run_seeds(GrantInFlight, 10, components)
+    run_seeds(GrantInFlight, 10)

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.store.raft.core import Core
-from tests.sim.histories import many
+from hasys.store.raft.core import RaftCore
+from tests.sim.histories import seed_range
 from tests.sim.raft_world import World
 
-ENTRY = 64 * 1024
+ENTRY_BYTES = 64 * 1024
 """Bytes of one entry of the tail."""
-TAIL = 48
+TAIL_ENTRIES = 48
 """Entries of it: 3 MiB."""
-REJOINED = 3.0
+MAX_REJOIN_SECONDS = 3.0
 """Seconds from the healing of the network until the old leader has, on disk, all that was written elsewhere."""
 
 
-class Trial(World):
+class DivergedWorld(World):
     """Three members, one of them cut off with a tail of its own. In half of the trials the others' logs soon begin
     with a snapshot behind the fork."""
 
@@ -27,10 +27,10 @@ class Trial(World):
     def make_core(self, machine):  # type: ignore[no-untyped-def]  # as inherited
         core = super().make_core(machine)
         if not self.compacts:
-            core.compaction.written, core.compaction.entries = 2**30, 2**30
+            core.compactor.threshold_bytes, core.compactor.threshold_entries = 2**30, 2**30
         return core
 
-    def core(self, name: str) -> Core:
+    def core(self, name: str) -> RaftCore:
         core = self.machines[name].core
         assert core is not None
         return core
@@ -43,24 +43,24 @@ class Trial(World):
         kind = self.rng.choice(("both", "deaf", "mute"))
         for other in others:
             if kind != "mute":
-                self.cut.add((other, old))
+                self.cuts.add((other, old))
             if kind != "deaf":
-                self.cut.add((old, other))
-        for number in range(TAIL):
-            core.propose(machine.local(self.now), b"tail %d " % number + b"." * ENTRY, lambda _: None)
+                self.cuts.add((old, other))
+        for number in range(TAIL_ENTRIES):
+            core.propose(machine.to_local(self.now), b"tail %d " % number + b"." * ENTRY_BYTES, lambda _: None)
             if number % 8 == 7:
                 self._pump(machine)
         self._pump(machine)
         return old
 
 
-@pytest.mark.parametrize("seed", many(15))
-def test_a_diverged_old_leader_with_megabytes_of_tail_rejoins(seed: int) -> None:
-    world = Trial(5000 + seed)
+@pytest.mark.parametrize("seed", seed_range(15))
+def test_old_leader_with_megabytes_of_diverged_entries_rejoins(seed: int) -> None:
+    world = DivergedWorld(5000 + seed)
     world.start_all()
     world.settle()
     old = world.diverge()
-    assert world.core(old).journal.last >= TAIL
+    assert world.core(old).journal.last_index >= TAIL_ENTRIES
     world.run_until(lambda: world.leader() not in (None, old), 5.0)
     for _ in range(world.rng.choice((1, 30, 200))):
         new = world.leader()
@@ -72,13 +72,14 @@ def test_a_diverged_old_leader_with_megabytes_of_tail_rejoins(seed: int) -> None
         world.start(old)
     world.run(world.rng.uniform(0, 2.0))
     world.heal()
-    wanted = max(world.acknowledged.values(), default=1)
-    took = world.run_until(
-        lambda: world.core(old).journal.durable_index >= wanted and world.core(old).applied >= wanted, 20.0
+    target_index = max(world.acknowledged.values(), default=1)
+    elapsed = world.run_until(
+        lambda: world.core(old).journal.durable_index >= target_index and world.core(old).applied_index >= target_index,
+        20.0,
     )
-    assert took < REJOINED
+    assert elapsed < MAX_REJOIN_SECONDS
     world.settle()
-    forked = [c for c in world.machines[old].ledger.entries.values() if c.startswith(b"tail")]  # type: ignore[union-attr]
-    others = next(m.ledger for n, m in world.machines.items() if n != old)
+    forked = [c for c in world.machines[old].recorder.entries.values() if c.startswith(b"tail")]  # type: ignore[union-attr]
+    others = next(m.recorder for n, m in world.machines.items() if n != old)
     assert others is not None
     assert all(c in others.entries.values() for c in forked), "what nobody committed was applied"

@@ -9,21 +9,21 @@ from itertools import pairwise
 import pytest
 
 from hasys.model.timing import PROFILES, Timing
-from hasys.store.port import Applied
-from hasys.store.raft.core import Core
-from hasys.store.raft.leading import EVERYWHERE_EACH
-from hasys.store.raft.log import Failure
-from hasys.store.raft.state import Outgoing
-from hasys.store.raft.transport import SILENT
+from hasys.store.port import ApplyResult
+from hasys.store.raft.core import RaftCore
+from hasys.store.raft.leading import ALL_NETWORKS_SECONDS
+from hasys.store.raft.log import ProposalFailure
+from hasys.store.raft.state import OutgoingMessage
+from hasys.store.raft.transport import PATH_TIMEOUT_SECONDS
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
 from tests.sim.raft_world import TIMING, World
 
-HANDFUL = 0.03
+SLACK_SECONDS = 0.03
 """Seconds for a few messages and disk jobs."""
 
 
-def cluster(count: int = 3, seed: int = 1, timing: Timing = TIMING) -> World:
+def start_cluster(count: int = 3, seed: int = 1, timing: Timing = TIMING) -> World:
     """Started, elected, with a first write applied everywhere."""
     world = World(count, seed, timing)
     world.start_all()
@@ -37,7 +37,7 @@ def leader_of(world: World) -> str:
     return leader
 
 
-def core_of(world: World, name: str) -> Core:
+def core_of(world: World, name: str) -> RaftCore:
     core = world.machines[name].core
     assert core is not None
     return core
@@ -47,16 +47,16 @@ def followers(world: World) -> list[str]:
     return [n for n in world.machines if n != leader_of(world)]
 
 
-def waits_for(world: World, name: str) -> tuple[str, ...]:
-    return core_of(world, name).admission.waits_for(world.machines[name].local(world.now))
+def missing_voters(world: World, name: str) -> tuple[str, ...]:
+    return core_of(world, name).admission.missing_voters(world.machines[name].to_local(world.now))
 
 
-def new_leader(world: World, old: str, limit: float) -> float:
+def wait_for_new_leader(world: World, old: str, limit: float) -> float:
     """Time until another member leads with a committed entry."""
     return world.run_until(lambda: world.leader() not in (None, old), limit)
 
 
-def acknowledged(world: World, name: str, limit: float = 1.0) -> float:
+def write_latency(world: World, name: str, limit: float = 1.0) -> float:
     command = world.write(name)
     assert command is not None
     return world.run_until(lambda: command in world.acknowledged, limit)
@@ -64,42 +64,42 @@ def acknowledged(world: World, name: str, limit: float = 1.0) -> float:
 
 # ---------------------------------------------------------------- elections
 @pytest.mark.parametrize("seed", range(10))
-def test_a_lost_leader_is_replaced_by_election_max(seed: int) -> None:
-    world = cluster(seed=seed)
+def test_isolated_leader_is_replaced_within_election_max(seed: int) -> None:
+    world = start_cluster(seed=seed)
     old = leader_of(world)
     world.isolate(old)
-    assert new_leader(world, old, 2.0) <= TIMING.election_max * 1.02 + HANDFUL
+    assert wait_for_new_leader(world, old, 2.0) <= TIMING.election_max * 1.02 + SLACK_SECONDS
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_dead_leader_process_is_replaced_at_once_because_its_connections_close(seed: int) -> None:
-    world = cluster(seed=seed)
+def test_crashed_leader_is_replaced_immediately_when_its_connections_close(seed: int) -> None:
+    world = start_cluster(seed=seed)
     old = leader_of(world)
     world.crash(old, power=False)
-    assert new_leader(world, old, 2.0) < TIMING.election_max - TIMING.election_min + HANDFUL
+    assert wait_for_new_leader(world, old, 2.0) < TIMING.election_max - TIMING.election_min + SLACK_SECONDS
 
 
-def test_a_leader_without_a_majority_steps_down_before_another_can_be_elected() -> None:
-    world = cluster()
+def test_leader_without_quorum_steps_down_before_another_can_be_elected() -> None:
+    world = start_cluster()
     old = leader_of(world)
     world.isolate(old)
-    took = world.run_until(lambda: world.leader() != old, 1.0)
-    assert took <= TIMING.leader_fallback * 1.02 + TIMING.heartbeat + HANDFUL
+    elapsed = world.run_until(lambda: world.leader() != old, 1.0)
+    assert elapsed <= TIMING.leader_fallback * 1.02 + TIMING.heartbeat + SLACK_SECONDS
 
 
-def test_a_leader_that_was_frozen_gives_up_before_it_does_anything_else() -> None:
-    world = cluster()
+def test_frozen_leader_steps_down_immediately_after_thawing() -> None:
+    world = start_cluster()
     old = leader_of(world)
     term = core_of(world, old).term
     world.freeze(old, 3.0)
     world.run(3.0)
     core = core_of(world, old)
     world.run(0.001)
-    assert not (core.leading and core.term == term)
+    assert not (core.is_leader and core.term == term)
 
 
-def test_a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_returns() -> None:
-    world = cluster()
+def test_partitioned_member_does_not_disrupt_leader_when_it_returns() -> None:
+    world = start_cluster()
     leader = leader_of(world)
     core = core_of(world, leader)
     term = core.term
@@ -110,35 +110,35 @@ def test_a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_returns()
     assert (world.leader(), core.term) == (leader, term)
 
 
-def test_a_partial_partition_moves_no_leadership() -> None:
-    world = cluster()
+def test_partial_partition_does_not_change_the_leader() -> None:
+    world = start_cluster()
     leader = leader_of(world)
     a, b = followers(world)
-    world.cut |= {(leader, a), (a, leader)}
+    world.cuts |= {(leader, a), (a, leader)}
     world.run(5.0)
     assert world.leader() == leader
-    assert acknowledged(world, b) < 0.2
+    assert write_latency(world, b) < 0.2
 
 
-def test_a_voter_that_hears_its_leader_refuses_a_pre_vote_and_a_vote() -> None:
-    world = cluster()
+def test_voter_with_live_leader_refuses_pre_vote_and_vote() -> None:
+    world = start_cluster()
     voter, other = followers(world)
     machine = world.machines[voter]
     core = machine.core
     assert core is not None
-    now = machine.local(world.now)
+    now = machine.to_local(world.now)
     term = core.term
     pre_vote = pb.PreVote(attempt=1, last_index=10**6, last_term=10**6)
     core.receive(now, other, pb.Message(term=term, voting=True, pre_vote=pre_vote))
-    answers = [out.message.pre_vote_answer for out in core.take_outgoing()]
-    assert [a.granted for a in answers] == [False]
+    responses = [out.message.pre_vote_answer for out in core.take_outgoing()]
+    assert [a.granted for a in responses] == [False]
     request = pb.VoteRequest(last_index=10**6, last_term=10**6)
     core.receive(now, other, pb.Message(term=term + 1, voting=True, vote_request=request))
     assert core.take_outgoing() == []
     assert core.term == term
 
 
-def test_an_answer_that_took_two_networks_counts_once() -> None:
+def test_vote_received_over_two_networks_counts_once() -> None:
     world = World(5, 1)
     machine = world.machines["n1"]
     world.start("n1")
@@ -146,247 +146,251 @@ def test_an_answer_that_took_two_networks_counts_once() -> None:
     assert core is not None
     core.admission.become_voter()
     world._pump(machine)
-    world.run(HANDFUL)
+    world.run(SLACK_SECONDS)
     for peer in core.members.peers:
-        core.connected(machine.local(world.now), peer)
+        core.on_connected(machine.to_local(world.now), peer)
     core.become_candidate()
     vote = pb.Message(term=core.term, voting=True, vote=pb.Vote(silence=1.0))
     for _ in range(5):
-        core.receive(machine.local(world.now), "n2", vote)
-    assert not core.leading
-    core.receive(machine.local(world.now), "n3", vote)
-    assert core.leading
+        core.receive(machine.to_local(world.now), "n2", vote)
+    assert not core.is_leader
+    core.receive(machine.to_local(world.now), "n3", vote)
+    assert core.is_leader
 
 
-def test_leadership_is_handed_over_without_waiting_for_a_timeout() -> None:
-    world = cluster()
+def test_leadership_transfer_does_not_wait_for_a_timeout() -> None:
+    world = start_cluster()
     old = leader_of(world)
     core = core_of(world, old)
-    core.hand_over(world.machines[old].local(world.now))
+    core.transfer_leadership(world.machines[old].to_local(world.now))
     world._pump(world.machines[old])
-    assert new_leader(world, old, 1.0) < HANDFUL
+    assert wait_for_new_leader(world, old, 1.0) < SLACK_SECONDS
 
 
 # ---------------------------------------------------------------- silence
-def test_one_follower_alone_is_asked_to_lead_also_when_one_has_answered_the_round_and_another_not_yet(
+def test_leadership_transfer_targets_one_follower_at_any_point_of_a_round(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Two that are asked at once would split the votes."""
-    world, asked, transmit = cluster(), set[str](), World._transmit
+    world, targets, transmit = start_cluster(), set[str](), World._transmit
 
-    def seen(self: World, sender: str, out: Outgoing) -> None:
+    def record_targets(self: World, sender: str, out: OutgoingMessage) -> None:
         if out.message.WhichOneof("body") == "timeout_now":
-            asked.add(out.peer)
+            targets.add(out.peer)
         transmit(self, sender, out)
 
-    monkeypatch.setattr(World, "_transmit", seen)
+    monkeypatch.setattr(World, "_transmit", record_targets)
     for tenths in range(60):
-        asked.clear()
+        targets.clear()
         old, machine = leader_of(world), world.machines[leader_of(world)]
         core, term = core_of(world, old), core_of(world, old).term
         world.run(1.0)
-        world.run(core.heartbeats.next - machine.local(world.now) + tenths / 10_000)
-        core.hand_over(machine.local(world.now))
+        world.run(core.heartbeats.next_round_at - machine.to_local(world.now) + tenths / 10_000)
+        core.transfer_leadership(machine.to_local(world.now))
         world._pump(machine)
-        assert new_leader(world, old, 1.0) < HANDFUL
+        assert wait_for_new_leader(world, old, 1.0) < SLACK_SECONDS
         assert core_of(world, leader_of(world)).term == term + 1
-        assert asked == {leader_of(world)}
+        assert targets == {leader_of(world)}
 
 
 @proves("row-36")
-def test_a_new_leader_counts_earlier_proofs_from_the_voter_that_heard_the_old_leader_last() -> None:
+def test_new_leader_bounds_earlier_proofs_by_latest_voter_contact() -> None:
     """The candidate was deaf for a second; the voter heard the old leader until it died."""
-    world = cluster()
+    world = start_cluster()
     old = leader_of(world)
-    deaf, witness = followers(world)
-    world.cut |= {(old, deaf), (witness, deaf)}
+    candidate, voter = followers(world)
+    world.cuts |= {(old, candidate), (voter, candidate)}
     world.run(1.0)
-    heard_last = world.now
+    last_contact = world.now
     world.isolate(old)
-    world.cut -= {(witness, deaf)}
-    new_leader(world, old, 2.0)
-    since = world.silent[max(world.silent)]
-    assert since >= heard_last - TIMING.heartbeat - HANDFUL
+    world.cuts -= {(voter, candidate)}
+    wait_for_new_leader(world, old, 2.0)
+    since = world.silent_since[max(world.silent_since)]
+    assert since >= last_contact - TIMING.heartbeat - SLACK_SECONDS
 
 
 @proves("row-36")
-def test_a_voter_that_restarts_is_silent_no_longer_than_it_runs() -> None:
-    world = cluster()
+def test_restarted_voter_reports_no_more_silence_than_its_uptime() -> None:
+    world = start_cluster()
     for name in world.machines:
         world.crash(name, power=True)
     world.run(100.0)
     started = world.now
     world.start_all()
     world.run_until(lambda: world.leader() is not None, 2.0)
-    assert world.silent[max(world.silent)] >= started - 1e-6
+    assert world.silent_since[max(world.silent_since)] >= started - 1e-6
 
 
-def test_a_former_leader_counts_its_own_silence_from_its_last_round() -> None:
-    world = cluster()
+def test_former_leader_counts_its_own_last_round_as_leader_contact() -> None:
+    world = start_cluster()
     old = leader_of(world)
     world.isolate(old)
     world.run(0.2)
     machine = world.machines[old]
     core = machine.core
     assert core is not None
-    assert machine.local(world.now) - core.elections.last_ack <= TIMING.heartbeat * 1.02 + 1e-6
+    assert machine.to_local(world.now) - core.elections.last_ack <= TIMING.heartbeat * 1.02 + 1e-6
 
 
 # ---------------------------------------------------------------- disks
-def test_a_slow_disk_of_one_follower_delays_nobody() -> None:
-    world = cluster()
+def test_slow_follower_disk_does_not_delay_writes() -> None:
+    world = start_cluster()
     world.machines[followers(world)[0]].disk_delay = (1.0, 1.5)
     world.run(0.2)
-    assert acknowledged(world, leader_of(world)) < HANDFUL
+    assert write_latency(world, leader_of(world)) < SLACK_SECONDS
 
 
 @proves("L3", "row-33")
-def test_a_slow_disk_of_the_leader_alone_delays_nobody_and_a_hung_one_moves_the_leadership() -> None:
-    world = cluster()
+def test_hung_leader_disk_does_not_delay_writes_and_moves_leadership() -> None:
+    world = start_cluster()
     old = leader_of(world)
     world.machines[old].disk_delay = (30.0, 30.0)
-    assert acknowledged(world, old) < HANDFUL
-    assert new_leader(world, old, 3.0) < TIMING.ttl + 2 * TIMING.heartbeat + HANDFUL
+    assert write_latency(world, old) < SLACK_SECONDS
+    assert wait_for_new_leader(world, old, 3.0) < TIMING.ttl + 2 * TIMING.heartbeat + SLACK_SECONDS
     moved_to = leader_of(world)
     world.run(5.0)
     assert world.leader() == moved_to
-    assert acknowledged(world, moved_to) < HANDFUL
+    assert write_latency(world, moved_to) < SLACK_SECONDS
 
 
-def longest_without_evidence(world: World, seconds: float, *, writing: bool = True) -> float:
+def longest_proof_gap(world: World, seconds: float, *, writing: bool = True) -> float:
     """Somebody writes all the time, or nobody; how long was nobody able to give a guard a lease?"""
     last, longest = world.now, 0.0
-    for turn in range(round(seconds / 0.01)):
+    for step in range(round(seconds / 0.01)):
         world.run(0.01)
-        if writing and turn % 10 == 0 and (leader := world.leader()) is not None:
+        if writing and step % 10 == 0 and (leader := world.leader()) is not None:
             world.write(leader)
         for machine in world.machines.values():
-            found = machine.core.authority() if machine.core is not None else None
-            if found is not None:
-                last = max(last, machine.true(found.t_q))
+            proof = machine.core.leadership_proof() if machine.core is not None else None
+            if proof is not None:
+                last = max(last, machine.to_true(proof.t_q))
         longest = max(longest, world.now - last)
     return longest
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_a_follower_whose_syncs_take_two_seconds_causes_no_election_and_costs_no_lease(seed: int) -> None:
-    world = cluster(seed=seed)
+def test_follower_with_two_second_syncs_causes_no_election_or_lease_loss(seed: int) -> None:
+    world = start_cluster(seed=seed)
     leader, term = leader_of(world), core_of(world, leader_of(world)).term
     world.machines[followers(world)[0]].disk_delay = (2.0, 2.0)
-    assert longest_without_evidence(world, 12.0) < TIMING.heartbeat + HANDFUL
+    assert longest_proof_gap(world, 12.0) < TIMING.heartbeat + SLACK_SECONDS
     assert [core_of(world, name).term for name in world.machines] == [term] * 3
     assert leader_of(world) == leader
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_a_leader_whose_syncs_take_two_seconds_hands_over_once_and_no_lease_ends(seed: int) -> None:
-    world = cluster(seed=seed)
+def test_leader_with_two_second_syncs_transfers_once_without_lease_loss(seed: int) -> None:
+    world = start_cluster(seed=seed)
     old, term = leader_of(world), core_of(world, leader_of(world)).term
     world.machines[old].disk_delay = (2.0, 2.0)
-    assert longest_without_evidence(world, 12.0) < TIMING.heartbeat + HANDFUL
+    assert longest_proof_gap(world, 12.0) < TIMING.heartbeat + SLACK_SECONDS
     assert leader_of(world) != old
     assert [core_of(world, name).term for name in world.machines] == [term + 1] * 3
 
 
-def heartbeats_answered(world: World, seconds: float, monkeypatch: pytest.MonkeyPatch) -> tuple[int, Counter[str]]:
+def count_heartbeat_responses(
+    world: World, seconds: float, monkeypatch: pytest.MonkeyPatch
+) -> tuple[int, Counter[str]]:
     """Rounds that the leader sent meanwhile, and how many heartbeats each follower answered."""
-    leader, answers, transmit = core_of(world, leader_of(world)), Counter[str](), World._transmit
+    leader, responses, transmit = core_of(world, leader_of(world)), Counter[str](), World._transmit
     before = leader.heartbeats.round
 
-    def counting(self: World, sender: str, out: Outgoing) -> None:
-        answers[sender] += out.message.WhichOneof("body") == "heartbeat_answer"
+    def count_responses(self: World, sender: str, out: OutgoingMessage) -> None:
+        responses[sender] += out.message.WhichOneof("body") == "heartbeat_answer"
         transmit(self, sender, out)
 
     with monkeypatch.context() as patched:
-        patched.setattr(World, "_transmit", counting)
+        patched.setattr(World, "_transmit", count_responses)
         world.run(seconds)
-    return leader.heartbeats.round - before, +answers
+    return leader.heartbeats.round - before, +responses
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_at_rest_half_of_the_followers_answer_a_round_in_turn(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    world = cluster(count)
+def test_idle_followers_take_turns_answering_heartbeats(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start_cluster(count)
     world.run(2.0)
-    rounds, answers = heartbeats_answered(world, 5.0, monkeypatch)
-    assert rounds * TIMING.heartbeat > 3 * EVERYWHERE_EACH  # with rounds in which all are asked, on both networks
-    assert set(answers) == set(followers(world))
-    assert all(rounds / 2 <= answered < 0.75 * rounds for answered in answers.values())
-    assert longest_without_evidence(world, 5.0, writing=False) < TIMING.heartbeat + HANDFUL
+    rounds, responses = count_heartbeat_responses(world, 5.0, monkeypatch)
+    assert rounds * TIMING.heartbeat > 3 * ALL_NETWORKS_SECONDS  # with rounds in which all are asked, on both networks
+    assert set(responses) == set(followers(world))
+    assert all(rounds / 2 <= answered < 0.75 * rounds for answered in responses.values())
+    assert longest_proof_gap(world, 5.0, writing=False) < TIMING.heartbeat + SLACK_SECONDS
 
 
 @pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
-def test_what_is_answered_on_a_network_is_followed_there_before_its_path_is_suspect(
+def test_every_network_gets_a_heartbeat_before_its_path_times_out(
     timing: Timing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An answer goes back by the network of its heartbeat; the next one may take another, but not for long."""
-    world, transmit = cluster(timing=timing), World._transmit
+    world, transmit = start_cluster(timing=timing), World._transmit
     sent: list[float] = []
 
-    def noting(self: World, sender: str, out: Outgoing) -> None:
-        if out.message.WhichOneof("body") == "heartbeat" and out.everywhere and out.peer == followers(world)[0]:
+    def record_heartbeats(self: World, sender: str, out: OutgoingMessage) -> None:
+        if out.message.WhichOneof("body") == "heartbeat" and out.all_networks and out.peer == followers(world)[0]:
             sent.append(self.now)
         transmit(self, sender, out)
 
-    monkeypatch.setattr(World, "_transmit", noting)
+    monkeypatch.setattr(World, "_transmit", record_heartbeats)
     world.run(20.0)
     assert sent, "no heartbeat went over every network"
-    assert max(after - before for before, after in pairwise([world.now - 20.0, *sent, world.now])) < SILENT
+    assert (
+        max(after - before for before, after in pairwise([world.now - 20.0, *sent, world.now])) < PATH_TIMEOUT_SECONDS
+    )
 
 
 @pytest.mark.parametrize("writing", [True, False])
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_a_follower_that_dies_costs_the_evidence_one_round_and_then_the_other_one_answers_all(
+def test_follower_death_costs_one_round_and_survivor_answers_all_rounds(
     seed: int, *, writing: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = cluster(seed=seed)
+    world = start_cluster(seed=seed)
     world.run(2.0)
-    dead, left = followers(world)
+    dead, survivor = followers(world)
     world.crash(dead, power=True)
-    assert longest_without_evidence(world, 2.0, writing=writing) < 2 * TIMING.heartbeat + HANDFUL
-    rounds, answers = heartbeats_answered(world, 3.0, monkeypatch)
-    assert answers[left] >= rounds - 1
+    assert longest_proof_gap(world, 2.0, writing=writing) < 2 * TIMING.heartbeat + SLACK_SECONDS
+    rounds, responses = count_heartbeat_responses(world, 3.0, monkeypatch)
+    assert responses[survivor] >= rounds - 1
     world.start(dead)
     world.run(1.0)
-    rounds, answers = heartbeats_answered(world, 5.0, monkeypatch)
-    assert answers[left] < 0.75 * rounds, "by turns again"
+    rounds, responses = count_heartbeat_responses(world, 5.0, monkeypatch)
+    assert responses[survivor] < 0.75 * rounds, "by turns again"
 
 
 def test_heartbeats_are_answered_while_the_disk_hangs() -> None:
-    world = cluster()
+    world = start_cluster()
     leader = leader_of(world)
     for name in followers(world):
         world.machines[name].disk_delay = (3.0, 3.0)
     assert world.write(leader) is not None
     world.run(2.5)
-    authority = core_of(world, leader).authority()
-    assert authority is not None
-    assert world.machines[leader].local(world.now) - authority.t_q < TIMING.heartbeat + HANDFUL
+    proof = core_of(world, leader).leadership_proof()
+    assert proof is not None
+    assert world.machines[leader].to_local(world.now) - proof.t_q < TIMING.heartbeat + SLACK_SECONDS
 
 
 @proves("S2")
-def test_a_write_is_not_acknowledged_before_a_majority_has_it_on_disk() -> None:
-    world = cluster()
+def test_write_is_not_acknowledged_before_it_is_durable_on_a_majority() -> None:
+    world = start_cluster()
     for machine in world.machines.values():
         machine.disk_delay = (0.5, 0.5)
-    assert acknowledged(world, leader_of(world), 3.0) >= 0.5
+    assert write_latency(world, leader_of(world), 3.0) >= 0.5
 
 
 # ---------------------------------------------------------------- replication
 @pytest.mark.parametrize("seed", range(10))
-def test_a_leader_killed_with_many_batches_pending_follows_again_within_a_second(seed: int) -> None:
+def test_leader_killed_with_many_pending_batches_catches_up_within_a_second(seed: int) -> None:
     """In PySyncObj's core one of the two answers to such batches undoes the other for ever."""
-    world = cluster(seed=seed)
+    world = start_cluster(seed=seed)
     old = leader_of(world)
     machine = world.machines[old]
     core = machine.core
     assert core is not None
     world.isolate(old)
     for _ in range(40):
-        core.propose(machine.local(world.now), b"lost " + b"x" * 10_000, lambda _: None)
+        core.propose(machine.to_local(world.now), b"lost " + b"x" * 10_000, lambda _: None)
     world._pump(machine)
     world.run(0.05)
     world.crash(old, power=False)
-    new_leader(world, old, 2.0)
+    wait_for_new_leader(world, old, 2.0)
     for _ in range(40):
         world.write(leader_of(world))
     world.run(0.1)
@@ -397,259 +401,261 @@ def test_a_leader_killed_with_many_batches_pending_follows_again_within_a_second
 
 
 @proves("L3")
-def test_a_snapshot_is_made_in_pieces_between_which_everything_else_has_its_turn(
+def test_snapshot_is_built_in_parts_without_blocking_other_work(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    world = cluster()
+    world = start_cluster()
     machine = world.machines[leader_of(world)]
-    core, ledger, made = core_of(world, machine.name), machine.ledger, list[int]()
-    assert ledger is not None
+    core, recorder, produced = core_of(world, machine.name), machine.recorder, list[int]()
+    assert recorder is not None
 
-    def pieces() -> Iterator[bytes]:
-        state = ledger.snapshot()
+    def snapshot_parts() -> Iterator[bytes]:
+        state = recorder.snapshot()
         for number in range(50):
-            made.append(number)
+            produced.append(number)
             yield b"" if number else state
 
-    monkeypatch.setattr(ledger, "snapshot_parts", pieces)
-    core.compaction.entries, at, turns = 1, core.applied, 0
-    while not made or core.next_deadline() <= machine.local(world.now):
-        before, turns = len(made), turns + 1
-        assert turns < 100
-        core.advance(machine.local(world.now))
-        assert len(made) - before <= core.compaction.parts_at_once
-        core.compaction.entries = 10**6
-        if turns == 2:
-            acknowledged(world, machine.name)
-    assert len(made) == 50
+    monkeypatch.setattr(recorder, "snapshot_parts", snapshot_parts)
+    core.compactor.threshold_entries, start_index, steps = 1, core.applied_index, 0
+    while not produced or core.next_deadline() <= machine.to_local(world.now):
+        before, steps = len(produced), steps + 1
+        assert steps < 100
+        core.advance(machine.to_local(world.now))
+        assert len(produced) - before <= core.compactor.parts_per_step
+        core.compactor.threshold_entries = 10**6
+        if steps == 2:
+            write_latency(world, machine.name)
+    assert len(produced) == 50
     snapshot = core.journal.snapshot
     assert snapshot is not None
-    assert snapshot.index == at < core.applied, "of the state at its beginning"
+    assert snapshot.index == start_index < core.applied_index, "of the state at its beginning"
 
 
-def test_a_follower_behind_the_log_gets_a_snapshot() -> None:
-    world = cluster()
-    behind = followers(world)[0]
-    world.crash(behind, power=False)
+def test_follower_behind_the_compacted_log_receives_a_snapshot() -> None:
+    world = start_cluster()
+    lagging = followers(world)[0]
+    world.crash(lagging, power=False)
     for _ in range(300):
         world.write(leader_of(world))
         world.run(0.01)
-    assert core_of(world, leader_of(world)).journal.first > 100
-    world.start(behind)
+    assert core_of(world, leader_of(world)).journal.first_index > 100
+    world.start(lagging)
     index = max(world.acknowledged.values())
-    assert world.run_until(lambda: world._applied(world.machines[behind]) >= index, 2.0) < 1.0
+    assert world.run_until(lambda: world._applied(world.machines[lagging]) >= index, 2.0) < 1.0
 
 
-def test_a_command_larger_than_a_batch_is_replicated() -> None:
-    world = cluster()
+def test_command_larger_than_a_batch_is_replicated() -> None:
+    world = start_cluster()
     machine = world.machines[leader_of(world)]
-    results: list[Applied | Failure] = []
+    results: list[ApplyResult | ProposalFailure] = []
     assert machine.core is not None
-    machine.core.propose(machine.local(world.now), b"big " + b"x" * 2_000_000, results.append)
+    machine.core.propose(machine.to_local(world.now), b"big " + b"x" * 2_000_000, results.append)
     world._pump(machine)
     world.run(0.5)
-    assert [type(r) for r in results] == [Applied]
-    assert len({m.core.applied for m in world.machines.values() if m.core}) == 1
+    assert [type(r) for r in results] == [ApplyResult]
+    assert len({m.core.applied_index for m in world.machines.values() if m.core}) == 1
 
 
-def test_a_follower_answers_a_proposal_when_it_has_applied_it_itself() -> None:
-    world = cluster()
+def test_follower_acknowledges_proposal_after_applying_it() -> None:
+    world = start_cluster()
     name = followers(world)[0]
-    assert acknowledged(world, name) < HANDFUL
+    assert write_latency(world, name) < SLACK_SECONDS
     assert world._applied(world.machines[name]) >= max(world.acknowledged.values())
 
 
-def test_a_forwarded_proposal_that_was_lost_is_repeated_and_taken_once() -> None:
-    world = cluster()
+def test_lost_forwarded_proposal_is_retried_and_applied_once() -> None:
+    world = start_cluster()
     leader, name = leader_of(world), followers(world)[0]
     for lost in ((name, leader), (leader, name)):  # the question, then the answer
-        world.cut.add(lost)
+        world.cuts.add(lost)
         command = world.write(name)
         assert command is not None
         world.run(0.02)
         world.heal()
         world.run(1.5)
         assert command in world.acknowledged
-        assert list(world.truth.values()).count(command) == 1
+        assert list(world.applied_commands.values()).count(command) == 1
 
 
-def test_a_proposal_without_a_leader_is_refused_and_changes_nothing() -> None:
+def test_proposal_without_a_leader_is_rejected() -> None:
     world = World(3, 1)
     world.start("n1")
     world.run(5.0)
-    results: list[Applied | Failure] = []
+    results: list[ApplyResult | ProposalFailure] = []
     machine = world.machines["n1"]
     assert machine.core is not None
-    machine.core.propose(machine.local(world.now), b"x", results.append)
-    assert results == [Failure.NOT_ACCEPTED]
+    machine.core.propose(machine.to_local(world.now), b"x", results.append)
+    assert results == [ProposalFailure.NOT_ACCEPTED]
 
 
-def test_a_late_request_of_the_same_leader_cuts_nothing_off() -> None:
-    world = cluster()
+def test_late_append_from_same_leader_truncates_nothing() -> None:
+    world = start_cluster()
     leader, name = leader_of(world), followers(world)[0]
     machine = world.machines[name]
     core = machine.core
     assert core is not None
-    acknowledged(world, leader)
+    write_latency(world, leader)
     world.run(0.2)
-    last = core.journal.last
+    last = core.journal.last_index
     prev = last - 1
     late = pb.Append(request=1, prev_index=prev, prev_term=core.journal.term_at(prev))
-    core.receive(machine.local(world.now), leader, pb.Message(term=core.term, voting=True, append=late))
-    assert core.journal.last == last
+    core.receive(machine.to_local(world.now), leader, pb.Message(term=core.term, voting=True, append=late))
+    assert core.journal.last_index == last
 
 
-def test_a_follower_that_lost_its_leader_for_a_while_learns_what_was_committed_without_another_write() -> None:
-    world = cluster()
+def test_reconnected_follower_learns_commit_index_without_another_write() -> None:
+    world = start_cluster()
     leader, name = leader_of(world), followers(world)[0]
     core = core_of(world, name)
     assert world.write(leader) is not None
-    last = core_of(world, leader).journal.last
-    world.run_until(lambda: core.journal.last == last, HANDFUL)
-    assert core.committed < last
-    cut_from_its_leader(world, leader, name)
+    last = core_of(world, leader).journal.last_index
+    world.run_until(lambda: core.journal.last_index == last, SLACK_SECONDS)
+    assert core.commit_index < last
+    cut_from_leader(world, leader, name)
     world.heal()
     world.run(2 * TIMING.heartbeat)
-    assert (core.leader, core.applied) == (leader, last)
+    assert (core.leader, core.applied_index) == (leader, last)
 
 
-def test_an_entry_that_came_before_its_leader_was_lost_for_a_while_is_acknowledged_afterwards() -> None:
+def test_entry_received_before_losing_the_leader_is_acknowledged_afterwards() -> None:
     """The other follower's disk hangs: the write needs this one."""
-    world = cluster()
+    world = start_cluster()
     leader, (name, other) = leader_of(world), followers(world)
     world.machines[other].disk_delay = (30.0, 30.0)
     world.machines[name].disk_delay = (0.2, 0.2)
     command = world.write(leader)
-    last = core_of(world, leader).journal.last
-    world.run_until(lambda: core_of(world, name).journal.last == last, HANDFUL)
-    cut_from_its_leader(world, leader, name)
+    last = core_of(world, leader).journal.last_index
+    world.run_until(lambda: core_of(world, name).journal.last_index == last, SLACK_SECONDS)
+    cut_from_leader(world, leader, name)
     world.heal()
     world.run(2 * TIMING.heartbeat)
     assert world.leader() == leader
     assert command in world.acknowledged
 
 
-def cut_from_its_leader(world: World, leader: str, name: str) -> None:
+def cut_from_leader(world: World, leader: str, name: str) -> None:
     """The follower gives its leader up; the others keep it in office."""
-    world.cut |= {(leader, name), (name, leader)}
+    world.cuts |= {(leader, name), (name, leader)}
     world.run_until(lambda: core_of(world, name).leader is None, TIMING.election_max * 1.1)
 
 
 # ---------------------------------------------------------------- reads
-def ask(world: World, name: str) -> list[bool]:
+def request_confirmation(world: World, name: str) -> list[bool]:
     """Ask a member to confirm that it leads; the answer appears in the list."""
-    answers: list[bool] = []
+    responses: list[bool] = []
     machine = world.machines[name]
-    core_of(world, name).confirm(machine.local(world.now), answers.append)
+    core_of(world, name).confirm_leadership(machine.to_local(world.now), responses.append)
     world._pump(machine)
-    return answers
+    return responses
 
 
-def test_a_leader_confirms_a_read_within_one_round() -> None:
-    world = cluster()
-    answers = ask(world, leader_of(world))
-    assert world.run_until(lambda: answers == [True], 1.0) < HANDFUL
+def test_leader_confirms_a_read_within_one_round() -> None:
+    world = start_cluster()
+    responses = request_confirmation(world, leader_of(world))
+    assert world.run_until(lambda: responses == [True], 1.0) < SLACK_SECONDS
 
 
-def test_a_follower_confirms_no_read() -> None:
-    world = cluster()
-    assert ask(world, followers(world)[0]) == [False]
+def test_follower_does_not_confirm_a_read() -> None:
+    world = start_cluster()
+    assert request_confirmation(world, followers(world)[0]) == [False]
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_deposed_leader_that_still_believes_in_itself_confirms_no_read(seed: int) -> None:
+def test_deposed_leader_does_not_confirm_a_read(seed: int) -> None:
     """A hand-over does not wait for the old leader's time: it leads on in its own eyes while another one writes."""
-    world = cluster(seed=seed)
+    world = start_cluster(seed=seed)
     old = leader_of(world)
     a, b = followers(world)
     machine = world.machines[old]
-    core_of(world, old).hand_over(machine.local(world.now))
+    core_of(world, old).transfer_leadership(machine.to_local(world.now))
     world._pump(machine)
-    world.cut |= {(a, old), (b, old)}  # it hears nothing more; what it said arrives
-    world.run_until(lambda: any(core_of(world, n).leading and core_of(world, n).authority() for n in (a, b)), 1.0)
-    new = next(n for n in (a, b) if core_of(world, n).leading)
-    assert acknowledged(world, new) < HANDFUL
-    assert core_of(world, old).authority() is not None, "the old leader must still believe in itself here"
-    answers = ask(world, old)
+    world.cuts |= {(a, old), (b, old)}  # it hears nothing more; what it said arrives
+    world.run_until(
+        lambda: any(core_of(world, n).is_leader and core_of(world, n).leadership_proof() for n in (a, b)), 1.0
+    )
+    new = next(n for n in (a, b) if core_of(world, n).is_leader)
+    assert write_latency(world, new) < SLACK_SECONDS
+    assert core_of(world, old).leadership_proof() is not None, "the old leader must still believe in itself here"
+    responses = request_confirmation(world, old)
     world.run(3.0)
-    assert answers == [False]
+    assert responses == [False]
 
 
-def test_reads_that_wait_share_a_round() -> None:
-    world = cluster()
+def test_pending_reads_share_a_round() -> None:
+    world = start_cluster()
     leader = leader_of(world)
     core = core_of(world, leader)
     machine = world.machines[leader]
     before = core.heartbeats.round
-    answers: list[bool] = []
+    responses: list[bool] = []
     for _ in range(100):
-        core.confirm(machine.local(world.now), answers.append)
+        core.confirm_leadership(machine.to_local(world.now), responses.append)
     world._pump(machine)
-    world.run_until(lambda: len(answers) == 100, 1.0)
-    assert all(answers)
+    world.run_until(lambda: len(responses) == 100, 1.0)
+    assert all(responses)
     assert core.heartbeats.round - before <= 2
 
 
 # ---------------------------------------------------------------- standing
-def test_one_member_of_three_alone_never_leads_at_the_first_start() -> None:
+def test_single_member_of_three_never_leads_at_first_start() -> None:
     world = World(3, 1)
     world.start("n1")
     world.run(20.0)
     core = core_of(world, "n1")
     assert (core.role, core.term) == ("NonVoting", 0)
-    assert waits_for(world, "n1") == ("n2", "n3")
-    assert core.why_not_voting() == "waits for n2, n3: the first election of a cluster needs every voter once"
+    assert missing_voters(world, "n1") == ("n2", "n3")
+    assert core.non_voting_reason() == "waits for n2, n3: the first election of a cluster needs every voter once"
 
 
-def test_two_of_three_do_not_hold_the_first_election_but_name_who_is_missing() -> None:
+def test_first_election_waits_for_all_voters_and_names_the_missing_one() -> None:
     world = World(3, 1)
     world.start("n1")
     world.start("n2")
     world.run(20.0)
     assert world.leader() is None
-    assert [waits_for(world, n) for n in ("n1", "n2")] == [("n3",), ("n3",)]
+    assert [missing_voters(world, n) for n in ("n1", "n2")] == [("n3",), ("n3",)]
     world.start("n3")
-    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + 0.1 + HANDFUL
-    assert waits_for(world, "n1") == ()
+    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + 0.1 + SLACK_SECONDS
+    assert missing_voters(world, "n1") == ()
 
 
-def test_a_later_start_needs_a_majority_only() -> None:
-    world = cluster()
+def test_restart_needs_only_a_majority() -> None:
+    world = start_cluster()
     for name in world.machines:
         world.crash(name, power=True)
     world.start("n1")
     world.start("n2")
-    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + HANDFUL
+    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + SLACK_SECONDS
 
 
-def test_a_member_never_started_and_a_wiped_one_do_not_begin_anew_without_the_third() -> None:
+def test_two_members_with_empty_disks_do_not_bootstrap_without_the_third() -> None:
     """The third alone holds acknowledged writes."""
-    world = cluster()
+    world = start_cluster()
     leader = leader_of(world)
-    wiped, unborn = followers(world)
-    for name in (leader, wiped, unborn):
+    wiped, never_started = followers(world)
+    for name in (leader, wiped, never_started):
         world.crash(name, power=True, wipe=name != leader)
     world.start(wiped)
-    world.start(unborn)
+    world.start(never_started)
     world.run(20.0)
     assert world.leader() is None
-    assert waits_for(world, wiped) == (leader,)
+    assert missing_voters(world, wiped) == (leader,)
 
 
-def test_all_members_at_once_hold_the_first_election_at_once() -> None:
+def test_first_election_is_immediate_when_all_members_start_together() -> None:
     world = World(3, 1)
     world.start_all()
-    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + HANDFUL
+    assert world.run_until(lambda: world.leader() is not None, 5.0) < TIMING.election_max + SLACK_SECONDS
 
 
 @proves("S2", "row-39")
-def test_a_wiped_voter_does_not_vote_while_another_is_down() -> None:
+def test_wiped_voter_does_not_vote_while_another_is_down() -> None:
     """Row 39: otherwise the two would elect each other and lose what the third holds."""
-    world = cluster()
+    world = start_cluster()
     leader = leader_of(world)
     wiped, stale = followers(world)
     world.isolate(stale)
-    assert acknowledged(world, leader) < HANDFUL  # only the leader and the one that will be wiped have it
+    assert write_latency(world, leader) < SLACK_SECONDS  # only the leader and the one that will be wiped have it
     world.crash(leader, power=True)
     world.crash(wiped, power=True, wipe=True)
     world.heal()
@@ -661,48 +667,48 @@ def test_a_wiped_voter_does_not_vote_while_another_is_down() -> None:
     world.settle()
 
 
-def test_a_wiped_voter_votes_again_once_admitted() -> None:
-    world = cluster()
+def test_wiped_voter_votes_again_once_admitted() -> None:
+    world = start_cluster()
     wiped = followers(world)[0]
     world.crash(wiped, power=True, wipe=True)
     world.start(wiped)
     core = core_of(world, wiped)
-    assert not core.voting
-    assert world.run_until(lambda: core.voting, 3.0) < 1.0
+    assert not core.is_voting
+    assert world.run_until(lambda: core.is_voting, 3.0) < 1.0
     world.crash(wiped, power=True)
     world.start(wiped)
-    again = core_of(world, wiped)
-    assert again.voting
+    restarted = core_of(world, wiped)
+    assert restarted.is_voting
 
 
 @proves("S2")
-def test_a_damaged_journal_makes_the_member_ask_for_admission() -> None:
-    world = cluster()
+def test_member_with_corrupt_journal_requests_admission() -> None:
+    world = start_cluster()
     name = followers(world)[0]
     world.crash(name, power=True)
-    world.machines[name].disk.damage("journal", 30)
+    world.machines[name].disk.corrupt("journal", 30)
     world.start(name)
     core = core_of(world, name)
-    assert "damaged" in core.why_not_voting()
-    assert world.run_until(lambda: core.voting, 3.0) < 1.0
+    assert "damaged" in core.non_voting_reason()
+    assert world.run_until(lambda: core.is_voting, 3.0) < 1.0
 
 
 # ---------------------------------------------------------------- bounds
 @proves("bounds")
-def test_a_leader_takes_no_more_than_so_much_that_nobody_has_acknowledged(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leader_limits_uncommitted_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the memory of a leader without followers would grow for as long as clients write."""
     monkeypatch.setattr("hasys.store.raft.leading.MAX_UNCOMMITTED_BYTES", 10_000)
-    world = cluster()
+    world = start_cluster()
     leader = leader_of(world)
-    core, now = core_of(world, leader), world.machines[leader].local(world.now)
-    answers: list[Applied | Failure] = []
+    core, now = core_of(world, leader), world.machines[leader].to_local(world.now)
+    responses: list[ApplyResult | ProposalFailure] = []
     for _ in range(30):
-        core.propose(now, bytes(1000), answers.append)
-    assert answers == [Failure.NOT_ACCEPTED] * 21, "nine with their headers fit"
-    assert acknowledged(world, leader) < HANDFUL, "once they are committed there is room again"
+        core.propose(now, bytes(1000), responses.append)
+    assert responses == [ProposalFailure.NOT_ACCEPTED] * 21, "nine with their headers fit"
+    assert write_latency(world, leader) < SLACK_SECONDS, "once they are committed there is room again"
 
 
-def test_a_member_that_booted_again_does_not_repeat_the_numbers_of_its_proposals() -> None:
+def test_rebooted_member_does_not_reuse_proposal_numbers() -> None:
     """The monotonic clock begins anew with the machine. A leader that took a new proposal for an old one sent again
     would answer with what another command did."""
     world = World(3, 1)
@@ -712,12 +718,12 @@ def test_a_member_that_booted_again_does_not_repeat_the_numbers_of_its_proposals
     name = next(n for n in world.machines if n != leader)
     machine = world.machines[name]
     assert machine.core is not None
-    began = machine.core.admission.started
+    started_at = machine.core.admission.started_at
     world.write(name)
     world.run(0.2)
     world.crash(name, power=True)
     world.run(0.1)
-    machine.offset += began - machine.local(world.now)  # the same uptime at the start of the store
+    machine.offset += started_at - machine.to_local(world.now)  # the same uptime at the start of the store
     world.start(name)
     world.run(0.5)
     assert world.leader() == leader

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.proofs import proves
-from tests.sim.histories import many
+from tests.sim.histories import seed_range
 from tests.sim.raft_world import World
 
 
@@ -34,15 +34,15 @@ def blackout(world: World, name: str, power: bool) -> None:
 
 def cut_one_way(world: World, name: str, power: bool) -> None:
     other = world.rng.choice([m for m in world.machines if m != name])
-    world.cut |= {(name, other)} | ({(other, name)} if world.rng.random() < 0.6 else set())
+    world.cuts |= {(name, other)} | ({(other, name)} if world.rng.random() < 0.6 else set())
 
 
-def weather(world: World, name: str, power: bool) -> None:
+def change_network(world: World, name: str, power: bool) -> None:
     world.loss = world.rng.choice((0.0, 0.0, 0.05, 0.3))
     world.delay = world.rng.choice(((0.0002, 0.003), (0.0002, 0.003), (0.001, 0.06), (0.01, 0.12)))
 
 
-def disk(world: World, name: str, power: bool) -> None:
+def change_disk_speed(world: World, name: str, power: bool) -> None:
     delays = ((0.0001, 0.004), (0.005, 0.05), (0.02, 0.2), (0.5, 2.0))
     if world.rng.random() < 0.4:
         for machine in world.machines.values():
@@ -63,12 +63,12 @@ def heal(world: World, name: str, power: bool) -> None:
 
 
 FAULTS: dict[Callable[[World, str, bool], None], int] = {
-    stop_or_start: 30, blackout: 8, cut_one_way: 14, weather: 12, disk: 14, freeze: 10,
+    stop_or_start: 30, blackout: 8, cut_one_way: 14, change_network: 12, change_disk_speed: 14, freeze: 10,
     isolate: 10, heal: 25,
 }  # fmt: skip
 
 
-def trouble(world: World, *, power: bool) -> None:
+def inject_fault(world: World, *, power: bool) -> None:
     """One fault or one repair; the leader is hit more often than others."""
     rng = world.rng
     name = world.leader() if rng.random() < 0.4 else None
@@ -78,22 +78,22 @@ def trouble(world: World, *, power: bool) -> None:
         world.start(rng.choice(list(world.machines)))
 
 
-def history(world: World, seconds: float, *, power: bool) -> None:
+def run_history(world: World, seconds: float, *, power: bool) -> None:
     """Writes from everywhere while one fault follows the other."""
     world.start_all()
-    history_goes_on(world, seconds, power=power)
+    continue_history(world, seconds, power=power)
 
 
-def history_goes_on(world: World, seconds: float, *, power: bool) -> None:
+def continue_history(world: World, seconds: float, *, power: bool) -> None:
     until = world.now + seconds
-    next_trouble = world.now + 1.0
+    next_fault_at = world.now + 1.0
     while world.now < until:
         world.run(world.rng.expovariate(40))
         for _ in range(world.rng.choice((1, 1, 1, 20))):
             world.write(world.rng.choice(list(world.machines)))
-        if world.now >= next_trouble:
-            trouble(world, power=power)
-            next_trouble = world.now + world.rng.uniform(0.02, 0.7)
+        if world.now >= next_fault_at:
+            inject_fault(world, power=power)
+            next_fault_at = world.now + world.rng.uniform(0.02, 0.7)
 
 
 def wipe(world: World) -> None:
@@ -103,9 +103,9 @@ def wipe(world: World) -> None:
         world.crash(name, power=True, wipe=True)
 
 
-def block_of(block: int, seeds: int) -> range:
+def seed_block(block: int, seeds: int) -> range:
     """The histories of one test; ``make histories`` plays thirty times as many."""
-    count = len(many(seeds))
+    count = len(seed_range(seeds))
     return range(block * count, (block + 1) * count)
 
 
@@ -117,9 +117,9 @@ def test_no_acknowledged_write_is_lost_and_no_term_has_two_leaders(
     block: int, count: int, power: bool, seeds: int
 ) -> None:
     acknowledged = 0
-    for seed in block_of(block, seeds):
+    for seed in seed_block(block, seeds):
         world = World(count, seed)
-        history(world, 12.0, power=power)
+        run_history(world, 12.0, power=power)
         world.settle()
         acknowledged += len(world.acknowledged)
     assert acknowledged > 100
@@ -127,11 +127,11 @@ def test_no_acknowledged_write_is_lost_and_no_term_has_two_leaders(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block", range(5))
-def test_a_wiped_member_costs_no_acknowledged_write_and_votes_again_in_the_end(block: int) -> None:
-    for seed in block_of(block, 1):
+def test_wiped_member_loses_no_acknowledged_write_and_eventually_votes_again(block: int) -> None:
+    for seed in seed_block(block, 1):
         world = World(3, 1000 + seed)
-        history(world, 4.0, power=True)
+        run_history(world, 4.0, power=True)
         world.settle()
         wipe(world)
-        history_goes_on(world, 4.0, power=True)
+        continue_history(world, 4.0, power=True)
         world.settle()

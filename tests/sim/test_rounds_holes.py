@@ -3,111 +3,111 @@
 from __future__ import annotations
 
 from tests.proofs import proves
-from tests.sim.directories.sites import FAR, Sites
-from tests.sim.directories.stage import Stage
+from tests.sim.directories.sites import REMOTE_NODE, TwoSiteWorld
+from tests.sim.directories.stage import ScriptedWorld
 
 pytestmark = proves("A25")
 
 
-class Told(Stage, Sites):
+class ScriptedTwoSiteWorld(ScriptedWorld, TwoSiteWorld):
     """Two nodes at home and one at another site, which has a whole state of one file."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.make("f")
+        self.create("f")
         self.write("f", "first")
-        self.follows("first")
+        self.wait_for_remote("first")
 
-    def follows(self, text: str) -> None:
+    def wait_for_remote(self, text: str) -> None:
         """In the next rounds."""
-        end = self.clock.now + 30
-        while self.clock.now < end and self.text("f", FAR) != text:
+        deadline = self.clock.now + 30
+        while self.clock.now < deadline and self.read_text("f", REMOTE_NODE) != text:
             self.run(0.5)
-        assert self.text("f", FAR) == text, "\n".join(self.log[-20:])
+        assert self.read_text("f", REMOTE_NODE) == text, "\n".join(self.log[-20:])
 
     def cut_off(self, *names: str, seconds: float = 0.0) -> None:
         """From the other site, for good or for a while."""
         for name in names:
-            pair = frozenset((name, FAR))
-            self.cut.add(pair)
-            for end in self.links:
-                if end.pair == pair and end.open:
-                    end.breaks(0)
-                    end.other.breaks(0)
+            pair = frozenset((name, REMOTE_NODE))
+            self.partitions.add(pair)
+            for endpoint in self.endpoints:
+                if endpoint.pair == pair and endpoint.open:
+                    endpoint.fail_after(0)
+                    endpoint.peer.fail_after(0)
 
 
-def test_9_after_a_long_cut_and_a_new_disk_at_home_the_copy_still_has_its_whole_state() -> None:
-    stage = Told()
-    stage.cut_off("n1", "n2")
+def test_9_remote_replica_stays_consistent_through_long_partition_and_failover() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.cut_off("n1", "n2")
     for number in range(5):
-        stage.write("f", f"text {number}")
-        stage.run(10)
-    assert stage.text("f", FAR) == "first"
-    stage.move("n2")
-    stage.until_all_are_in()
-    stage.cut.clear()
-    stage.follows("text 4")
-    assert stage.was_whole
+        world.write("f", f"text {number}")
+        world.run(10)
+    assert world.read_text("f", REMOTE_NODE) == "first"
+    world.move_group("n2")
+    world.wait_until_in_sync()
+    world.partitions.clear()
+    world.wait_for_remote("text 4")
+    assert world.was_consistent
 
 
-def test_10_when_the_writer_loses_power_the_next_one_goes_on_from_the_same_state() -> None:
-    stage = Told()
-    stage.write("f", "second")
-    stage.flush("f")
-    stage.nodes["n1"].lose()
-    stage.move("n2")
-    stage.write("f", "third", 32)
-    stage.follows("second  third")
+def test_10_next_primary_continues_async_replication_after_power_loss() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.write("f", "second")
+    world.flush("f")
+    world.nodes["n1"].crash()
+    world.move_group("n2")
+    world.write("f", "third", 32)
+    world.wait_for_remote("second  third")
 
 
-def test_11_what_the_other_copy_at_home_never_confirmed_does_not_reach_the_other_site() -> None:
-    stage = Told()
-    stage.cut.add(frozenset(("n1", "n2")))
-    stage.nodes["n2"].process.until = stage.clock.now + 60
-    stage.record.alone = True  # n1 hears nobody who could let it go on
-    stage.record.token = "n2"
-    stage.write("f", "never")
-    stage.run(20)
-    assert stage.text("f", "n1") == "never"
-    assert stage.text("f", FAR) == "first"
+def test_11_unconfirmed_write_does_not_reach_the_remote_site() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.partitions.add(frozenset(("n1", "n2")))
+    world.nodes["n2"].process.suspended_until = world.clock.now + 60
+    world.store.alone = True  # n1 hears nobody who could let it go on
+    world.store.token_holder = "n2"
+    world.write("f", "never")
+    world.run(20)
+    assert world.read_text("f", "n1") == "never"
+    assert world.read_text("f", REMOTE_NODE) == "first"
 
 
-def test_12_a_full_disk_on_either_side_stops_no_write_and_spoils_no_state() -> None:
-    stage = Told()
-    stage.nodes[FAR].crates[""].room = 1
-    assert stage.write("f", "second")
-    stage.run(15)
-    assert stage.text("f", FAR) == "first"
-    stage.nodes["n1"].crates[FAR].room = 1  # then it goes out unpacked
-    stage.nodes[FAR].crates[""].room = 1 << 30
-    assert stage.write("f", "third")
-    stage.nodes["n1"].crates[FAR].room = 1 << 30
-    stage.follows("third")
+def test_12_full_spool_on_either_side_blocks_no_write_and_corrupts_nothing() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.nodes[REMOTE_NODE].spools[""].capacity = 1
+    assert world.write("f", "second")
+    world.run(15)
+    assert world.read_text("f", REMOTE_NODE) == "first"
+    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1  # then it goes out unpacked
+    world.nodes[REMOTE_NODE].spools[""].capacity = 1 << 30
+    assert world.write("f", "third")
+    world.nodes["n1"].spools[REMOTE_NODE].capacity = 1 << 30
+    world.wait_for_remote("third")
 
 
-def test_13_while_nothing_changes_the_copy_does_not_get_older() -> None:
-    stage = Told()
-    stage.run(60)
-    writer = stage.writer().writer
-    assert writer is not None
-    rounds = writer.rounds(FAR)
-    assert rounds is not None
-    assert rounds.is_current()
-    assert rounds.until
-    assert stage.time() - stage.nodes[FAR].folder.now.notes.until < 10e9
+def test_13_remote_replica_lag_does_not_grow_while_idle() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.run(60)
+    primary = world.primary_node().primary
+    assert primary is not None
+    sender = primary.async_sender(REMOTE_NODE)
+    assert sender is not None
+    assert sender.is_current()
+    assert sender.replicated_until
+    assert world.time_ns() - world.nodes[REMOTE_NODE].metadata_dir.current.metadata.until < 10e9
 
 
-def test_16_at_the_other_site_no_write_waits_for_the_first_one() -> None:
-    stage = Told()
-    stage.places = False
-    writer = stage.writer().writer
-    assert writer is not None
-    writer.stop(lambda: None, FAR)
-    stage.run(10)
-    stage.home = FAR
-    stage.move(FAR)
-    stage.run(5)
+def test_16_writes_at_remote_site_do_not_wait_for_former_primary_site() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.placement_enabled = False
+    primary = world.primary_node().primary
+    assert primary is not None
+    primary.stop(lambda: None, REMOTE_NODE)
+    world.run(10)
+    world.primary_site_node = REMOTE_NODE
+    world.move_group(REMOTE_NODE)
+    world.run(5)
     for name in ("n1", "n2"):
-        stage.nodes[name].process.until = stage.clock.now + 60
-    assert stage.write("f", "far away")
-    assert set(stage.members()) == {FAR}
+        world.nodes[name].process.suspended_until = world.clock.now + 60
+    assert world.write("f", "far away")
+    assert set(world.members()) == {REMOTE_NODE}

@@ -6,100 +6,100 @@ from __future__ import annotations
 import pytest
 
 from hasys.config import Member
-from hasys.store.raft.rivals import REMEMBERED, yields
-from hasys.store.raft.state import Outgoing
+from hasys.store.raft.rivals import CHECK_VALID_SECONDS, must_yield
+from hasys.store.raft.state import OutgoingMessage
 from tests.proofs import proves
-from tests.sim.histories import TIMES
-from tests.sim.test_raft_members import ChangingWorld, cluster, core_of, wrote
+from tests.sim.histories import SEED_MULTIPLIER
+from tests.sim.test_raft_members import MembershipWorld, commit_write, core_of, start_cluster
 
 pytestmark = proves("A25")
-HOME = ("n1", "n2", "n3")
+PRIMARY_SITE = ("n1", "n2", "n3")
 
 
-def two_sites(seed: int, kind: type[ChangingWorld] = ChangingWorld) -> ChangingWorld:
+def start_two_sites(seed: int, world_class: type[MembershipWorld] = MembershipWorld) -> MembershipWorld:
     """Three voters at home, and n4 copies the log to busan."""
-    world = cluster(seed=seed, kind=kind)
+    world = start_cluster(seed=seed, world_class=world_class)
     world.start("n4")
     world.change(lambda core, now: core.add_member(now, Member("n4", "Observer", (), site="busan", copies=True)))
-    wrote(world)
+    commit_write(world)
     return world
 
 
-class LongWorld(ChangingWorld):
+class WanWorld(MembershipWorld):
     """Whatever n4 hears and says takes 50 ms, and one message of a hundred is lost."""
 
-    def _transmit(self, sender: str, out: Outgoing) -> None:
-        here = self.delay, self.loss
+    def _transmit(self, sender: str, out: OutgoingMessage) -> None:
+        saved = self.delay, self.loss
         if "n4" in (sender, out.peer):
             self.delay, self.loss = (0.05, 0.055), 0.01
         super()._transmit(sender, out)
-        self.delay, self.loss = here
+        self.delay, self.loss = saved
 
 
-def asked(world: ChangingWorld) -> tuple[str, ...]:
+def awaited_members(world: MembershipWorld) -> tuple[str, ...]:
     """Who has to answer the leader first."""
     world.run_until(lambda: world.leader() is not None, 5.0)
-    return core_of(world, str(world.leader())).rivals.silent()
+    return core_of(world, str(world.leader())).competitors.awaited_members()
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_after_a_power_cut_at_home_the_other_site_has_to_answer_first(seed: int) -> None:
-    world = two_sites(seed)
-    assert asked(world) == ()
-    for name in (*HOME, "n4"):
+def test_remote_site_must_answer_after_primary_site_power_loss(seed: int) -> None:
+    world = start_two_sites(seed)
+    assert awaited_members(world) == ()
+    for name in (*PRIMARY_SITE, "n4"):
         world.crash(name, power=True)
-    for name in HOME:
+    for name in PRIMARY_SITE:
         world.start(name)
-    wrote(world, 5.0)
+    commit_write(world, 5.0)
     world.run(20.0)
-    assert asked(world) == ("n4",)
+    assert awaited_members(world) == ("n4",)
     world.start("n4")
-    world.run_until(lambda: asked(world) == (), 5.0)
+    world.run_until(lambda: awaited_members(world) == (), 5.0)
 
 
 @pytest.mark.parametrize("cut", [False, True])
-def test_with_a_long_line_to_another_site_no_lease_at_home_is_ever_near_its_end(cut: bool) -> None:
+def test_wan_link_never_brings_a_lease_close_to_expiry(cut: bool) -> None:
     """Leases last as long as the leader's proof of a majority is young. ``make histories`` plays an hour."""
-    world = two_sites(1, LongWorld)
+    world = start_two_sites(1, WanWorld)
     leader, oldest = world.leader(), 0.0
     if cut:
-        world.cut.add(("n4", str(leader)))
-    for number in range(TIMES * 1200):
+        world.cuts.add(("n4", str(leader)))
+    for number in range(SEED_MULTIPLIER * 1200):
         if number % 10 == 0:
             world.write(str(leader))
         world.run(0.1)
-        proof = core_of(world, str(leader)).authority()
+        proof = core_of(world, str(leader)).leadership_proof()
         assert proof is not None
         machine = world.machines[str(leader)]
-        oldest = max(oldest, machine.local(world.now) - proof.t_q)
+        oldest = max(oldest, machine.to_local(world.now) - proof.t_q)
     assert world.leader() == leader, "nobody else led"
     assert oldest < world.timing.ttl / 3
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_who_was_there_all_the_time_tells_the_others_while_the_line_is_cut(seed: int) -> None:
+def test_rolling_restart_needs_no_answer_from_unreachable_remote_site(seed: int) -> None:
     """Members that restart one after the other, and the leaders that follow, ask nobody."""
-    world = two_sites(seed)
+    world = start_two_sites(seed)
     world.isolate("n4")
-    for name in HOME * 2:
+    for name in PRIMARY_SITE * 2:
         world.crash(name, power=True)
-        wrote(world, 5.0)
-        assert asked(world) == ()
+        commit_write(world, 5.0)
+        assert awaited_members(world) == ()
         world.start(name)
         world.run(2.0)
-        assert asked(world) == ()
+        assert awaited_members(world) == ()
 
 
-def test_what_was_known_long_ago_counts_no_more() -> None:
-    world = two_sites(1)
+def test_takeover_check_expires() -> None:
+    world = start_two_sites(1)
     core = core_of(world, "n2")
-    assert core.rivals.ago is not None
-    core.now += REMEMBERED + 1
-    assert core.rivals.ago is None
+    assert core.competitors.check_age is not None
+    core.now += CHECK_VALID_SECONDS + 1
+    assert core.competitors.check_age is None
 
 
 @pytest.mark.parametrize(
-    ("mine", "serves", "theirs", "they_serve", "room"),
+    ("own_generation", "is_serving", "peer_generation", "peer_is_serving", "yields"),
     [
         (0, False, 1, True, True),
         (0, False, 1, False, True),
@@ -111,8 +111,8 @@ def test_what_was_known_long_ago_counts_no_more() -> None:
         (1, False, 1, False, False),
     ],
 )
-def test_of_two_histories_the_one_that_serves_nothing_makes_room_else_the_older_one(
-    mine: int, serves: bool, theirs: int, they_serve: bool, room: bool
+def test_idle_generation_yields_to_serving_or_newer_one(
+    own_generation: int, is_serving: bool, peer_generation: int, peer_is_serving: bool, yields: bool
 ) -> None:
-    assert yields(mine, serves, theirs, they_serve) is room
-    assert not (room and yields(theirs, they_serve, mine, serves)), "never both"
+    assert must_yield(own_generation, is_serving, peer_generation, peer_is_serving) is yields
+    assert not (yields and must_yield(peer_generation, peer_is_serving, own_generation, is_serving)), "never both"

@@ -7,32 +7,32 @@ from functools import cache
 import pytest
 
 from tests.sim.histories import assert_caught
-from tests.sim.store.faults import FAULTS
-from tests.sim.store.history import Failed, play
-from tests.sim.store.schedule import draw
-from tests.sim.store.world import Parts
+from tests.sim.store.faults import MUTATIONS
+from tests.sim.store.history import HistoryFailed, run_plan
+from tests.sim.store.schedule import generate_plan
+from tests.sim.store.world import Components
 
-HISTORIES = 200
-SECONDS = 30.0
+MAX_SEEDS = 200
+HISTORY_SECONDS = 30.0
 
 
 @cache
-def played(seed: int, focus: tuple[str, ...], parts: Parts) -> None:
+def run_cached(seed: int, step_kinds: tuple[str, ...], components: Components) -> None:
     """Once: the history that catches one broken rule catches others too, and with the right rules it is the same."""
-    play(draw(seed, SECONDS, focus), parts)
+    run_plan(generate_plan(seed, HISTORY_SECONDS, step_kinds), components)
 
 
 @pytest.mark.deep
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", FAULTS)
-def test_a_broken_rule_is_caught(name: str) -> None:
-    fault = FAULTS[name]
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_mutation_is_detected(name: str) -> None:
+    mutation = MUTATIONS[name]
     assert_caught(
-        lambda seed, parts: played(seed, fault.focus, parts),
-        fault.parts,
-        Parts(),
-        range(fault.first, fault.first + HISTORIES),
-        rf"^seed \d+: \w+: (?:{fault.caught_by})",
-        Failed,
+        lambda seed, components: run_cached(seed, mutation.step_kinds, components),
+        mutation.components,
+        Components(),
+        range(mutation.first_seed, mutation.first_seed + MAX_SEEDS),
+        rf"^seed \d+: \w+: (?:{mutation.caught_by})",
+        HistoryFailed,
     )

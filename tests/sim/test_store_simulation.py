@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.histories import many
-from tests.sim.store.faults import FAULTS
-from tests.sim.store.history import Counted, fails, play, shrink
-from tests.sim.store.schedule import KINDS, draw
+from tests.sim.histories import seed_range
+from tests.sim.store.faults import MUTATIONS
+from tests.sim.store.history import HistoryStats, find_failure, run_plan, shrink
+from tests.sim.store.schedule import STEP_KINDS, generate_plan
 
-HISTORIES = 2
+SEED_COUNT = 2
 """Thirty times as many in ``make histories``; ``make sim`` goes on for as long as it is told."""
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_no_promise_is_broken_in_random_histories_and_a_healed_cluster_agrees() -> None:
-    total = Counted()
-    for seed in many(HISTORIES):
-        total += play(draw(seed))
+def test_invariants_hold_in_random_histories_and_healed_cluster_converges() -> None:
+    total = HistoryStats()
+    for seed in seed_range(SEED_COUNT):
+        total += run_plan(generate_plan(seed))
     assert total.acknowledged > 400
     assert total.reads > 20
     assert total.elections > 20
@@ -28,27 +28,27 @@ def test_no_promise_is_broken_in_random_histories_and_a_healed_cluster_agrees() 
     assert total.resumed + total.relists > 4
 
 
-def test_a_seed_replays_exactly() -> None:
-    plan = draw(3, 10.0)
-    counted = [play(plan) for _ in range(2)]
-    assert counted[0] == counted[1]
-    fault = FAULTS["acknowledge before disk"].parts
-    stories = [fails(draw(0, 20.0), fault, trace=True) for _ in range(2)]
-    assert stories[0] is not None
-    assert stories[1] is not None
-    assert stories[0].world.trace == stories[1].world.trace
-    assert str(stories[0]) == str(stories[1])
+def test_seed_replays_exactly() -> None:
+    plan = generate_plan(3, 10.0)
+    stats = [run_plan(plan) for _ in range(2)]
+    assert stats[0] == stats[1]
+    mutated = MUTATIONS["acknowledge before disk"].components
+    failures = [find_failure(generate_plan(0, 20.0), mutated, trace=True) for _ in range(2)]
+    assert failures[0] is not None
+    assert failures[1] is not None
+    assert failures[0].world.trace == failures[1].world.trace
+    assert str(failures[0]) == str(failures[1])
 
 
-def test_a_failing_history_shrinks_to_the_steps_that_matter() -> None:
-    fault = FAULTS["snapshot without fsync"].parts
-    found = next(f for seed in range(20) if (f := fails(draw(seed, 20.0), fault)) is not None)
-    small = shrink(found, fault, tries=60)
-    assert small.sort() == found.sort()
-    assert len(small.plan.steps) <= 3
-    assert small.world.trace
+def test_failing_history_shrinks_to_the_relevant_steps() -> None:
+    mutated = MUTATIONS["snapshot without fsync"].components
+    failure = next(f for seed in range(20) if (f := find_failure(generate_plan(seed, 20.0), mutated)) is not None)
+    minimal = shrink(failure, mutated, tries=60)
+    assert minimal.signature() == failure.signature()
+    assert len(minimal.plan.steps) <= 3
+    assert minimal.world.trace
 
 
-def test_every_kind_of_trouble_is_drawn() -> None:
-    drawn = {step.kind for seed in range(60) for step in draw(seed).steps}
-    assert drawn == KINDS.keys()
+def test_every_step_kind_is_generated() -> None:
+    generated = {step.kind for seed in range(60) for step in generate_plan(seed).steps}
+    assert generated == STEP_KINDS.keys()

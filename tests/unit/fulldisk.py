@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def full_after(size: int) -> Iterator[None]:
+def limit_file_size(size: int) -> Iterator[None]:
     """No file of this process grows beyond ``size`` bytes meanwhile."""
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard))

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from blockbuster import BlockingError
 
-from hasys.store.raft.disk import Folder
+from hasys.store.raft.disk import LogDirectory
 
 
 @pytest.mark.anyio
-async def test_a_loop_that_waits_for_a_disk_is_found(tmp_path: Path) -> None:
-    disk = Folder(tmp_path / "journal")
+async def test_disk_sync_is_detected_on_event_loop_and_allowed_in_thread(tmp_path: Path) -> None:
+    disk = LogDirectory(tmp_path / "journal")
     disk.create("entries", b"one")
     with pytest.raises(BlockingError, match=r"os\.fdatasync"):
         disk.sync("entries")

@@ -6,40 +6,40 @@ import asyncio
 
 import pytest
 
-from hasys.cancelled import PartEnded, from_outside, lasting
+from hasys.cancelled import UnexpectedExit, is_task_cancelling, run_until_cancelled
 
 
 async def _returns() -> None:
     await asyncio.sleep(0)
 
 
-async def _awaits_what_is_cancelled() -> None:
+async def _awaits_cancelled_future() -> None:
     awaited = asyncio.get_running_loop().create_future()
     awaited.cancel()
     await awaited
 
 
-@pytest.mark.parametrize("part", [_returns, _awaits_what_is_cancelled])
-def test_a_part_that_ends_by_itself_is_an_error_that_names_it(part: object) -> None:
-    with pytest.raises(PartEnded, match="watch ended"):
-        asyncio.run(lasting("watch", part))  # type: ignore[arg-type]
+@pytest.mark.parametrize("component", [_returns, _awaits_cancelled_future])
+def test_task_that_exits_on_its_own_raises_error_with_its_name(component: object) -> None:
+    with pytest.raises(UnexpectedExit, match="watch ended"):
+        asyncio.run(run_until_cancelled("watch", component))  # type: ignore[arg-type]
 
 
-def test_a_part_that_is_cancelled_ends_as_one_that_was_cancelled() -> None:
-    asked: list[bool] = []
+def test_cancelled_task_ends_as_cancelled() -> None:
+    was_cancelling: list[bool] = []
 
-    async def part() -> None:
+    async def component() -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            asked.append(from_outside())
+            was_cancelling.append(is_task_cancelling())
 
-    async def cancelled_once_it_runs() -> bool:
-        task = asyncio.ensure_future(lasting("watch", part))
+    async def start_and_cancel() -> bool:
+        task = asyncio.ensure_future(run_until_cancelled("watch", component))
         await asyncio.sleep(0)
         task.cancel()
         await asyncio.wait({task})
         return task.cancelled()
 
-    assert asyncio.run(cancelled_once_it_runs())
-    assert asked == [True]
+    assert asyncio.run(start_and_cancel())
+    assert was_cancelling == [True]

@@ -11,8 +11,14 @@ from tests.proofs import proves
 pytestmark = proves("row-24")
 
 PACKAGE = Path(__file__).parents[2] / "hasys"
-WALL = {("time", "time"), ("time", "time_ns"), ("datetime", "now"), ("datetime", "utcnow"), ("datetime", "today")}
-LABELS = {
+WALL_CLOCK_CALLS = {
+    ("time", "time"),
+    ("time", "time_ns"),
+    ("datetime", "now"),
+    ("datetime", "utcnow"),
+    ("datetime", "today"),
+}
+ALLOWED_READERS = {
     "api/schema/convert.py": "the stamp of objects and events",
     "reconciler/reporter.py": "the stamp of an agent's events",
     "reconciler/copyworker.py": "since when a copy does not get on, for people",
@@ -61,23 +67,23 @@ LABELS = {
 }
 
 
-def _reads_the_wall_clock(path: Path) -> bool:
+def _reads_wall_clock(path: Path) -> bool:
     text = path.read_text("utf-8")
-    return any(f".{name}" in text for _, name in WALL) and any(
+    return any(f".{name}" in text for _, name in WALL_CLOCK_CALLS) and any(
         isinstance(node, ast.Attribute)
-        and ((isinstance(node.value, ast.Name) and (node.value.id, node.attr) in WALL)
-             or (isinstance(node.value, ast.Attribute) and (node.value.attr, node.attr) in WALL))
+        and ((isinstance(node.value, ast.Name) and (node.value.id, node.attr) in WALL_CLOCK_CALLS)
+             or (isinstance(node.value, ast.Attribute) and (node.value.attr, node.attr) in WALL_CLOCK_CALLS))
         for node in ast.walk(ast.parse(text))
     )  # fmt: skip
 
 
-def test_nobody_else_reads_the_wall_clock() -> None:
-    readers = {str(p.relative_to(PACKAGE)) for p in PACKAGE.rglob("*.py") if _reads_the_wall_clock(p)}
-    assert readers == LABELS.keys()
+def test_only_allowed_modules_read_wall_clock() -> None:
+    readers = {str(p.relative_to(PACKAGE)) for p in PACKAGE.rglob("*.py") if _reads_wall_clock(p)}
+    assert readers == ALLOWED_READERS.keys()
 
 
-def test_the_stamp_is_not_read_where_something_is_decided() -> None:
-    users = {
+def test_decision_logic_does_not_import_timestamp_helper() -> None:
+    importers = {
         str(p.relative_to(PACKAGE))
         for p in PACKAGE.rglob("*.py")
         if "hasys.api.schema.convert" in p.read_text("utf-8")
@@ -86,6 +92,8 @@ def test_the_stamp_is_not_read_where_something_is_decided() -> None:
         and node.module == "hasys.api.schema.convert"
         and any(name.name == "now" for name in node.names)
     }
-    pure = {name for name in users if name.startswith(("placement/", "lease/", "model/", "guard/", "store/raft/"))}
-    assert users
-    assert pure == set()
+    decision_modules = {
+        name for name in importers if name.startswith(("placement/", "lease/", "model/", "guard/", "store/raft/"))
+    }
+    assert importers
+    assert decision_modules == set()

@@ -15,190 +15,198 @@ from hasys.model.copyset import (
     Notes,
     Report,
     Settle,
-    alone,
-    changed,
-    formed,
-    told,
-    told_apart,
+    apply_change,
+    apply_offline,
+    initial_set,
+    merge_offline_changes,
+    resolve_divergence,
 )  # fmt: skip
 from hasys.model.errors import Refused
 
-SET = CopySet({"n1": "a", "n2": "b"}, writer="n1", epoch=4, begun=7, generation=9, line="old")
+RECORD = CopySet({"n1": "a", "n2": "b"}, writer="n1", epoch=4, begun=7, generation=9, line="old")
 
 
-def _after(change: Change, record: CopySet = SET, node: str = "n1", epoch: int = 4) -> CopySet:
-    return changed(record, change, node, epoch, record.generation)
+def _apply(change: Change, record: CopySet = RECORD, node: str = "n1", epoch: int = 4) -> CopySet:
+    return apply_change(record, change, node, epoch, record.generation)
 
 
-def test_each_change_raises_the_generation_and_a_late_one_is_refused() -> None:
-    after = _after(Add("n3", "c"))
-    assert (after.generation, set(after.members)) == (10, {"n1", "n2", "n3"})
+def test_change_increments_generation_and_stale_change_is_refused() -> None:
+    updated = _apply(Add("n3", "c"))
+    assert (updated.generation, set(updated.members)) == (10, {"n1", "n2", "n3"})
     with pytest.raises(Refused, match="generation 10, not 9"):
-        changed(after, Drop(("n2",)), "n1", 4, 9)
+        apply_change(updated, Drop(("n2",)), "n1", 4, 9)
 
 
-def test_settling_changes_nothing_but_makes_earlier_requests_harmless() -> None:
-    assert _after(Settle()) == replace(SET, generation=10)
+def test_settle_only_increments_generation_to_invalidate_earlier_requests() -> None:
+    assert _apply(Settle()) == replace(RECORD, generation=10)
 
 
-def test_only_who_began_last_changes_the_set() -> None:
+def test_only_current_primary_in_its_epoch_can_change_set() -> None:
     for node, epoch in (("n2", 4), ("n1", 3)):
         with pytest.raises(Refused, match="n1 does"):
-            _after(Settle(), node=node, epoch=epoch)
+            _apply(Settle(), node=node, epoch=epoch)
 
 
-def test_the_writer_cannot_leave_the_set() -> None:
+def test_primary_cannot_be_dropped_from_set() -> None:
     with pytest.raises(Refused, match="n1 writes"):
-        _after(Drop(("n1",)))
+        _apply(Drop(("n1",)))
 
 
-def test_a_whole_copy_may_begin_and_the_line_goes_on() -> None:
-    after = _after(Begin("b", "new"), node="n2", epoch=5)
-    assert (after.writer, after.epoch, after.begun, after.line) == ("n2", 5, 10, "old")
+def test_in_sync_replica_becomes_primary_on_same_timeline() -> None:
+    updated = _apply(Begin("b", "new"), node="n2", epoch=5)
+    assert (updated.writer, updated.epoch, updated.begun, updated.line) == ("n2", 5, 10, "old")
 
 
-@pytest.mark.parametrize(("node", "life"), [("n2", "after a reboot"), ("n3", "c"), ("n2", "")])
-def test_a_copy_that_may_lack_something_does_not_begin(node: str, life: str) -> None:
+@pytest.mark.parametrize(("node", "incarnation"), [("n2", "after a reboot"), ("n3", "c"), ("n2", "")])
+def test_replica_that_may_lack_changes_cannot_become_primary(node: str, incarnation: str) -> None:
     with pytest.raises(Refused, match="may lack confirmed changes"):
-        _after(Begin(life, "new"), node=node, epoch=5)
+        _apply(Begin(incarnation, "new"), node=node, epoch=5)
 
 
-def test_a_rebooted_copy_begins_when_it_is_permitted_on_a_new_line_if_a_whole_one_was_silent() -> None:
-    for lives, line in (({"n2": "later"}, "new"), ({"n1": "later", "n2": "later"}, "old")):
-        after = _after(Begin("later", "new"), SET.permitting("n2", lives), "n2", 5)
-        assert (after.line, after.members["n2"], after.permitted) == (line, "later", "")
+def test_permitted_rebooted_replica_starts_new_timeline_when_peer_was_unreachable() -> None:
+    for incarnations, timeline in (({"n2": "later"}, "new"), ({"n1": "later", "n2": "later"}, "old")):
+        updated = _apply(Begin("later", "new"), RECORD.permit_primary("n2", incarnations), "n2", 5)
+        assert (updated.line, updated.members["n2"], updated.permitted) == (timeline, "later", "")
 
 
-def test_nobody_outside_the_set_is_permitted_to_begin() -> None:
+def test_replica_outside_set_cannot_be_permitted_as_primary() -> None:
     with pytest.raises(Refused, match="n1, n2 have them"):
-        SET.permitting("n3", {"n3": "c"})
+        RECORD.permit_primary("n3", {"n3": "c"})
 
 
-def test_an_operator_may_let_any_copy_count_on_a_new_line() -> None:
-    after = _after(Begin("c", "new"), SET.forcing("n3"), "n3", 5)
-    assert (set(after.members), after.line) == ({"n3"}, "new")
+def test_operator_can_force_any_replica_as_primary_on_new_timeline() -> None:
+    updated = _apply(Begin("c", "new"), RECORD.force_primary("n3"), "n3", 5)
+    assert (set(updated.members), updated.line) == ({"n3"}, "new")
 
 
-def test_a_begin_on_an_oath_draws_a_new_line() -> None:
-    assert _after(Begin("b", "new", on_oath=True), node="n2", epoch=5).line == "new"
+def test_begin_under_quorum_override_starts_new_timeline() -> None:
+    assert _apply(Begin("b", "new", on_oath=True), node="n2", epoch=5).line == "new"
 
 
-def test_what_was_decided_alone_is_reported_and_outruns_what_the_store_did_late() -> None:
-    here = alone(SET, Drop(("n2",)), "n1", 4)
-    store = _after(Add("n3", "c"))  # asked for before the majority was lost
-    after = changed(store, Report(here, SET.begun), "n1", 4, here.generation)
-    assert set(after.members) == {"n1"}
-    assert after.generation > here.generation > store.generation
+def test_reported_offline_change_supersedes_late_store_change() -> None:
+    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    store = _apply(Add("n3", "c"))  # asked for before the majority was lost
+    updated = apply_change(store, Report(offline, RECORD.begun), "n1", 4, offline.generation)
+    assert set(updated.members) == {"n1"}
+    assert updated.generation > offline.generation > store.generation
 
 
-def test_two_that_went_on_apart_are_not_merged() -> None:
-    here = alone(SET, Drop(("n2",)), "n1", 4)
-    other = _after(Begin("b", "new", on_oath=True), node="n2", epoch=5)
+def test_diverged_replicas_are_not_merged() -> None:
+    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    other = _apply(Begin("b", "new", on_oath=True), node="n2", epoch=5)
     with pytest.raises(Refused, match="say whose copy counts"):
-        changed(other, Report(here, SET.begun), "n1", 4, here.generation)
+        apply_change(other, Report(offline, RECORD.begun), "n1", 4, offline.generation)
 
 
-KEPT = replace(SET, kept=True)
+TWO_NODE_RECORD = replace(RECORD, kept=True)
 
 
-def test_of_two_nodes_nobody_else_begins_before_the_writer_gave_the_set_back() -> None:
+def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
     with pytest.raises(Refused, match="n1 may have gone on alone"):
-        _after(Begin("b", "new", keeps=True), KEPT, "n2", 5)
-    here = alone(KEPT, Drop(("n2",)), "n1", 4)
-    given = changed(KEPT, KEPT.returned(Notes("d", here)), "n1", 0, 0)
-    assert (set(given.members), given.kept) == ({"n1"}, False)
+        _apply(Begin("b", "new", keeps=True), TWO_NODE_RECORD, "n2", 5)
+    offline = apply_offline(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
+    returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(Notes("d", offline)), "n1", 0, 0)
+    assert (set(returned.members), returned.kept) == ({"n1"}, False)
     with pytest.raises(Refused, match="may lack"):
-        _after(Begin("b", "new", keeps=True), given, "n2", 5)
-    assert _after(Begin("b", "new"), changed(KEPT, KEPT.returned(None), "n1", 0, 0), "n2", 5).writer == "n2"
+        _apply(Begin("b", "new", keeps=True), returned, "n2", 5)
+    assert (
+        _apply(
+            Begin("b", "new"), apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(None), "n1", 0, 0), "n2", 5
+        ).writer
+        == "n2"
+    )
 
 
-def test_a_late_word_that_the_set_is_given_back_does_not_take_it_from_who_has_begun_again() -> None:
-    late, again = KEPT.returned(Notes("d", KEPT)), _after(Begin("a", "new", keeps=True), KEPT, "n1", 6)
+def test_late_return_of_set_is_refused_after_primary_has_begun_again() -> None:
+    late, restarted = (
+        TWO_NODE_RECORD.give_back(Notes("d", TWO_NODE_RECORD)),
+        _apply(Begin("a", "new", keeps=True), TWO_NODE_RECORD, "n1", 6),
+    )
     with pytest.raises(Refused, match="nothing to give back"):
-        changed(again, late, "n1", 0, 0)
+        apply_change(restarted, late, "n1", 0, 0)
 
 
-def test_without_a_store_only_who_wrote_last_begins_also_after_a_reboot() -> None:
-    after = alone(KEPT, Begin("rebooted", "new", keeps=True), "n1", 6)
-    assert (after.members["n1"], after.line, after.kept) == ("rebooted", "new", True)
-    for record, node in ((KEPT, "n2"), (SET, "n1")):
+def test_only_last_primary_can_begin_without_store_even_after_reboot() -> None:
+    updated = apply_offline(TWO_NODE_RECORD, Begin("rebooted", "new", keeps=True), "n1", 6)
+    assert (updated.members["n1"], updated.line, updated.kept) == ("rebooted", "new", True)
+    for record, node in ((TWO_NODE_RECORD, "n2"), (RECORD, "n1")):
         with pytest.raises(Refused, match="when both nodes see each other"):
-            alone(record, Begin("b", "new", keeps=True), node, 6)
+            apply_offline(record, Begin("b", "new", keeps=True), node, 6)
 
 
-def test_a_lost_record_is_formed_from_the_newest_notes_above_everything_that_was_noted() -> None:
-    older, newer = Notes("d", SET, floor=30), Notes("d", replace(SET, members={"n1": "a"}, generation=12))
-    after = formed({"n1": newer, "n2": older, "n3": None})
-    assert set(after.members) == {"n1"}
-    assert after.generation == 31
+def test_lost_record_is_rebuilt_from_newest_metadata_with_higher_generation() -> None:
+    older, newer = Notes("d", RECORD, floor=30), Notes("d", replace(RECORD, members={"n1": "a"}, generation=12))
+    updated = initial_set({"n1": newer, "n2": older, "n3": None})
+    assert set(updated.members) == {"n1"}
+    assert updated.generation == 31
 
 
-def test_the_first_copy_counts_only_where_none_has_notes() -> None:
-    assert formed({"n1": Notes("d", SET), "n2": None}, first="n2").members == SET.members
-    first = formed({"n1": None, "n2": None}, first="n2")
-    assert _after(Begin("b", "new"), first, "n2", 1).members == {"n2": "b"}
+def test_first_copy_applies_only_when_no_replica_has_metadata() -> None:
+    assert initial_set({"n1": Notes("d", RECORD), "n2": None}, first="n2").members == RECORD.members
+    first = initial_set({"n1": None, "n2": None}, first="n2")
+    assert _apply(Begin("b", "new"), first, "n2", 1).members == {"n2": "b"}
     with pytest.raises(Refused, match="firstCopy"):
-        formed({"n1": None, "n2": None})
+        initial_set({"n1": None, "n2": None})
 
 
-def test_notes_of_two_histories_need_an_operator() -> None:
-    other = replace(SET, line="other")
+def test_metadata_from_two_timelines_requires_operator_decision() -> None:
+    other = replace(RECORD, line="other")
     with pytest.raises(Refused, match="apart from each other"):
-        formed({"n1": Notes("d", SET), "n2": Notes("d", other)})
+        initial_set({"n1": Notes("d", RECORD), "n2": Notes("d", other)})
 
 
-def test_notes_of_who_went_on_alone_and_died_are_newer_than_the_record() -> None:
-    here = alone(SET, Drop(("n2",)), "n1", 4)
-    after = told(SET, [Notes("d", SET), Notes("d", here)])
-    assert (set(after.members), after.generation) == ({"n1"}, here.generation + 1)
-    assert told(after, [Notes("d", SET), Notes("d", here)]) == after
+def test_offline_changes_of_failed_primary_supersede_stored_record() -> None:
+    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    updated = merge_offline_changes(RECORD, [Notes("d", RECORD), Notes("d", offline)])
+    assert (set(updated.members), updated.generation) == ({"n1"}, offline.generation + 1)
+    assert merge_offline_changes(updated, [Notes("d", RECORD), Notes("d", offline)]) == updated
 
 
-def test_notes_of_who_went_on_alone_do_not_undo_another_writer() -> None:
-    here = alone(SET, Drop(("n2",)), "n1", 4)
+def test_offline_changes_are_not_merged_when_another_primary_has_begun() -> None:
+    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     with pytest.raises(Refused, match="n2 began to write while n1 went on alone"):
-        told(_after(Begin("b", "new"), node="n2", epoch=5), [Notes("d", here)])
+        merge_offline_changes(_apply(Begin("b", "new"), node="n2", epoch=5), [Notes("d", offline)])
 
 
-def test_an_operators_choice_outlives_the_notes_of_who_went_on_alone() -> None:
-    here = alone(SET, Drop(("n2",)), "n1", 4)
-    chosen = SET.forcing("n2")
-    assert told(chosen, [Notes("d", here)]) is chosen
+def test_forced_primary_takes_precedence_over_offline_changes() -> None:
+    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    chosen = RECORD.force_primary("n2")
+    assert merge_offline_changes(chosen, [Notes("d", offline)]) is chosen
     with pytest.raises(Refused, match="went on alone"):
-        told(_after(Begin("b", "new"), chosen, "n2", 5), [Notes("d", here)])
+        merge_offline_changes(_apply(Begin("b", "new"), chosen, "n2", 5), [Notes("d", offline)])
 
 
-def test_of_two_that_went_on_apart_who_has_the_group_counts() -> None:
-    mine = alone(SET, Drop(("n2",)), "n1", 4)
-    theirs = alone(alone(SET, Begin("b", "new", on_oath=True), "n2", 5), Drop(("n1",)), "n2", 5)
-    assert theirs.line != mine.line
+def test_assigned_node_wins_after_divergence() -> None:
+    on_n1 = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    on_n2 = apply_offline(apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5), Drop(("n1",)), "n2", 5)
+    assert on_n2.line != on_n1.line
     with pytest.raises(Refused, match="n1 has the group now"):
-        changed(SET, Report(theirs, SET.begun), "n2", 5, 0, assigned="n1")
-    after = changed(SET, Report(mine, SET.begun), "n1", 4, 0, assigned="n1")
-    assert set(after.members) == {"n1"}
-    lost = Notes("d", theirs, since=SET.generation)
-    assert lost.newest(after) is after
-    assert not lost.is_fit("n2", "b", after)
+        apply_change(RECORD, Report(on_n2, RECORD.begun), "n2", 5, 0, assigned="n1")
+    updated = apply_change(RECORD, Report(on_n1, RECORD.begun), "n1", 4, 0, assigned="n1")
+    assert set(updated.members) == {"n1"}
+    loser_metadata = Notes("d", on_n2, since=RECORD.generation)
+    assert loser_metadata.newest_set(updated) is updated
+    assert not loser_metadata.is_in_sync("n2", "b", updated)
 
 
-def test_while_nobody_writes_the_notes_say_who_went_on_and_the_last_writer_goes_first() -> None:
-    mine = Notes("d", alone(SET, Drop(("n2",)), "n1", 4), since=SET.generation)
-    theirs = alone(SET, Begin("b", "new", on_oath=True), "n2", 5)
-    theirs = Notes("d", alone(theirs, Drop(("n1",)), "n2", 5), since=SET.generation)
-    assert told_apart(SET, [Notes("d", SET)]) is SET
-    assert told_apart(SET, [Notes("d", SET), theirs]).writer == "n2"
-    assert told_apart(SET, [mine, theirs]).writer == "n1"
+def test_idle_divergence_is_resolved_from_metadata_in_favor_of_last_primary() -> None:
+    on_n1 = Notes("d", apply_offline(RECORD, Drop(("n2",)), "n1", 4), since=RECORD.generation)
+    on_n2 = apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5)
+    on_n2 = Notes("d", apply_offline(on_n2, Drop(("n1",)), "n2", 5), since=RECORD.generation)
+    assert resolve_divergence(RECORD, [Notes("d", RECORD)]) is RECORD
+    assert resolve_divergence(RECORD, [Notes("d", RECORD), on_n2]).writer == "n2"
+    assert resolve_divergence(RECORD, [on_n1, on_n2]).writer == "n1"
 
 
-def test_who_was_given_the_group_by_the_disk_that_decides_stays_on_the_line() -> None:
+def test_arbiter_disk_winner_stays_on_same_timeline() -> None:
     with pytest.raises(Refused, match="n2 did not write last"):
-        alone(replace(SET, kept=True), Begin("b", "new"), "n2", 5)
-    assert alone(replace(SET, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
+        apply_offline(replace(RECORD, kept=True), Begin("b", "new"), "n2", 5)
+    assert apply_offline(replace(RECORD, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
 
 
-def test_a_leftover_first_copy_does_not_override_the_only_replica_that_was_used_since_the_deletion() -> None:
-    unchanged = Notes("d", SET, released=True)
-    notes = {"n1": unchanged, "n2": replace(unchanged, modified=True)}
+def test_stale_first_copy_does_not_override_only_replica_modified_since_deletion() -> None:
+    unchanged = Notes("d", RECORD, released=True)
+    metadata = {"n1": unchanged, "n2": replace(unchanged, modified=True)}
     with pytest.raises(Refused, match="only the files on n2 changed"):
-        formed(notes, first="n1")
-    assert set(formed(notes, first="n2").members) == {"n2"}
+        initial_set(metadata, first="n1")
+    assert set(initial_set(metadata, first="n2").members) == {"n2"}

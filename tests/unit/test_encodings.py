@@ -13,17 +13,17 @@ TEXT = "# ＨＡ 하트비트 간격(초) → 1\nname: 웹\n"
 @pytest.mark.parametrize(
     "codec", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp949", "euc-kr"]
 )
-@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_a_text_is_the_same_however_it_was_saved(codec: str, end: str) -> None:
-    told: list[str] = []
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_text_is_decoded_identically_for_every_encoding_and_line_ending(codec: str, newline: str) -> None:
+    warnings: list[str] = []
     text = "kind: Group\nspec: {nodes: []}\n" + TEXT
-    assert decode("f", text.replace("\n", end).encode(codec), told.append) == text
-    assert told == (["f: read as Korean text (CP949)"] if codec in ("cp949", "euc-kr") else [])
+    assert decode("f", text.replace("\n", newline).encode(codec), warnings.append) == text
+    assert warnings == (["f: read as Korean text (CP949)"] if codec in ("cp949", "euc-kr") else [])
 
 
-def test_marks_between_joined_files_begin_no_line() -> None:
-    one = "\ufeffa=1\n".encode()
-    assert decode("f", one + one) == "a=1\na=1\n"
+def test_byte_order_marks_of_concatenated_files_are_removed() -> None:
+    content = "\ufeffa=1\n".encode()
+    assert decode("f", content + content) == "a=1\na=1\n"
 
 
 @pytest.mark.parametrize(
@@ -33,12 +33,12 @@ def test_marks_between_joined_files_begin_no_line() -> None:
         ("cp1252", "# für"), ("cp1252", "# Änderung"), ("cp1252", "configuração"), ("cp1252", "año"),
     ],
 )  # fmt: skip
-def test_what_may_be_another_code_page_is_refused_with_line_cause_and_way_out(codec: str, text: str) -> None:
+def test_ambiguous_code_page_is_refused_with_line_cause_and_fix(codec: str, text: str) -> None:
     with pytest.raises(Refused, match=r"^f:2: not UTF-8, nor certainly Korean .*: save it as UTF-8.* iconv"):
         decode("f", b"a: b\n" + text.encode(codec))
 
 
-def test_damaged_wide_text_and_what_is_no_text_are_named() -> None:
+def test_truncated_utf16_and_binary_files_are_reported() -> None:
     with pytest.raises(Refused, match="f: UTF-16 text that is cut or damaged: save it again, as UTF-8"):
         decode("f", "ab".encode("utf-16")[:-1])
     with pytest.raises(Refused, match="f: not a text file"):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.matrix.table import Row, features
+from tests.matrix.table import Row, feature_rows
 
 ROOT = Path(__file__).parents[2]
 IDS = [
@@ -25,21 +25,21 @@ IDS = [
     "J4",
     "J5",
 ]
-FEATURES = features()
+FEATURES = feature_rows()
 
 
-def test_every_feature_is_there_in_order() -> None:
+def test_every_feature_is_listed_in_order() -> None:
     assert [f.id for f in FEATURES] == IDS
 
 
 @pytest.mark.parametrize("feature", FEATURES, ids=lambda f: f.id)
-def test_a_feature_is_proven_or_says_what_is_missing(feature: Row) -> None:
+def test_feature_is_proven_or_states_what_is_missing(feature: Row) -> None:
     assert re.fullmatch(r"proven|(partly|not yet): .+", feature.state)
     if not feature.state.startswith("not yet"):
         assert feature.tests
         assert feature.example
 
 
-def test_every_feature_has_an_example_that_exists_and_every_example_shows_a_feature() -> None:
-    named = {feature.example for feature in FEATURES if feature.example}
-    assert named == {path.name for path in (ROOT / "examples").glob("*.yaml")}
+def test_referenced_examples_match_example_files() -> None:
+    referenced = {feature.example for feature in FEATURES if feature.example}
+    assert referenced == {path.name for path in (ROOT / "examples").glob("*.yaml")}

@@ -14,24 +14,26 @@ SOURCES = {
 }
 
 
-def test_no_class_but_an_error_inherits_more_than_one_level_of_ours() -> None:
-    bases = {name: found for file, text in SOURCES.items() for name, found in _bases(file, text).items()}
+def test_only_errors_inherit_more_than_one_level_of_project_classes() -> None:
+    bases = {name: direct_bases for file, text in SOURCES.items() for name, direct_bases in _bases(file, text).items()}
 
     def ancestors(name: str) -> list[str]:
         return max(([base, *ancestors(base)] for base in bases.get(name, ()) if base in bases), key=len, default=[])
 
-    towers = {name: above for name in bases if len(above := ancestors(name)) > 1}
-    assert {name: above for name, above in towers.items() if above[-1] != "hasys.model.errors.HasysError"} == {}
+    deep_classes = {name: chain for name in bases if len(chain := ancestors(name)) > 1}
+    assert {name: chain for name, chain in deep_classes.items() if chain[-1] != "hasys.model.errors.HasysError"} == {}
 
 
 def _bases(file: str, text: str) -> dict[str, list[str]]:
     """Of each class of a module, by whole names."""
     module, body = file.removesuffix(".py").removesuffix("/__init__").replace("/", "."), ast.parse(text).body
     imports = (node for node in body if isinstance(node, ast.ImportFrom))
-    whole = {one.asname or one.name: f"{node.module}.{one.name}" for node in imports for one in node.names}
+    imported = {alias.asname or alias.name: f"{node.module}.{alias.name}" for node in imports for alias in node.names}
 
-    def named(base: ast.expr) -> str:
+    def qualified_name(base: ast.expr) -> str:
         first, dot, rest = ast.unparse(base).partition("[")[0].partition(".")
-        return whole.get(first, f"{module}.{first}") + dot + rest
+        return imported.get(first, f"{module}.{first}") + dot + rest
 
-    return {f"{module}.{node.name}": [*map(named, node.bases)] for node in body if isinstance(node, ast.ClassDef)}
+    return {
+        f"{module}.{node.name}": [*map(qualified_name, node.bases)] for node in body if isinstance(node, ast.ClassDef)
+    }

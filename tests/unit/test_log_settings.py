@@ -7,35 +7,35 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config import Log
+from hasys.config import LogConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
 
-MEMBER = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
+BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
 
 
-def settings(folder: Path, written: str) -> Log:
+def load_log_config(directory: Path, yaml_text: str) -> LogConfig:
     for secret in ("node.key", "node.secret"):
-        (folder / secret).touch(mode=0o600)
-    (folder / "node.yaml").write_text(f"{MEMBER}{written}\n")
-    return load(folder).log
+        (directory / secret).touch(mode=0o600)
+    (directory / "node.yaml").write_text(f"{BASE_CONFIG}{yaml_text}\n")
+    return load(directory).log
 
 
 @pytest.mark.parametrize(
-    ("written", "expected"),
+    ("yaml_text", "expected"),
     [
-        ("", Log("text", 1 << 20, 1)),
-        ("log: {format: json}", Log("json", 1 << 20, 1)),
-        ("log: {format: json, size: 10MiB, keep: 5}", Log("json", 10 << 20, 5)),
-        ("log: {size: 64KiB}", Log("text", 64 << 10, 1)),
+        ("", LogConfig("text", 1 << 20, 1)),
+        ("log: {format: json}", LogConfig("json", 1 << 20, 1)),
+        ("log: {format: json, size: 10MiB, keep: 5}", LogConfig("json", 10 << 20, 5)),
+        ("log: {size: 64KiB}", LogConfig("text", 64 << 10, 1)),
     ],
 )
-def test_the_words_of_the_document_are_understood(tmp_path: Path, written: str, expected: Log) -> None:
-    assert settings(tmp_path, written) == expected
+def test_valid_log_settings_are_parsed(tmp_path: Path, yaml_text: str, expected: LogConfig) -> None:
+    assert load_log_config(tmp_path, yaml_text) == expected
 
 
 @pytest.mark.parametrize(
-    ("written", "why"),
+    ("yaml_text", "message"),
     [
         ("log: json", "log: expected a mapping with format, size, keep"),
         ("log: {colour: red}", "log.colour: unknown field; known are format, size, keep"),
@@ -48,7 +48,7 @@ def test_the_words_of_the_document_are_understood(tmp_path: Path, written: str, 
         ("log: {keep: yes}", "log.keep: True"),
     ],
 )
-def test_another_word_is_refused_with_file_field_and_mend(tmp_path: Path, written: str, why: str) -> None:
-    with pytest.raises(ConfigRefused, match=re.escape(why)) as refused:
-        settings(tmp_path, written)
+def test_invalid_log_setting_is_refused_with_file_field_and_fix(tmp_path: Path, yaml_text: str, message: str) -> None:
+    with pytest.raises(ConfigRefused, match=re.escape(message)) as refused:
+        load_log_config(tmp_path, yaml_text)
     assert str(refused.value).startswith(str(tmp_path / "node.yaml"))

@@ -6,32 +6,32 @@ import re
 
 import pytest
 
-from tests.matrix.__main__ import selection
-from tests.matrix.table import Row, rows
+from tests.matrix.__main__ import select_tests
+from tests.matrix.table import Row, matrix_rows
 
-ROWS = rows()
+ROWS = matrix_rows()
 
 
-def test_every_row_is_there_in_order() -> None:
+def test_every_row_is_listed_in_order() -> None:
     assert [row.id for row in ROWS if row.id.startswith("row-")] == [f"row-{number}" for number in range(1, 41)]
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.id)
-def test_a_row_is_proven_or_says_what_is_missing(row: Row) -> None:
+def test_row_is_proven_or_states_what_is_missing(row: Row) -> None:
     assert re.fullmatch(r"proven|(partly|not yet)(: .+)?", row.state)
     assert row.tests or row.state.startswith("not yet")
 
 
-def test_every_row_number_in_a_tests_name_is_the_row_that_it_proves() -> None:
-    wrong = [
+def test_row_number_in_test_name_matches_proven_row() -> None:
+    mismatches = [
         (row.id, test)
         for row in ROWS
         for _, test in row.tests
-        if (named := re.match(r"test_row_(\d+)_", test)) and f"row-{int(named[1])}" != row.id
+        if (match := re.match(r"test_row_(\d+)_", test)) and f"row-{int(match[1])}" != row.id
     ]
-    assert wrong == []
+    assert mismatches == []
 
 
-def test_what_is_run_for_the_matrix_names_each_test_once() -> None:
-    chosen = selection()
-    assert len(chosen) == len(set(chosen)) > 60
+def test_matrix_selection_lists_each_test_once() -> None:
+    selected = select_tests()
+    assert len(selected) == len(set(selected)) > 60

@@ -12,53 +12,53 @@ from hasys import memory
 from tests.proofs import proves
 
 
-class Stored:
+class LongLived:
     """Something that is stored for long."""
 
 
 @pytest.fixture
 def busy(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
     """Whether the process is busy; it counts as large."""
-    monkeypatch.setattr(memory, "SMALL", 0)
+    monkeypatch.setattr(memory, "SMALL_HEAP_OBJECTS", 0)
     states = [True]
-    with memory.looked_at_once(lambda: states[-1]):
+    with memory.freeze_survivors(lambda: states[-1]):
         yield states
 
 
-def circle() -> weakref.ref[Stored]:
+def make_cycle() -> weakref.ref[LongLived]:
     """Something that only a collection finds."""
-    made = Stored()
-    made.itself = made  # type: ignore[attr-defined]
-    return weakref.ref(made)
+    instance = LongLived()
+    instance.itself = instance  # type: ignore[attr-defined]
+    return weakref.ref(instance)
 
 
 @proves("L3")
 @pytest.mark.usefixtures("busy")
-def test_what_survived_a_full_collection_is_not_looked_at_again_and_goes_when_it_is_replaced() -> None:
-    kept = [Stored() for _ in range(1000)]
-    gone = weakref.ref(kept[0])
+def test_survivors_of_full_collection_are_not_rescanned_and_are_freed_when_dropped() -> None:
+    survivors = [LongLived() for _ in range(1000)]
+    reference = weakref.ref(survivors[0])
     gc.collect()
-    assert not any(isinstance(seen, Stored) for seen in gc.get_objects())
-    kept.clear()
-    assert gone() is None
+    assert not any(isinstance(tracked, LongLived) for tracked in gc.get_objects())
+    survivors.clear()
+    assert reference() is None
 
 
 @pytest.mark.usefixtures("busy")
-def test_circles_that_came_later_are_found() -> None:
+def test_cycle_created_after_freeze_is_collected() -> None:
     gc.collect()
-    gone = circle()
+    reference = make_cycle()
     gc.collect()
-    assert gone() is None
+    assert reference() is None
 
 
-def test_circles_that_were_alive_then_are_found_once_the_process_is_not_busy(busy: list[bool]) -> None:
-    kept = Stored()
-    kept.itself = kept  # type: ignore[attr-defined]
-    gone = weakref.ref(kept)
+def test_frozen_cycle_is_collected_when_process_becomes_idle(busy: list[bool]) -> None:
+    survivor = LongLived()
+    survivor.itself = survivor  # type: ignore[attr-defined]
+    reference = weakref.ref(survivor)
     gc.collect()
-    del kept
+    del survivor
     gc.collect()
-    assert gone() is not None
+    assert reference() is not None
     busy.append(False)
     gc.collect()
-    assert gone() is None
+    assert reference() is None

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hasys.model.mounts import Mount, at, below, is_of, parse
+from hasys.model.mounts import Mount, is_mount_of, mount_at, mounts_under, parse_mountinfo
 
-TABLE = """\
+MOUNTINFO = """\
 22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
 30 22 7:1 / /srv/my\\040data rw,noatime shared:2 master:3 - ext4 /dev/loop1 rw,errors=remount-ro
 31 30 0:44 / /srv/my\\040data/tmp rw - tmpfs tmpfs rw
@@ -14,27 +14,30 @@ no line of the table
 """
 
 
-def test_lines_are_read_with_what_is_escaped_and_optional() -> None:
-    mounts = parse(TABLE)
+def test_mountinfo_is_parsed_with_escapes_and_optional_fields() -> None:
+    mounts = parse_mountinfo(MOUNTINFO)
     assert [m.point for m in mounts] == ["/", "/srv/my data", "/srv/my data/tmp", "/srv/my", "/srv/my"]
     assert mounts[1] == Mount("7:1", "/srv/my data", "/dev/loop1", True)
     assert [m.writable for m in mounts] == [True, True, True, False, False]
 
 
-def test_what_was_mounted_last_is_seen() -> None:
-    found = at(parse(TABLE), "/srv/my")
-    assert found is not None
-    assert found.source == "/dev/loop3"
-    assert at(parse(TABLE), "/srv") is None
+def test_mount_at_returns_topmost_mount() -> None:
+    mount = mount_at(parse_mountinfo(MOUNTINFO), "/srv/my")
+    assert mount is not None
+    assert mount.source == "/dev/loop3"
+    assert mount_at(parse_mountinfo(MOUNTINFO), "/srv") is None
 
 
-def test_what_lies_below_comes_first_and_a_longer_name_is_not_below() -> None:
-    assert [m.point for m in below(parse(TABLE), "/srv/my data")] == ["/srv/my data/tmp", "/srv/my data"]
-    assert [m.source for m in below(parse(TABLE), "/srv/my")] == ["/dev/loop3", "/dev/loop2"]
+def test_mounts_under_lists_deepest_first_and_excludes_name_prefix_matches() -> None:
+    assert [m.point for m in mounts_under(parse_mountinfo(MOUNTINFO), "/srv/my data")] == [
+        "/srv/my data/tmp",
+        "/srv/my data",
+    ]
+    assert [m.source for m in mounts_under(parse_mountinfo(MOUNTINFO), "/srv/my")] == ["/dev/loop3", "/dev/loop2"]
 
 
-def test_a_device_is_known_by_its_number_and_by_its_name_only_when_it_is_gone() -> None:
-    mount = parse(TABLE)[1]
-    assert is_of(mount, "/dev/disk/by-id/x", "7:1")
-    assert not is_of(mount, "/dev/loop1", "7:9")
-    assert is_of(mount, "/dev/loop1", "")
+def test_device_is_matched_by_number_and_by_name_only_when_it_is_gone() -> None:
+    mount = parse_mountinfo(MOUNTINFO)[1]
+    assert is_mount_of(mount, "/dev/disk/by-id/x", "7:1")
+    assert not is_mount_of(mount, "/dev/loop1", "7:9")
+    assert is_mount_of(mount, "/dev/loop1", "")

@@ -12,77 +12,79 @@ import pytest
 
 from hasys.netlink import (
     HEADER,
+    MAX_DUMP_ATTEMPTS,
     NLM_F_ACK,
     NLM_F_DUMP_INTR,
     NLMSG_DONE,
     NLMSG_ERROR,
-    READINGS,
     Netlink,
     Request,
     messages,
 )
 
-ITEM, LIST = 20, 22
-_CODE = struct.Struct("=i")
+ITEM_TYPE, DUMP_TYPE = 20, 22
+_ERROR_CODE = struct.Struct("=i")
 
 
-def message(kind: int, flags: int, sequence: int, body: bytes = b"") -> bytes:
+def pack_message(kind: int, flags: int, sequence: int, body: bytes = b"") -> bytes:
     return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body + bytes(-len(body) & 3)
 
 
-class Kernel:
-    """Answers lists from ``lists``, one after the other, and refuses changes whose body is in ``refused``."""
+class FakeKernel:
+    """Answers lists from ``dumps``, one after the other, and refuses changes whose body is in ``refused``."""
 
     def __init__(self) -> None:
-        ours, self._theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self.lists: list[tuple[int, list[bytes]]] = []
+        client_socket, self._socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self.dumps: list[tuple[int, list[bytes]]] = []
         self.refused: dict[bytes, int] = {}
-        self.asked = 0
-        self.netlink = Netlink(kernel=ours)
+        self.datagram_count = 0
+        self.netlink = Netlink(sock=client_socket)
         self._thread = Thread(target=self._serve)
         self._thread.start()
 
     def _serve(self) -> None:
-        while data := self._theirs.recv(65536):
-            self.asked += 1
+        while data := self._socket.recv(65536):
+            self.datagram_count += 1
             for kind, flags, sequence, body in messages(data):
-                if kind == LIST:
-                    mark, items = self.lists.pop(0)
-                    self._theirs.send(b"".join(message(ITEM, mark, sequence, item) for item in items))
-                    self._theirs.send(message(NLMSG_DONE, 0, sequence, bytes(4)))
+                if kind == DUMP_TYPE:
+                    dump_flags, items = self.dumps.pop(0)
+                    self._socket.send(b"".join(pack_message(ITEM_TYPE, dump_flags, sequence, item) for item in items))
+                    self._socket.send(pack_message(NLMSG_DONE, 0, sequence, bytes(4)))
                 elif flags & NLM_F_ACK or body in self.refused:
-                    self._theirs.send(message(NLMSG_ERROR, 0, sequence, _CODE.pack(-self.refused.get(body, 0))))
+                    self._socket.send(
+                        pack_message(NLMSG_ERROR, 0, sequence, _ERROR_CODE.pack(-self.refused.get(body, 0)))
+                    )
 
     def close(self) -> None:
         self.netlink.close()
         self._thread.join()
-        self._theirs.close()
+        self._socket.close()
 
 
 @pytest.fixture
-def kernel() -> Iterator[Kernel]:
-    found = Kernel()
-    yield found
-    found.close()
+def kernel() -> Iterator[FakeKernel]:
+    fake = FakeKernel()
+    yield fake
+    fake.close()
 
 
-def test_a_list_that_changed_while_it_was_read_is_read_again(kernel: Kernel) -> None:
-    kernel.lists = [(NLM_F_DUMP_INTR, [b"aaaa"]), (0, [b"aaaa", b"bbbb"])]
-    assert kernel.netlink.dump(LIST, b"") == [b"aaaa", b"bbbb"]
+def test_interrupted_dump_is_retried(kernel: FakeKernel) -> None:
+    kernel.dumps = [(NLM_F_DUMP_INTR, [b"aaaa"]), (0, [b"aaaa", b"bbbb"])]
+    assert kernel.netlink.dump(DUMP_TYPE, b"") == [b"aaaa", b"bbbb"]
 
 
-def test_a_list_that_never_holds_still_is_an_error_and_no_short_list(kernel: Kernel) -> None:
-    kernel.lists = [(NLM_F_DUMP_INTR, [b"aaaa"])] * READINGS
+def test_dump_that_is_always_interrupted_raises_instead_of_returning_partial_list(kernel: FakeKernel) -> None:
+    kernel.dumps = [(NLM_F_DUMP_INTR, [b"aaaa"])] * MAX_DUMP_ATTEMPTS
     with pytest.raises(OSError, match="changes all the time"):
-        kernel.netlink.dump(LIST, b"")
+        kernel.netlink.dump(DUMP_TYPE, b"")
 
 
-def test_each_of_many_changes_has_its_own_end(kernel: Kernel) -> None:
+def test_each_request_in_batch_gets_its_own_result(kernel: FakeKernel) -> None:
     """Also the last of a message, which alone is answered when it is well, and what is so already."""
     bodies = [f"{number:04}".encode() for number in range(200)]
-    bad = {3: errno.EPERM, 63: errno.EINVAL, 199: errno.ENODEV}
-    kernel.refused = {bodies[n]: code for n, code in {**bad, 7: errno.EEXIST}.items()}
-    codes = kernel.netlink.change([Request(ITEM, 0, body, (errno.EEXIST,)) for body in bodies])
-    assert {n: code for n, code in enumerate(codes) if code} == bad
+    failures = {3: errno.EPERM, 63: errno.EINVAL, 199: errno.ENODEV}
+    kernel.refused = {bodies[n]: code for n, code in {**failures, 7: errno.EEXIST}.items()}
+    codes = kernel.netlink.change([Request(ITEM_TYPE, 0, body, (errno.EEXIST,)) for body in bodies])
+    assert {n: code for n, code in enumerate(codes) if code} == failures
     assert len(codes) == 200
-    assert kernel.asked == 4
+    assert kernel.datagram_count == 4

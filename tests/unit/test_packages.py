@@ -20,56 +20,56 @@ SCRIPTS = ["debian/preinst", "debian/postinst", "debian/prerm", "debian/postrm",
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_a_script_of_the_packages_has_no_open_place_and_no_error(script: str) -> None:
-    text = RELEASE.fill(script)
+def test_package_script_has_no_placeholder_or_syntax_error(script: str) -> None:
+    text = RELEASE.render_template(script)
     assert "@" not in text
-    done = subprocess.run(["sh", "-n"], input=text, text=True, capture_output=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    result = subprocess.run(["sh", "-n"], input=text, text=True, capture_output=True, check=False)
+    assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_the_package_before_is_asked_with_the_level_of_this_one() -> None:
-    assert f"renew --for-level {LEVEL}\n" in RELEASE.fill("debian/preinst")
-    assert f"renew --for-level {LEVEL}\n" in RELEASE.fill("rpm/hasys.spec", {"TREE": "/tree"})
+def test_installed_package_is_queried_with_new_cluster_level() -> None:
+    assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("debian/preinst")
+    assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("rpm/hasys.spec", {"TREE": "/tree"})
 
 
-def test_what_several_pythons_have_alike_is_in_the_package_once(tmp_path: Path) -> None:
+def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) -> None:
     texts = {"python3.11/a.py": "x" * 3000, "python3.12/a.py": "x" * 3000, "python3.12/b.py": "y" * 3000}
     for name, text in texts.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert tree.size(tmp_path) == 9
-    smaller.once(tmp_path)
-    assert tree.size(tmp_path) == 6
+    assert tree.size_kib(tmp_path) == 9
+    smaller.link_duplicates(tmp_path)
+    assert tree.size_kib(tmp_path) == 6
     assert {name: (tmp_path / name).read_text() for name in texts} == texts
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
+class FakeRoot:
     """What the scripts see below a folder of its own."""
 
     root: Path
 
-    def has(self, file: str, text: str = "#!/bin/sh\n") -> None:
+    def add_file(self, file: str, text: str = "#!/bin/sh\n") -> None:
         path = self.root / file
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
         path.chmod(0o755)
 
-    def run(self, script: str, *words: str) -> subprocess.CompletedProcess[str]:
-        text = re.sub(r"(?<!\w)/(usr|etc|var|run)/", rf"{self.root}/\1/", RELEASE.fill(script))
-        return subprocess.run(["sh", "-s", "-", *words], input=text, text=True, capture_output=True, check=False)
+    def run(self, script: str, *args: str) -> subprocess.CompletedProcess[str]:
+        text = re.sub(r"(?<!\w)/(usr|etc|var|run)/", rf"{self.root}/\1/", RELEASE.render_template(script))
+        return subprocess.run(["sh", "-s", "-", *args], input=text, text=True, capture_output=True, check=False)
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
+def fake_root(tmp_path: Path) -> FakeRoot:
     """The package is unpacked, for Python 3.11 and 3.13."""
     for version in ("3.11", "3.13"):
         (tmp_path / "usr/lib/hasys/lib" / f"python{version}").mkdir(parents=True)
-    return Machine(tmp_path)
+    return FakeRoot(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("usual", "there", "chosen"),
+    ("default", "installed", "expected"),
     [
         ("3.11", ("3.11",), "3.11"),
         ("3.11", ("3.11", "3.13"), "3.11"),
@@ -78,59 +78,59 @@ def machine(tmp_path: Path) -> Machine:
         ("3.13", ("3.11",), "3.11"),  # of no package
     ],
 )
-def test_hasys_runs_on_a_python_by_its_version_so_that_nobody_can_lead_it_elsewhere(
-    machine: Machine, usual: str, there: tuple[str, ...], chosen: str
+def test_python_is_linked_by_version_so_that_repointing_python3_has_no_effect(
+    fake_root: FakeRoot, default: str, installed: tuple[str, ...], expected: str
 ) -> None:
-    machine.has("usr/bin/python3", f"#!/bin/sh\necho {usual}\n")
-    for version in there:
-        machine.has(f"usr/bin/python{version}")
-    assert machine.run("home/choose-python").returncode == 0
-    assert (machine.root / "usr/lib/hasys/bin/python").readlink() == machine.root / f"usr/bin/python{chosen}"
+    fake_root.add_file("usr/bin/python3", f"#!/bin/sh\necho {default}\n")
+    for version in installed:
+        fake_root.add_file(f"usr/bin/python{version}")
+    assert fake_root.run("home/choose-python").returncode == 0
+    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / f"usr/bin/python{expected}"
 
 
-def test_without_a_python_that_it_knows_the_package_says_which_it_needs(machine: Machine) -> None:
-    done = machine.run("home/choose-python")
-    assert done.returncode == 1
-    assert "no Python of python3.11 python3.13 in" in done.stderr
+def test_missing_python_error_lists_supported_versions(fake_root: FakeRoot) -> None:
+    result = fake_root.run("home/choose-python")
+    assert result.returncode == 1
+    assert "no Python of python3.11 python3.13 in" in result.stderr
 
 
-def test_a_damaged_program_can_be_removed_where_no_node_needs_it(machine: Machine) -> None:
-    assert machine.run("debian/prerm", "remove").returncode == 0
+def test_damaged_installation_can_be_removed_unless_node_uses_it(fake_root: FakeRoot) -> None:
+    assert fake_root.run("debian/prerm", "remove").returncode == 0
     unit = "etc/systemd/system/hasys-shop-n1-store.service"
-    machine.has(unit, f"[Service]\nExecStart={machine.root}/usr/lib/hasys/bin/python -P -m hasys store run\n")
-    done = machine.run("debian/prerm", "remove")
-    assert done.returncode == 1
-    assert done.stderr.count("\n") == 1
-    assert "install this package again, then remove it" in done.stderr
-    assert machine.run("debian/prerm", "upgrade").returncode == 0
+    fake_root.add_file(unit, f"[Service]\nExecStart={fake_root.root}/usr/lib/hasys/bin/python -P -m hasys store run\n")
+    result = fake_root.run("debian/prerm", "remove")
+    assert result.returncode == 1
+    assert result.stderr.count("\n") == 1
+    assert "install this package again, then remove it" in result.stderr
+    assert fake_root.run("debian/prerm", "upgrade").returncode == 0
 
 
-def test_a_purge_takes_what_systemctl_edit_made_for_units_that_are_gone(machine: Machine) -> None:
+def test_purge_removes_systemd_overrides_of_removed_units(fake_root: FakeRoot) -> None:
     units = "etc/systemd/system"
-    machine.has(f"{units}/hasys-shop-n1.service.d/override.conf")
-    machine.has(f"{units}/hasys-own-n1.service.d/override.conf")
-    machine.has(f"{units}/hasys-own-n1.service")  # of an installation by pip
-    assert machine.run("debian/postrm", "purge").returncode == 0
-    left = {path.name for path in (machine.root / units).iterdir()}
-    assert left == {"hasys-own-n1.service", "hasys-own-n1.service.d"}
+    fake_root.add_file(f"{units}/hasys-shop-n1.service.d/override.conf")
+    fake_root.add_file(f"{units}/hasys-own-n1.service.d/override.conf")
+    fake_root.add_file(f"{units}/hasys-own-n1.service")  # of an installation by pip
+    assert fake_root.run("debian/postrm", "purge").returncode == 0
+    remaining = {path.name for path in (fake_root.root / units).iterdir()}
+    assert remaining == {"hasys-own-n1.service", "hasys-own-n1.service.d"}
 
 
-def test_a_purge_keeps_volumes_and_the_records_of_quarantined_data(machine: Machine) -> None:
-    kept = ("volumes/data.img", "set-aside/data-1.img")
-    for file in (*(f"var/lib/hasys/{name}" for name in kept), "etc/hasys/shop/n1/data/quarantine/q1.json"):
-        machine.has(file)
-    done = machine.run("debian/postrm", "purge")
-    assert (done.returncode, "is kept" in done.stderr, (machine.root / "etc/hasys").exists()) == (0, True, False)
-    assert all((machine.root / "var/lib/hasys" / name).exists() for name in (*kept, "quarantine/q1.json"))
+def test_purge_keeps_volumes_and_quarantine_records(fake_root: FakeRoot) -> None:
+    retained = ("volumes/data.img", "set-aside/data-1.img")
+    for file in (*(f"var/lib/hasys/{name}" for name in retained), "etc/hasys/shop/n1/data/quarantine/q1.json"):
+        fake_root.add_file(file)
+    result = fake_root.run("debian/postrm", "purge")
+    assert (result.returncode, "is kept" in result.stderr, (fake_root.root / "etc/hasys").exists()) == (0, True, False)
+    assert all((fake_root.root / "var/lib/hasys" / name).exists() for name in (*retained, "quarantine/q1.json"))
 
 
-def test_a_purge_removes_a_state_directory_without_data(machine: Machine) -> None:
-    (machine.root / "var/lib/hasys/volumes").mkdir(parents=True)
-    done = machine.run("debian/postrm", "purge")
-    assert (done.returncode, done.stderr, (machine.root / "var/lib/hasys").exists()) == (0, "", False)
+def test_purge_removes_state_directory_without_data(fake_root: FakeRoot) -> None:
+    (fake_root.root / "var/lib/hasys/volumes").mkdir(parents=True)
+    result = fake_root.run("debian/postrm", "purge")
+    assert (result.returncode, result.stderr, (fake_root.root / "var/lib/hasys").exists()) == (0, "", False)
 
 
-def test_every_command_has_a_man_page_and_every_shell_its_completion(tmp_path: Path) -> None:
+def test_every_command_has_man_page_and_every_shell_has_completion(tmp_path: Path) -> None:
     manual.write(tmp_path, "1.2.3", 0)
     pages = {page.stem: page.read_text("utf-8") for page in (tmp_path / "man/man1").iterdir()}
     assert set(pages) == {"hasys", *(f"hasys-{name}" for name in COMMANDS)}
@@ -140,7 +140,7 @@ def test_every_command_has_a_man_page_and_every_shell_its_completion(tmp_path: P
     assert len([path for path in tmp_path.rglob("*") if path.is_file()]) == len(pages) + 3
 
 
-def test_pip_builds_from_a_clone_which_has_none_of_the_generated_files() -> None:
+def test_data_files_are_patterns_so_that_pip_can_build_fresh_clone() -> None:
     """setuptools refuses a build that lacks a file, and takes a pattern without a match."""
     project = tomllib.loads(Path("pyproject.toml").read_text("utf-8"))
     files = [file for files in project["tool"]["setuptools"]["data-files"].values() for file in files]
@@ -148,11 +148,11 @@ def test_pip_builds_from_a_clone_which_has_none_of_the_generated_files() -> None
     assert files
 
 
-def test_the_client_alone_imports_and_has_nothing_of_a_node(tmp_path: Path) -> None:
-    client.copy(tmp_path)
+def test_standalone_client_is_importable_and_contains_no_node_code(tmp_path: Path) -> None:
+    client.copy_modules(tmp_path)
     code = "import hasys.api.client as c; from hasys.api.client import watching; print(c.__file__)"
-    done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert done.stdout.startswith(str(tmp_path)), done.stderr
+    result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert result.stdout.startswith(str(tmp_path)), result.stderr
     assert not [
         path for part in ("store", "guard", "reconciler", "cli") for path in (tmp_path / "hasys" / part).glob("*")
     ]

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys import quarantine as module
+from hasys import quarantine as quarantine_module
 from hasys.model.errors import NotFound, Unavailable
 from hasys.quarantine import NoSpace, Origin, Quarantine, disk_usage
 from hasys.reconciler.quarantine import QuarantineReporter
@@ -41,130 +41,130 @@ def children(directory):
     return {f"data/{path.name}": path for path in sorted(directory.iterdir())}
 
 
-def fill_the_disk(monkeypatch):
+def simulate_full_disk(monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda path: shutil._ntuple_diskusage(1 << 30, 1 << 30, 0))
 
 
-def test_moved_data_is_listed_and_leaves_its_directory_empty(quarantine, data, tmp_path):
+def test_move_lists_entry_and_empties_source_directory(quarantine, data, tmp_path):
     entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
     assert contents(entry.location) == {"data/base/table": "rows", "data/wal": "commits"}
     assert (list(data.iterdir()), entry.complete) == ([], True)
     assert Quarantine(tmp_path / "index").entries() == [entry]
 
 
-def test_a_move_that_a_crash_interrupted_continues_in_the_same_entry(quarantine, data, tmp_path, monkeypatch):
+def test_move_interrupted_by_crash_resumes_in_same_entry(quarantine, data, tmp_path, monkeypatch):
     rename = Path.rename
 
-    def crash_at_the_second(path, target):
+    def crash_on_second_file(path, target):
         if path.name == "wal":
             raise KeyboardInterrupt
         return rename(path, target)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Path, "rename", crash_at_the_second)
+        patch.setattr(Path, "rename", crash_on_second_file)
         with pytest.raises(KeyboardInterrupt):
             quarantine.move(ORIGIN, children(data), tmp_path / "kept")
     (interrupted,) = quarantine.entries()
     assert (interrupted.complete, quarantine.unreported()) == (False, [])
     entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
-    assert [one.id for one in quarantine.entries()] == [interrupted.id]
+    assert [listed.id for listed in quarantine.entries()] == [interrupted.id]
     assert contents(entry.location) == {"data/base/table": "rows", "data/wal": "commits"}
 
 
-def test_a_resumed_entry_never_overwrites_what_it_holds(quarantine, data, tmp_path):
+def test_resumed_entry_does_not_overwrite_its_files(quarantine, data, tmp_path):
     (quarantine.begin(ORIGIN, tmp_path / "kept").location / "wal").write_text("earlier commits")
     entry = quarantine.move(ORIGIN, {"wal": data / "wal"}, tmp_path / "kept")
     assert contents(entry.location) == {"wal": "earlier commits", "wal.1": "commits"}
 
 
-def test_a_move_to_another_file_system_copies_before_it_removes(quarantine, data, tmp_path, monkeypatch):
+def test_move_across_file_systems_copies_before_removing(quarantine, data, tmp_path, monkeypatch):
     rename = Path.rename
 
-    def across(path, target):
+    def fail_across_devices(path, target):
         if path.is_relative_to(data):
             raise OSError(errno.EXDEV, "Invalid cross-device link")
         return rename(path, target)
 
-    monkeypatch.setattr(Path, "rename", across)
+    monkeypatch.setattr(Path, "rename", fail_across_devices)
     entry = quarantine.move(ORIGIN, children(data), tmp_path / "kept")
     assert (contents(entry.location), contents(data)) == ({"data/base/table": "rows", "data/wal": "commits"}, {})
 
 
-def test_a_copy_keeps_modes_links_and_holes(quarantine, data, tmp_path):
+def test_copy_preserves_modes_links_and_holes(quarantine, data, tmp_path):
     (data / "wal").chmod(0o640)
     (data / "link").symlink_to("nowhere")
     os.link(data / "wal", data / "second-name")
     with (data / "sparse").open("wb") as file:
         file.truncate(1 << 30)
-    kept = quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept").location / "data"
-    assert ((kept / "wal").stat().st_mode & 0o777, (kept / "wal").stat().st_nlink) == (0o640, 2)
-    assert os.readlink(kept / "link") == "nowhere"
-    assert ((kept / "sparse").stat().st_size, disk_usage(kept) < 1 << 20) == (1 << 30, True)
+    copied = quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept").location / "data"
+    assert ((copied / "wal").stat().st_mode & 0o777, (copied / "wal").stat().st_nlink) == (0o640, 2)
+    assert os.readlink(copied / "link") == "nowhere"
+    assert ((copied / "sparse").stat().st_size, disk_usage(copied) < 1 << 20) == (1 << 30, True)
     assert (data / "wal").read_text() == "commits"
 
 
-def test_without_space_a_copy_is_refused_before_anything_changes(quarantine, data, tmp_path, monkeypatch):
-    fill_the_disk(monkeypatch)
+def test_copy_without_free_space_is_refused_before_any_change(quarantine, data, tmp_path, monkeypatch):
+    simulate_full_disk(monkeypatch)
     with pytest.raises(NoSpace, match="hasys quarantine delete"):
         quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept")
     assert (quarantine.entries(), (tmp_path / "kept").exists()) == ([], False)
 
 
-def test_a_rename_needs_no_space(quarantine, data, tmp_path, monkeypatch):
-    fill_the_disk(monkeypatch)
+def test_rename_needs_no_free_space(quarantine, data, tmp_path, monkeypatch):
+    simulate_full_disk(monkeypatch)
     assert quarantine.move(ORIGIN, children(data), tmp_path / "kept").complete
 
 
-def test_a_failed_copy_leaves_no_part_that_looks_whole(quarantine, data, tmp_path, monkeypatch):
+def test_failed_copy_leaves_no_partial_data_that_appears_complete(quarantine, data, tmp_path, monkeypatch):
     def fail(path):
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr(module, "_sync_file_system", fail)
+    monkeypatch.setattr(quarantine_module, "_sync_file_system", fail)
     with pytest.raises(OSError, match="Input/output error"):
         quarantine.copy(ORIGIN, {"data": data}, tmp_path / "kept")
     (entry,) = quarantine.entries()
     assert (entry.complete, contents(entry.location)) == (False, {})
 
 
-def test_a_location_is_registered_once(quarantine, data):
+def test_register_is_idempotent(quarantine, data):
     assert quarantine.register(ORIGIN, data) == quarantine.register(ORIGIN, data)
     assert len(quarantine.entries()) == 1
 
 
 def test_delete_removes_one_entry_and_does_not_follow_links(quarantine, data, tmp_path):
     (tmp_path / "link").symlink_to(data)
-    kept = quarantine.copy(ORIGIN, {"wal": data / "wal"}, tmp_path / "kept")
-    doomed = quarantine.move(ORIGIN, {"link": tmp_path / "link"}, tmp_path / "kept")
-    quarantine.delete(doomed)
-    assert (quarantine.entries(), doomed.location.exists(), len(contents(data))) == ([kept], False, 2)
+    retained = quarantine.copy(ORIGIN, {"wal": data / "wal"}, tmp_path / "kept")
+    deleted = quarantine.move(ORIGIN, {"link": tmp_path / "link"}, tmp_path / "kept")
+    quarantine.delete(deleted)
+    assert (quarantine.entries(), deleted.location.exists(), len(contents(data))) == ([retained], False, 2)
     with pytest.raises(NotFound):
-        quarantine.get(doomed.id)
+        quarantine.get(deleted.id)
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"origin": 1}', "\udcff"])
-def test_a_damaged_record_is_named_and_hides_no_other(quarantine, data, tmp_path, text):
+def test_corrupt_record_is_reported_and_does_not_hide_other_entries(quarantine, data, tmp_path, text):
     entry = quarantine.register(ORIGIN, data)
     (tmp_path / "index" / "bad.json").write_text(text, errors="surrogateescape")
     assert (quarantine.entries(), quarantine.damaged()) == ([entry], [tmp_path / "index" / "bad.json"])
 
 
-def test_the_first_record_format_stays_readable_and_later_fields_are_ignored(quarantine, tmp_path):
+def test_original_record_format_is_readable_and_unknown_fields_are_ignored(quarantine, tmp_path):
     origin = {"kind": "PostgreSQL", "group": "shop", "resource": "db", "path": "/srv/db", "reason": ORIGIN.reason}
     record = {"id": "x", "created": 1.5, "origin": origin, "location": "/srv/x", "complete": True, "covered_by": ""}
     (tmp_path / "index").mkdir()
     (tmp_path / "index" / "x.json").write_text(json.dumps({**record, "later": 1}))
-    assert quarantine.entries() == [module.Entry("x", 1.5, ORIGIN, Path("/srv/x"), True)]
+    assert quarantine.entries() == [quarantine_module.QuarantineEntry("x", 1.5, ORIGIN, Path("/srv/x"), True)]
 
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
-async def test_each_entry_raises_one_event_also_across_store_outages_and_agent_restarts(quarantine, data):
+async def test_entry_emits_one_event_across_store_outages_and_agent_restarts(quarantine, data):
     accepted, outages = [], [Unavailable("no leader")]
 
-    async def report(sent):
+    async def report(request):
         if outages:
             raise outages.pop()
-        accepted.extend(sent.events)
+        accepted.extend(request.events)
         return []
 
     entry, cache = quarantine.register(ORIGIN, data), SimpleNamespace(synced=True, stale=False, history=0)
@@ -180,12 +180,12 @@ async def test_each_entry_raises_one_event_also_across_store_outages_and_agent_r
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
-async def test_the_event_is_raised_again_after_another_site_has_taken_over(quarantine, data):
+async def test_event_is_emitted_again_after_another_site_takes_over(quarantine, data):
     """A returning site still accepts events for some seconds before it abandons its log."""
     accepted, cache = [], SimpleNamespace(synced=True, stale=False, history=0)
 
-    async def report(sent):
-        accepted.extend(cache.history for _ in sent.events)
+    async def report(request):
+        accepted.extend(cache.history for _ in request.events)
         return []
 
     quarantine.register(ORIGIN, data)

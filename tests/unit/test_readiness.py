@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.readiness import not_yet
+from hasys.model.readiness import is_not_ready
 
-PG = "/usr/lib/postgresql/15/bin/pg_isready"
+PG_ISREADY = "/usr/lib/postgresql/15/bin/pg_isready"
 
 
 @pytest.mark.parametrize(
-    ("command", "code", "said"),
+    ("command", "code", "output"),
     [
         (["/opt/ask"], 75, ""),
-        ([PG, "-q"], 1, ""),
+        ([PG_ISREADY, "-q"], 1, ""),
         (["runuser", "-u", "postgres", "--", "pg_isready", "-h", "/run/pg"], 1, ""),
-        (["sh", "-c", f"cd /tmp && {PG} -q >/dev/null 2>&1"], 1, ""),
+        (["sh", "-c", f"cd /tmp && {PG_ISREADY} -q >/dev/null 2>&1"], 1, ""),
         (["/opt/ask"], 3, "/tmp:5432 - rejecting connections\n"),
         (["psql", "-c", "select 1"], 2, "psql: error: FATAL:  the database system is starting up\n"),
         (["psql", "-c", "select 1"], 2, "FATAL:  the database system is not yet accepting connections\nDETAIL:  x"),
@@ -31,22 +31,22 @@ PG = "/usr/lib/postgresql/15/bin/pg_isready"
         (["/opt/ask"], 1, "shop: recovering ...\n"),
     ],
 )
-def test_a_service_that_starts_or_recovers_is_told_from_a_broken_one(command: list[str], code: int, said: str) -> None:
-    assert not_yet(command, code, said)
+def test_starting_or_recovering_service_is_classified_as_not_ready(command: list[str], code: int, output: str) -> None:
+    assert is_not_ready(command, code, output)
 
 
 @pytest.mark.parametrize(
-    ("command", "code", "said"),
+    ("command", "code", "output"),
     [
         (["/opt/ask"], 0, "rejecting connections"),
         (["/opt/ask"], 1, "no connection"),
         (["/opt/ask"], None, "rejecting connections"),
         (["/opt/ask"], -9, ""),
-        ([PG, "-q"], 2, ""),
-        (["sh", "-c", f"{PG} -q || exit 1"], 1, ""),  # what is not there ends with 1 too
+        ([PG_ISREADY, "-q"], 2, ""),
+        (["sh", "-c", f"{PG_ISREADY} -q || exit 1"], 1, ""),  # what is not there ends with 1 too
         (["systemctl", "is-active", "web"], 3, "inactive\n"),
         (["docker", "start", "web"], 1, "Error response from daemon: error while starting container process"),
     ],
 )
-def test_everything_else_is_a_no(command: list[str], code: int | None, said: str) -> None:
-    assert not not_yet(command, code, said)
+def test_other_results_are_not_classified_as_not_ready(command: list[str], code: int | None, output: str) -> None:
+    assert not is_not_ready(command, code, output)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.reasons import LONGEST, reason
+from hasys.model.reasons import MAX_LINE_CHARS, best_error_line
 
 NGINX = """\
 nginx: [emerg] bind() to 0.0.0.0:80 failed (98: Address already in use)
@@ -19,7 +19,7 @@ psql: error: connection to server on socket "/tmp/.s.PGSQL.5432" failed: No such
 
 
 @pytest.mark.parametrize(
-    ("printed", "line"),
+    ("output", "line"),
     [
         (NGINX, "nginx: [emerg] bind() to 0.0.0.0:80 failed (98: Address already in use)"),
         (PG_CTL, "pg_ctl: could not start server"),
@@ -28,8 +28,8 @@ psql: error: connection to server on socket "/tmp/.s.PGSQL.5432" failed: No such
         ("cat: a: Permission denied\n" + "at work\n" * 6, "at work"),
         ("first\nlast \n\n  \n", "last"),
         ("", ""),
-        ("x" * 500, "x" * LONGEST),
+        ("x" * 500, "x" * MAX_LINE_CHARS),
     ],
 )
-def test_the_line_that_says_why_is_found(printed: str, line: str) -> None:
-    assert reason(printed) == line
+def test_best_error_line_selects_cause_of_failure(output: str, line: str) -> None:
+    assert best_error_line(output) == line

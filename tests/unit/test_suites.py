@@ -15,13 +15,13 @@ from tests import smoke
 from tests.makefile import ROOT, dry_run, pytest_runs
 from tests.proofs import proofs
 
-NEEDS_GUESTS = {"row-32"}
+VM_ONLY_CLAIMS = {"row-32"}
 """The claims that only a guest can show, so that ``make test`` has no test for them. row-32 pauses a whole machine."""
-NOT_SUITES = {
+NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
     "bench", "bench-store", "bench-databases",
 }  # fmt: skip
-SELECTIONS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql", "two-nodes", "upgrade"}
+SUBSET_TARGETS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql", "two-nodes", "upgrade"}
 """The targets that only select tests which other targets run too."""
 
 
@@ -34,22 +34,22 @@ def possible_marks(directory: Path) -> set[str]:
     return marks
 
 
-def test_every_test_is_run_whatever_combination_of_marks_it_has() -> None:
+def test_every_test_is_run_for_any_combination_of_marks() -> None:
     runs = [*pytest_runs("test"), *pytest_runs("test-all")]
-    selecting = {word for run in runs for word in re.findall(r"\w+", run.expression)}
-    assert {"deep", "long", "smoke"} <= selecting
+    selecting_marks = {word for run in runs for word in re.findall(r"\w+", run.expression)}
+    assert {"deep", "long", "smoke"} <= selecting_marks
     directories = {file.parent for pattern in ("test_*.py", "*_test.py") for file in (ROOT / "tests").rglob(pattern)}
     assert len(directories) > 20
-    left_out = []
+    not_run = []
     for directory in sorted(directories):
-        marks, name = sorted(possible_marks(directory) & selecting), directory.relative_to(ROOT).as_posix()
-        combinations = [some for size in range(len(marks) + 1) for some in itertools.combinations(marks, size)]
+        marks, name = sorted(possible_marks(directory) & selecting_marks), directory.relative_to(ROOT).as_posix()
+        combinations = [subset for size in range(len(marks) + 1) for subset in itertools.combinations(marks, size)]
         file = f"{name}/test_any.py"
-        left_out += [(name, some) for some in combinations if not any(run.selects(file, some) for run in runs)]
-    assert left_out == []
+        not_run += [(name, subset) for subset in combinations if not any(run.selects(file, subset) for run in runs)]
+    assert not_run == []
 
 
-def test_every_target_that_tests_something_is_part_of_make_test_or_make_test_all() -> None:
+def test_every_test_target_is_part_of_make_test_or_make_test_all() -> None:
     documented = set(re.findall(r"^([a-z-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
     traced = subprocess.run(
         ["make", "--dry-run", "--always-make", "--trace", "test", "test-all"],
@@ -57,7 +57,7 @@ def test_every_target_that_tests_something_is_part_of_make_test_or_make_test_all
     ).stdout  # fmt: skip
     run = set(re.findall(r"target '([a-z-]+)'", traced)) | {"check"}  # check has prerequisites only
     assert {"lint", "types", "layers", "proto-check"} <= run
-    assert documented - run - NOT_SUITES - SELECTIONS == set()
+    assert documented - run - NON_SUITE_TARGETS - SUBSET_TARGETS == set()
 
 
 def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
@@ -67,19 +67,19 @@ def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
 
 
 @pytest.mark.timeout(600)
-def test_what_is_proven_is_shown_by_make_test_too() -> None:
+def test_make_test_covers_every_proven_claim() -> None:
     """Collect what ``make test`` really selects. Those tests cannot be skipped, so a green run has shown each claim."""
-    wanted = {id: [proof.selected() for proof in found] for id, found in proofs().items()}
-    files = {name.partition("::")[0] for name in itertools.chain(smoke.NODE_IDS, *wanted.values())}
+    tests_by_claim = {id: [proof.node_id() for proof in claim_proofs] for id, claim_proofs in proofs().items()}
+    files = {name.partition("::")[0] for name in itertools.chain(smoke.NODE_IDS, *tests_by_claim.values())}
     collected = {id for run in pytest_runs("test") for id in run.collect(files)}
     selected = collected | {id.partition("[")[0] for id in collected} | {id.partition("::")[0] for id in collected}
 
     assert smoke.NODE_IDS - collected == set(), "tests/smoke.py names tests that 'make test' does not run"
-    assert {id for id, names in wanted.items() if selected.isdisjoint(names)} == NEEDS_GUESTS
-    assert all(name.startswith("tests/vm/") for id in NEEDS_GUESTS for name in wanted[id])
+    assert {id for id, names in tests_by_claim.items() if selected.isdisjoint(names)} == VM_ONLY_CLAIMS
+    assert all(name.startswith("tests/vm/") for id in VM_ONLY_CLAIMS for name in tests_by_claim[id])
 
 
-SKIPPING = {
+SKIPPING_FILES = {
     "test_call.py": "import pytest\ndef test_it(): pytest.skip('no tool')",
     "test_mark.py": "import pytest\n@pytest.mark.skipif(True, reason='no tool')\ndef test_it(): pass",
     "test_module.py": "import pytest\npytest.skip('no tool', allow_module_level=True)",
@@ -90,39 +90,39 @@ SKIPPING = {
 @pytest.mark.parametrize(
     ("strict", "status", "summary"), [("1", 1, "1 failed, 1 skipped, 2 errors"), ("", 0, "4 skipped")]
 )
-def test_an_unexpected_skip_fails_a_strict_run(tmp_path: Path, strict: str, status: int, summary: str) -> None:
-    for name, text in SKIPPING.items():
+def test_unexpected_skip_fails_strict_run(tmp_path: Path, strict: str, status: int, summary: str) -> None:
+    for name, text in SKIPPING_FILES.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-P", "-m", "pytest", "-q", "-p", "tests.skips", "--continue-on-collection-errors"],
         cwd=tmp_path, capture_output=True, text=True, check=False,
         env={"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "HASYS_STRICT_SKIPS": strict},
     )  # fmt: skip
-    assert (done.returncode, summary in done.stdout) == (status, True), done.stdout + done.stderr
+    assert (result.returncode, summary in result.stdout) == (status, True), result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("target", ["test", "test-all"])
-def test_both_commands_make_skips_strict(target: str, tmp_path: Path) -> None:
+def test_both_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
     """A stand-in for the recursive make prints the setting. A dry run executes only the lines that call make."""
-    stand_in = tmp_path / "make"
-    stand_in.write_text('#!/bin/sh\necho "strict=$HASYS_STRICT_SKIPS"\n')
-    stand_in.chmod(0o755)
-    command = ["make", "--dry-run", target, f"MAKE={stand_in}"]
+    stub = tmp_path / "make"
+    stub.write_text('#!/bin/sh\necho "strict=$HASYS_STRICT_SKIPS"\n')
+    stub.chmod(0o755)
+    command = ["make", "--dry-run", target, f"MAKE={stub}"]
     output = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
     assert set(re.findall(r"^strict=.*", output, re.M)) == {"strict=1"}
 
 
 @pytest.mark.parametrize(("suites", "status"), [(["one", "broken", "two"], 1), (["one", "two"], 0)])
-def test_make_test_all_continues_after_a_failure_and_reports_it(tmp_path: Path, suites: list[str], status: int) -> None:
+def test_make_test_all_continues_after_failure_and_reports_it(tmp_path: Path, suites: list[str], status: int) -> None:
     (tmp_path / "Makefile").write_text(
         "ARGS_two = --short\none two:\n\t@echo ran $@ $(ARGS)\nbroken:\n\t@false\n",
     )
-    done = subprocess.run(
+    result = subprocess.run(
         ["sh", ROOT / "tools/suites.sh", "make", *suites],
         cwd=tmp_path, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert done.returncode == status
-    assert re.findall(r"^ran .*", done.stdout, re.M) == ["ran one", "ran two --short"]
-    results = re.findall(r"^(passed|FAILED) +\d+ s +(\w+)$", done.stdout, re.M)
+    assert result.returncode == status
+    assert re.findall(r"^ran .*", result.stdout, re.M) == ["ran one", "ran two --short"]
+    results = re.findall(r"^(passed|FAILED) +\d+ s +(\w+)$", result.stdout, re.M)
     assert results == [("FAILED" if suite == "broken" else "passed", suite) for suite in suites]

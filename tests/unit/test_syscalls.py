@@ -16,12 +16,12 @@ import pytest
 from hasys import syscalls
 
 PACKAGE = Path(syscalls.__file__).parent
-LACKING = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}
+NEEDS_NEW_HEADERS = {"posix_spawn", "pidfd_open", "pidfd_send_signal", "P_PIDFD", "memfd_create", "TCP_NOTSENT_LOWAT"}
 """What such a Python's os, signal and socket are without, or have only in part."""
 
 
 @pytest.fixture(params=["as it is", "old headers"], autouse=True)
-def python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def python_build(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "old headers":
         monkeypatch.delattr(os, "pidfd_open", raising=False)
         monkeypatch.delattr(os, "memfd_create", raising=False)
@@ -29,20 +29,20 @@ def python(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
         monkeypatch.setattr(os, "posix_spawn", partial(_spawn_without_setsid, os.posix_spawn))
 
 
-def _spawn_without_setsid(real: Callable[..., int], *words: object, **more: object) -> int:
-    if "setsid" in more:
+def _spawn_without_setsid(real: Callable[..., int], *args: object, **kwargs: object) -> int:
+    if "setsid" in kwargs:
         raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
-    return real(*words, **more)
+    return real(*args, **kwargs)
 
 
-def test_a_signal_reaches_the_process_and_nobody_after_its_end() -> None:
+def test_pidfd_signal_reaches_process_and_fails_after_exit() -> None:
     with subprocess.Popen([sys.executable, "-c", "import signal; signal.pause()"]) as process:
         pidfd = syscalls.pidfd_open(process.pid)
         try:
             syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
-            ended = os.waitid(syscalls.P_PIDFD, pidfd, os.WEXITED | os.WNOWAIT)
-            assert ended is not None
-            assert (ended.si_pid, ended.si_status) == (process.pid, signal.SIGKILL)
+            status = os.waitid(syscalls.P_PIDFD, pidfd, os.WEXITED | os.WNOWAIT)
+            assert status is not None
+            assert (status.si_pid, status.si_status) == (process.pid, signal.SIGKILL)
             process.wait()
             with pytest.raises(ProcessLookupError):
                 syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
@@ -52,27 +52,27 @@ def test_a_signal_reaches_the_process_and_nobody_after_its_end() -> None:
         syscalls.pidfd_open(process.pid)
 
 
-def test_a_file_in_memory_is_not_inherited() -> None:
+def test_memfd_is_not_inheritable() -> None:
     with open(syscalls.memfd_create("note"), "w+b", buffering=0) as file:
         assert file.write(b"hello") == 5
         assert os.readlink(f"/proc/self/fd/{file.fileno()}").startswith("/memfd:note")
         assert not os.get_inheritable(file.fileno())
 
 
-def test_nothing_else_in_hasys_needs_newer_headers() -> None:
+def test_other_modules_do_not_need_new_headers() -> None:
     names = {
         f"{file.relative_to(PACKAGE)}: {node.attr}"
         for file in PACKAGE.rglob("*.py")
         if file.name != "syscalls.py" and "v1" not in file.parts
-        if any(name in file.read_text("utf-8") for name in LACKING)
+        if any(name in file.read_text("utf-8") for name in NEEDS_NEW_HEADERS)
         for node in ast.walk(ast.parse(file.read_text("utf-8")))
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
-        if node.value.id in {"os", "signal", "socket"} and node.attr in LACKING
+        if node.value.id in {"os", "signal", "socket"} and node.attr in NEEDS_NEW_HEADERS
     }
     assert names == set()
 
 
-def test_a_spawned_process_leads_a_session_of_its_own() -> None:
-    look = "import os, sys; sys.exit(os.getsid(0) != os.getpid() or sys.argv[1:] != ['-a', '--', 'b'])"
-    pid = syscalls.spawn(sys.executable, [sys.executable, "-c", look, "-a", "--", "b"], os.environ)
+def test_spawned_process_is_session_leader() -> None:
+    code = "import os, sys; sys.exit(os.getsid(0) != os.getpid() or sys.argv[1:] != ['-a', '--', 'b'])"
+    pid = syscalls.spawn(sys.executable, [sys.executable, "-c", code, "-a", "--", "b"], os.environ)
     assert os.waitpid(pid, 0) == (pid, 0)

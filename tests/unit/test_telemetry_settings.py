@@ -7,33 +7,33 @@ from typing import Any
 
 import pytest
 
-from hasys.model.telemetry import PORT, Telemetry, read
+from hasys.model.telemetry import PROMETHEUS_PORT, TelemetryConfig, parse_telemetry
 
 
 class Refused(Exception):
     """Field: why."""
 
 
-def refuse(field: str, why: str) -> Any:
-    raise Refused(f"{field}: {why}")
+def refuse(field: str, reason: str) -> Any:
+    raise Refused(f"{field}: {reason}")
 
 
-def of(raw: dict[str, Any], seconds: Callable[[Any], float] = lambda _: 15.0) -> Telemetry:
-    return read(raw, refuse, seconds, "10.0.0.1")
+def parse(raw: dict[str, Any], seconds: Callable[[Any], float] = lambda _: 15.0) -> TelemetryConfig:
+    return parse_telemetry(raw, refuse, seconds, "10.0.0.1")
 
 
-def test_the_page_stands_on_the_nodes_first_address_unless_told_otherwise() -> None:
-    assert of({"prometheus": None}) == Telemetry("10.0.0.1", PORT)
-    assert of({"prometheus": {"address": "::1", "port": 9100}}) == Telemetry("::1", 9100)
+def test_prometheus_listens_on_first_node_address_by_default() -> None:
+    assert parse({"prometheus": None}) == TelemetryConfig("10.0.0.1", PROMETHEUS_PORT)
+    assert parse({"prometheus": {"address": "::1", "port": 9100}}) == TelemetryConfig("::1", 9100)
 
 
-def test_otlp_pushes_both_kinds_unless_told_otherwise() -> None:
-    assert of({"otlp": {"endpoint": "http://10.0.0.9:4317"}}) == Telemetry(endpoint="http://10.0.0.9:4317")
-    assert not of({"otlp": {"endpoint": "https://c:4317", "metrics": False}}).metrics
+def test_otlp_exports_metrics_and_traces_by_default() -> None:
+    assert parse({"otlp": {"endpoint": "http://10.0.0.9:4317"}}) == TelemetryConfig(endpoint="http://10.0.0.9:4317")
+    assert not parse({"otlp": {"endpoint": "https://c:4317", "metrics": False}}).metrics
 
 
 @pytest.mark.parametrize(
-    ("raw", "says"),
+    ("raw", "message"),
     [
         ({}, "telemetry: set prometheus, otlp or both"),
         ({"prometheus": 9100}, "telemetry.prometheus: expected a mapping"),
@@ -47,12 +47,12 @@ def test_otlp_pushes_both_kinds_unless_told_otherwise() -> None:
         ({"otlp": {"endpoint": "http://c:1", "traces": False, "metrics": False}}, "telemetry.otlp: neither"),
     ],
 )
-def test_bad_settings_are_refused_with_field_and_mend(raw: dict[str, Any], says: str) -> None:
+def test_invalid_settings_are_refused_with_field_and_fix(raw: dict[str, Any], message: str) -> None:
     with pytest.raises(Refused) as error:
-        of(raw)
-    assert str(error.value).startswith(says)
+        parse(raw)
+    assert str(error.value).startswith(message)
 
 
-def test_an_interval_outside_of_reason_is_refused() -> None:
+def test_out_of_range_interval_is_refused() -> None:
     with pytest.raises(Refused, match=r"interval: use 1s to 3600s"):
-        of({"otlp": {"endpoint": "http://c:1"}}, lambda _: 0.1)
+        parse({"otlp": {"endpoint": "http://c:1"}}, lambda _: 0.1)

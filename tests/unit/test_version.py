@@ -8,6 +8,6 @@ from pathlib import Path
 import hasys
 
 
-def test_the_package_says_the_version_of_pyproject() -> None:
+def test_package_version_matches_pyproject() -> None:
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
     assert hasys.__version__ == project["version"]

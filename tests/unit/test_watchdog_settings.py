@@ -9,41 +9,41 @@ import pytest
 
 from hasys.cli import machine
 from hasys.cli.machine import BAD, GOOD, WARN
-from hasys.config import Watchdog
+from hasys.config import WatchdogConfig
 from hasys.config.reading import load
 from hasys.model.errors import ConfigRefused
 
-MEMBER = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
+BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
 
 
-def settings(folder: Path, written: str, profile: str = "default") -> Watchdog:
+def load_watchdog_config(directory: Path, yaml_text: str, profile: str = "default") -> WatchdogConfig:
     for secret in ("node.key", "node.secret"):
-        (folder / secret).touch(mode=0o600)
-    (folder / "node.yaml").write_text(f"{MEMBER}profile: {profile}\n{written}\n")
-    return load(folder).watchdog
+        (directory / secret).touch(mode=0o600)
+    (directory / "node.yaml").write_text(f"{BASE_CONFIG}profile: {profile}\n{yaml_text}\n")
+    return load(directory).watchdog
 
 
 @pytest.mark.parametrize(
-    ("written", "expected"),
+    ("yaml_text", "expected"),
     [
-        ("", Watchdog("off")),
-        ("watchdog: off", Watchdog("off")),
-        ("watchdog: auto", Watchdog("auto")),
-        ("watchdog: required", Watchdog("required", Path("/dev/watchdog"), 10)),
+        ("", WatchdogConfig("off")),
+        ("watchdog: off", WatchdogConfig("off")),
+        ("watchdog: auto", WatchdogConfig("auto")),
+        ("watchdog: required", WatchdogConfig("required", Path("/dev/watchdog"), 10)),
         (
             "watchdog: {mode: required, device: /dev/watchdog1, timeout: 1m}",
-            Watchdog("required", Path("/dev/watchdog1"), 60),
+            WatchdogConfig("required", Path("/dev/watchdog1"), 60),
         ),
-        ("watchdog: {mode: off}", Watchdog("off")),
-        ("watchdog: {mode: auto, driver: softdog}", Watchdog("auto", driver="softdog")),
+        ("watchdog: {mode: off}", WatchdogConfig("off")),
+        ("watchdog: {mode: auto, driver: softdog}", WatchdogConfig("auto", driver="softdog")),
     ],
 )
-def test_the_words_of_the_document_are_understood(tmp_path: Path, written: str, expected: Watchdog) -> None:
-    assert settings(tmp_path, written) == expected
+def test_valid_watchdog_settings_are_parsed(tmp_path: Path, yaml_text: str, expected: WatchdogConfig) -> None:
+    assert load_watchdog_config(tmp_path, yaml_text) == expected
 
 
 @pytest.mark.parametrize(
-    ("written", "why"),
+    ("yaml_text", "message"),
     [
         ("watchdog: on", "watchdog.mode: True: use one of off, auto, required"),
         ("watchdog: {device: /dev/watchdog}", "watchdog.mode: None: use one of"),
@@ -56,45 +56,47 @@ def test_the_words_of_the_document_are_understood(tmp_path: Path, written: str, 
         ("watchdog: {mode: auto, driver: ../x}", "'../x' is no kernel module"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_its_field(tmp_path: Path, written: str, why: str) -> None:
-    with pytest.raises(ConfigRefused, match=re.escape(why)):
-        settings(tmp_path, written)
+def test_invalid_watchdog_setting_is_refused_with_field_name(tmp_path: Path, yaml_text: str, message: str) -> None:
+    with pytest.raises(ConfigRefused, match=re.escape(message)):
+        load_watchdog_config(tmp_path, yaml_text)
 
 
-def test_a_long_lease_needs_a_patient_watchdog(tmp_path: Path) -> None:
+def test_timeout_too_short_for_long_lease_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigRefused, match="from 10s"):
-        settings(tmp_path, "watchdog: {mode: auto, timeout: 9s}", "wan")
+        load_watchdog_config(tmp_path, "watchdog: {mode: auto, timeout: 9s}", "wan")
 
 
-def test_a_long_lease_gives_the_watchdog_the_time_that_it_needs(tmp_path: Path) -> None:
+def test_default_timeout_grows_with_lease_ttl(tmp_path: Path) -> None:
     timing = "timing: {ttl: 60s, electionMax: 30s}"
-    assert settings(tmp_path, timing, "wan") == Watchdog("off", timeout=120)
-    assert settings(tmp_path, f"{timing}\nwatchdog: required", "wan") == Watchdog("required", timeout=120)
+    assert load_watchdog_config(tmp_path, timing, "wan") == WatchdogConfig("off", timeout=120)
+    assert load_watchdog_config(tmp_path, f"{timing}\nwatchdog: required", "wan") == WatchdogConfig(
+        "required", timeout=120
+    )
 
 
 @pytest.mark.parametrize(("mode", "state"), [("off", GOOD), ("auto", WARN), ("required", BAD)])
-def test_doctor_finds_that_there_is_none(tmp_path: Path, mode: str, state: str) -> None:
-    finding = machine.watchdog(Watchdog(mode, tmp_path / "watchdog"))
+def test_doctor_reports_missing_device(tmp_path: Path, mode: str, state: str) -> None:
+    finding = machine.check_watchdog(WatchdogConfig(mode, tmp_path / "watchdog"))
     assert finding.state == state
-    assert state == GOOD or "modprobe" in finding.mend
+    assert state == GOOD or "modprobe" in finding.fix
 
 
-def test_a_driver_that_the_guard_loads_is_no_trouble(tmp_path: Path) -> None:
-    finding = machine.watchdog(Watchdog("required", tmp_path / "watchdog", driver="softdog"))
-    assert (finding.state, "softdog" in finding.found) == (GOOD, True)
+def test_doctor_accepts_missing_device_when_guard_loads_driver(tmp_path: Path) -> None:
+    finding = machine.check_watchdog(WatchdogConfig("required", tmp_path / "watchdog", driver="softdog"))
+    assert (finding.state, "softdog" in finding.detail) == (GOOD, True)
 
 
 @pytest.mark.parametrize(("holder", "state"), [("systemd", BAD), ("hasys", GOOD)])
-def test_doctor_names_the_program_that_has_it(monkeypatch: pytest.MonkeyPatch, holder: str, state: str) -> None:
-    monkeypatch.setattr(machine, "_WATCHDOGS", Path("/dev"))  # where "null" is
-    monkeypatch.setattr(machine, "_holders", lambda _device: [f"{holder} (process 1)"])
-    finding = machine.watchdog(Watchdog("required", Path("/dev/null")))
+def test_doctor_names_process_that_holds_device(monkeypatch: pytest.MonkeyPatch, holder: str, state: str) -> None:
+    monkeypatch.setattr(machine, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # where "null" is
+    monkeypatch.setattr(machine, "_device_holders", lambda _device: [f"{holder} (process 1)"])
+    finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == state
-    assert state == GOOD or finding.found == "systemd (process 1) has /dev/null"
+    assert state == GOOD or finding.detail == "systemd (process 1) has /dev/null"
 
 
-def test_doctor_does_not_arm_the_one_that_is_there() -> None:
+def test_doctor_does_not_arm_existing_watchdog() -> None:
     """Any device will do: it is looked at, never opened."""
-    finding = machine.watchdog(Watchdog("required", Path("/dev/null")))
+    finding = machine.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == GOOD
-    assert finding.found == "required: a watchdog at /dev/null, 10 s"
+    assert finding.detail == "required: a watchdog at /dev/null, 10 s"

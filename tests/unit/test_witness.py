@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from hasys.cli.folders import write_cluster
-from hasys.cli.seed import parse_member, plan
+from hasys.cli.seed import parse_member, plan_cluster
 from hasys.cli.witness import USAGE, main
 
 
-def test_a_node_that_is_no_witness_is_sent_to_node_run(
+def test_non_witness_config_is_refused_with_hint_to_use_node_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     members = [parse_member("n1=10.0.0.1", "Voter"), parse_member("n2=10.0.0.2", "Voter")]
-    write_cluster(plan("demo", [*members, parse_member("w=10.0.0.3", "Witness")], "default"), tmp_path / "out")
+    write_cluster(plan_cluster("demo", [*members, parse_member("w=10.0.0.3", "Witness")], "default"), tmp_path / "out")
     node = tmp_path / "out" / "n1" / "node.yaml"
     monkeypatch.setattr(sys, "argv", ["hasys-witness", "--config", str(node)])
 
@@ -26,7 +26,7 @@ def test_a_node_that_is_no_witness_is_sent_to_node_run(
 
 
 @pytest.mark.parametrize("arguments", [[], ["--config"], ["run"], ["--config", "a", "b"]])
-def test_wrong_usage_shows_the_usage_and_exits_with_2(
+def test_invalid_arguments_print_usage_and_exit_with_2(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["hasys-witness", *arguments])

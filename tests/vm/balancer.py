@@ -15,30 +15,30 @@ import anyio
 from anyio.lowlevel import checkpoint
 from google.protobuf import json_format
 
-from hasys.monitors.behind import Behind
+from hasys.monitors.behind import BackendChecker
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.ipvs import Kernel
-from hasys.resources.load_balancer import LoadBalancer
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.records import Records
+from hasys.resources.ipvs import KernelIpvs
+from hasys.resources.load_balancer import LoadBalancerDriver
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.conformance import ipvs
-from tests.vm.steps import endless
+from tests.vm.steps import run_as_daemon
 
 
-def say(*words: object) -> None:
-    print(*words, flush=True)
+def print_line(*args: object) -> None:
+    print(*args, flush=True)
 
 
-def driver(ready: Callable[[], None], address: str, port: str, *servers: str) -> LoadBalancer:
-    """``ready`` is called as soon as it runs."""
+def create_driver(on_ready: Callable[[], None], address: str, port: str, *servers: str) -> LoadBalancerDriver:
+    """``on_ready`` is called as soon as it runs."""
     balancer = pb.LoadBalancer(metadata=pb.Metadata(name="balancer", group="web"))
     balancer.spec.address, balancer.spec.port = address, int(port)
-    before: dict[str, str] = {}
-    for word in servers:
-        field, equals, value = word.partition("=")
+    excluded: dict[str, str] = {}
+    for arg in servers:
+        field, equals, value = arg.partition("=")
         if field == "out":
-            before[f"{value}:{port}"] = "left out"
+            excluded[f"{value}:{port}"] = "left out"
             continue
         if field == "spec":
             json_format.Parse(value, balancer.spec)
@@ -46,35 +46,35 @@ def driver(ready: Callable[[], None], address: str, port: str, *servers: str) ->
         if equals:
             setattr(balancer.spec, field, getattr(pb.LoadBalancerSpec, value))
             continue
-        server, _, own = word.partition(":")
-        balancer.spec.servers.add(address=server, port=int(own or 0))
+        server, _, server_port = arg.partition(":")
+        balancer.spec.servers.add(address=server, port=int(server_port or 0))
     balancer.spec.check.timeout.FromSeconds(60)  # emulation is slow, and no server of the tests hangs
-    look = Behind(Cgroup(Path("/run/balancer")), "guest").look
-    made: list[LoadBalancer] = []
+    create_probe = BackendChecker(Cgroup(Path("/run/balancer")), "guest").create_probe
+    drivers: list[LoadBalancerDriver] = []
 
-    def changed() -> None:
-        if made and made[0].condition.state == State.RUNNING:
-            ready()
+    def on_change() -> None:
+        if drivers and drivers[0].condition.state == State.RUNNING:
+            on_ready()
 
-    made.append(
-        LoadBalancer(
-            Surroundings(Place("guest", "web", "balancer", 1), checkpoint, changed, say),
-            balancer.spec, Kernel(), lambda server: look(balancer, server), Records(Path("/run/records")), before,
+    drivers.append(
+        LoadBalancerDriver(
+            DriverContext(ResourceInstance("guest", "web", "balancer", 1), checkpoint, on_change, print_line),
+            balancer.spec, KernelIpvs(), lambda server: create_probe(balancer, server), RuntimeRecords(Path("/run/records")), excluded,
         )
     )  # fmt: skip
-    return made[0]
+    return drivers[0]
 
 
-async def stop(*words: str) -> None:
-    balancer = driver(lambda: None, *words)
+async def stop(*args: str) -> None:
+    balancer = create_driver(lambda: None, *args)
     assert await balancer.adopt()
     await balancer.stop(force=False)
 
 
-def step(verb: str, *words: str) -> None:
+def step(verb: str, *args: str) -> None:
     if verb == "conform":
         anyio.run(ipvs.main)
     elif verb == "stop":
-        anyio.run(stop, *words)
+        anyio.run(stop, *args)
     else:
-        endless(lambda ready: anyio.run(driver(ready, *words).run), Path("/run/told"), Path("/run/pid"))
+        run_as_daemon(lambda ready: anyio.run(create_driver(ready, *args).run), Path("/run/told"), Path("/run/pid"))

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tests.vm.guests import BUILT, SLOW
-from tests.vm.test_drbd import Replicated
+from tests.vm.guests import IMAGE_DIR, SLOW_TIMEOUT
+from tests.vm.test_drbd import DrbdEnv
 
-FIRST = "/vml/systemd-init"
-BEGIN_AGENT = 'echo "VML-INIT'
+INIT_PROGRAM = "/vml/systemd-init"
+AGENT_START_MARKER = 'echo "VML-INIT'
 """From here on the light guest's first process does what systemd does instead."""
-MASKED = (
+MASKED_UNITS = (
     "keepalived.service getty.target timers.target systemd-logind.service dbus.service dbus.socket"
     " e2scrub_reap.service systemd-pstore.service systemd-journal-flush.service systemd-update-utmp.service"
     " systemd-update-utmp-runlevel.service systemd-user-sessions.service systemd-random-seed.service"
@@ -21,14 +21,14 @@ MASKED = (
     " systemd-udevd.service systemd-udev-trigger.service systemd-udevd-control.socket systemd-udevd-kernel.socket"
 )
 """What a guest does without, to boot sooner."""
-SYSTEMD = f"""for place in etc var; do
+SYSTEMD_SCRIPT = f"""for place in etc var; do
   mkdir -p /state/$place /state/work/$place
   mount -t overlay -o lowerdir=/$place,upperdir=/state/$place,workdir=/state/work/$place $place /$place
 done
 mkdir -p /state/hasys /var/lib/hasys
 mount --bind /state/hasys /var/lib/hasys
 cd /etc/systemd/system
-for unit in {MASKED}; do ln -sf /dev/null $unit; done
+for unit in {MASKED_UNITS}; do ln -sf /dev/null $unit; done
 mkdir -p sysinit.target.wants
 cat >guest-agent.service <<END
 [Unit]
@@ -44,24 +44,24 @@ exec /lib/systemd/systemd
 """
 
 
-def prepare(root: Path) -> None:
+def install_systemd_init(root: Path) -> None:
     """Put that first process into the guests' tree."""
-    light = (root / "vml/guest-init").read_text()
-    new = root / f"vml/.{os.getpid()}"
-    new.write_text(light[: light.index(BEGIN_AGENT)] + SYSTEMD)
-    new.chmod(0o755)
-    new.rename(root / FIRST.lstrip("/"))
+    minimal_init = (root / "vml/guest-init").read_text()
+    temporary = root / f"vml/.{os.getpid()}"
+    temporary.write_text(minimal_init[: minimal_init.index(AGENT_START_MARKER)] + SYSTEMD_SCRIPT)
+    temporary.chmod(0o755)
+    temporary.rename(root / INIT_PROGRAM.lstrip("/"))
 
 
-class Booted(Replicated):
-    FIRST = FIRST
+class SystemdEnv(DrbdEnv):
+    INIT_PROGRAM = INIT_PROGRAM
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        prepare(BUILT / "root")
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        install_systemd_init(IMAGE_DIR / "root")
 
     def wait_boot(self, name: str) -> float:
         """Until systemd has started everything."""
-        at = super().wait_boot(name)
-        self.guests[name].sh("systemctl is-system-running --wait", timeout=SLOW, check=False)
-        return at
+        booted_at = super().wait_boot(name)
+        self.guests[name].sh("systemctl is-system-running --wait", timeout=SLOW_TIMEOUT, check=False)
+        return booted_at

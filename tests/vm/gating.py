@@ -20,30 +20,44 @@ MODULES = (
     "net/netfilter/nf_tables.ko", "net/netfilter/nft_fib.ko", "net/netfilter/nft_fib_inet.ko",
     "net/netfilter/nft_fib_netdev.ko", "net/ipv4/netfilter/nft_fib_ipv4.ko", "net/ipv6/netfilter/nft_fib_ipv6.ko",
 )  # fmt: skip
-UNREAD = ("*/drivers/*.c", "*/drivers/*.h", "*/sound/*.c", "*.rst", "*.yaml", "*.dts", "*.dtsi", "*/testing/*")
+EXCLUDED_SOURCES = (
+    "*/drivers/*.c",
+    "*/drivers/*.h",
+    "*/sound/*.c",
+    "*.rst",
+    "*.yaml",
+    "*.dts",
+    "*.dtsi",
+    "*/testing/*",
+)
 """Most of the source; no module here is made of it."""
-LONG = 900.0
+BUILD_TIMEOUT_SECONDS = 900.0
 
 
 def build(kernel: Path, root: Path) -> None:
     """Puts the modules into the tree that guests boot from."""
     version = run(str(kernel), "--version").strip()
     package = f"linux-source-{version.rpartition('.')[0]}"
-    known = [line.split("|")[1].strip() for line in run("apt-cache", "madison", package).splitlines()]
-    revision = next(one for one in known if one.startswith(f"{version}-"))
-    place = kernel.with_name("source")
-    shutil.rmtree(place, ignore_errors=True)
-    place.mkdir()
-    unread = " ".join(f"--exclude='{one}'" for one in UNREAD)
-    unpack = f"apt-get download -qq {package}={revision} && dpkg-deb -x *.deb . && tar -xJf usr/src/*.tar.xz {unread}"
-    run("sh", "-c", f"cd {place} && {unpack}", timeout=LONG)
-    source = place / package
+    revisions = [line.split("|")[1].strip() for line in run("apt-cache", "madison", package).splitlines()]
+    revision = next(entry for entry in revisions if entry.startswith(f"{version}-"))
+    build_dir = kernel.with_name("source")
+    shutil.rmtree(build_dir, ignore_errors=True)
+    build_dir.mkdir()
+    excludes = " ".join(f"--exclude='{entry}'" for entry in EXCLUDED_SOURCES)
+    unpack = f"apt-get download -qq {package}={revision} && dpkg-deb -x *.deb . && tar -xJf usr/src/*.tar.xz {excludes}"
+    run("sh", "-c", f"cd {build_dir} && {unpack}", timeout=BUILD_TIMEOUT_SECONDS)
+    source = build_dir / package
     (source / ".config").write_text(run(str(kernel), "--showconfig"))
-    run(str(source / "scripts/config"), "--file", str(source / ".config"), *(w for o in OPTIONS for w in ("-e", o)))
+    run(
+        str(source / "scripts/config"),
+        "--file",
+        str(source / ".config"),
+        *(arg for option in OPTIONS for arg in ("-e", option)),
+    )
     make = ("make", "-s", "-C", str(source), "ARCH=um", "KBUILD_MODPOST_WARN=1", f"-j{os.cpu_count()}")
-    run(*make, "olddefconfig", timeout=LONG)
-    run(*make, *MODULES, timeout=LONG)
+    run(*make, "olddefconfig", timeout=BUILD_TIMEOUT_SECONDS)
+    run(*make, *MODULES, timeout=BUILD_TIMEOUT_SECONDS)
     for module in MODULES:
         shutil.copy(source / module, root / "usr/lib/modules" / version / "kernel" / module)
     run("chroot", str(root), "depmod", version)
-    shutil.rmtree(place)
+    shutil.rmtree(build_dir)

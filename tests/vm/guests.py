@@ -28,36 +28,36 @@ from typing import Any
 from hasys.lab.cluster import hasys_command
 from hasys.lab.frames import ARP_TAGS, Asker
 from hasys.lab.shell import run, until
-from tests.etcds import Server
-from tests.lab.stage import IN_ETCD
+from tests.etcds import EtcdServer
+from tests.lab.stage import USE_ETCD
 from tests.vm import gating, uml
 from tests.vm.steps import SOCKET
 from tests.vm.vmlab import image, qemu
 
 ROOT = Path(__file__).parents[2]
-BUILT = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm"))
+IMAGE_DIR = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm"))
 NET = "10.99.0"
 HOST, VIP = f"{NET}.254", f"{NET}.100"
 NODES = ("n1", "n2")
-MEMORY = 512
+MEMORY_MIB = 512
 """MiB of a guest."""
-WATCHDOG = 10
+WATCHDOG_SECONDS = 10
 """Seconds: the shortest that profile wan allows."""
-BOOT = float(os.environ.get("HASYS_VM_BOOT", "240"))
-READY = 300.0
+BOOT_TIMEOUT = float(os.environ.get("HASYS_VM_BOOT", "240"))
+READY_TIMEOUT = 300.0
 """Seconds for what takes 15 and 40 on an idle machine of two processors without KVM."""
-SLOW = BOOT
+SLOW_TIMEOUT = BOOT_TIMEOUT
 """Seconds for what takes a few on a machine with KVM."""
 _ETH_P_ARP = 0x0806
 _CLONE_NEWNET = 0x40000000
 _PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
-REBOOT = """reboot: {command: [sh, -c, "sync; echo b >/proc/sysrq-trigger; sleep 60"], timeout: 90s}
+REBOOT_CONFIG = """reboot: {command: [sh, -c, "sync; echo b >/proc/sysrq-trigger; sleep 60"], timeout: 90s}
 """
 """Of node.yaml: how a node reboots itself where systemd is not process 1."""
 
-FIREWALL = """flush ruleset
+FIREWALL_RULES = """flush ruleset
 table inet filter { chain input { type filter hook input priority 0; policy accept; }; }
 """
 """What a firewall's service loads: before hasys at each boot, and again when it is restarted."""
@@ -81,187 +81,195 @@ spec:
 """
 
 
-def missing() -> str:
+def missing_prerequisite() -> str:
     """Why this machine cannot run guests; empty: it can."""
     if os.geteuid() != 0:
         return "guests need root (a network namespace, taps)"
     if not shutil.which("qemu-system-x86_64"):
         return "QEMU is missing: apt-get install --no-install-recommends qemu-system-x86 mmdebstrap"
-    if own := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None):
-        return f"guests have a {own} of their own, and would not see {ROOT}: clone it elsewhere"
-    if lack := [program for program in gating.TOOLS if not shutil.which(program)]:
-        return f"{lack[0]} is missing: apt-get install {' '.join(gating.TOOLS)}"
-    if not (shutil.which("mmdebstrap") or (BUILT / "contents").exists()):
+    if shadowed := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None):
+        return f"guests have a {shadowed} of their own, and would not see {ROOT}: clone it elsewhere"
+    if absent := [program for program in gating.TOOLS if not shutil.which(program)]:
+        return f"{absent[0]} is missing: apt-get install {' '.join(gating.TOOLS)}"
+    if not (shutil.which("mmdebstrap") or (IMAGE_DIR / "contents").exists()):
         return "mmdebstrap is missing: apt-get install --no-install-recommends mmdebstrap"
     return ""
 
 
-def as_a_machine() -> None:
+def prepare_guest_process() -> None:
     """In a new process: a session of its own, for the kernel shares processors between sessions; it ends with us."""
     os.setsid()
-    uml.hurry(os.getpid())
+    uml.raise_priority(os.getpid())
     _LIBC.prctl(_PDEATHSIG, signal.SIGKILL)
 
 
-def built() -> None:
+def build_image() -> None:
     """Build the image that guests boot from. The first call needs access to a Debian mirror."""
-    image.ensure(BUILT)
-    uml.build(BUILT)
+    image.ensure(IMAGE_DIR)
+    uml.build(IMAGE_DIR)
     compile_dir(ROOT / "hasys", quiet=2)  # guests see it read-only, and would compile it at every start
 
 
 @cache
 def accelerator() -> str:
     """``kvm``, or ``tcg`` where QEMU emulates processors."""
-    known = BUILT / "accel"  # looking costs 8 s where KVM is there and does not work
-    if not known.exists():
-        known.write_text(qemu.probe(BUILT))
-    return known.read_text()
+    cache_file = IMAGE_DIR / "accel"  # looking costs 8 s where KVM is there and does not work
+    if not cache_file.exists():
+        cache_file.write_text(qemu.probe(IMAGE_DIR))
+    return cache_file.read_text()
 
 
-def new_guest(
-    name: str, wires: Mapping[str, str], disks: Sequence[str], memory: int, folder: Path, first: str, *, light: bool
+def create_guest(
+    name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path, init: str, *, use_uml: bool
 ) -> Any:
-    """One that is off. ``wires``: its address with prefix at each tap; ``folder / "cluster"`` is its /cluster;
-    ``light``: its kernel is a process of this machine."""
-    shares = [(str(ROOT), str(ROOT)), (str(folder / "cluster"), "/cluster")]
+    """One that is off. ``taps``: its address with prefix at each tap; ``folder / "cluster"`` is its /cluster;
+    ``use_uml``: its kernel is a process of this machine."""
+    shares = [(str(ROOT), str(ROOT)), (str(directory / "cluster"), "/cluster")]
     base = str(Path(sys.base_prefix).resolve())
     if not base.startswith("/usr"):
         shares.append((base, base))
-    run = folder / "run"
-    if light:
-        return uml.Guest(BUILT, name, wires, disks, memory, run, shares, first, as_a_machine)
+    run_dir = directory / "run"
+    if use_uml:
+        return uml.Guest(IMAGE_DIR, name, taps, disks, memory, run_dir, shares, init, prepare_guest_process)
     return qemu.Guest(
-        BUILT, name, run, accelerator=accelerator(), taps=wires, disks=disks, shares=shares, memory=memory, init=first,
-        preexec=as_a_machine,
+        IMAGE_DIR, name, run_dir, accelerator=accelerator(), taps=taps, disks=disks, shares=shares, memory=memory, init=init,
+        preexec=prepare_guest_process,
     )  # fmt: skip
 
 
-def leave_netns(before: int) -> None:
+def restore_netns(fd: int) -> None:
     """Back to the network namespace of that descriptor, which is closed."""
-    _LIBC.setns(before, _CLONE_NEWNET)
-    os.close(before)
+    _LIBC.setns(fd, _CLONE_NEWNET)
+    os.close(fd)
 
 
-class Answers:
+class AddressObserver:
     """Asks each guest by its MAC address whether it holds the address, again and again; never stops."""
 
-    PERIOD = 0.02
+    INTERVAL_SECONDS = 0.02
 
     def __init__(self, macs: dict[str, str]) -> None:
         self._macs = {bytes.fromhex(mac.replace(":", "")): name for name, mac in macs.items()}
-        self.seen: list[tuple[float, float, str]] = []
+        self.replies: list[tuple[float, float, str]] = []
         """(asked, answered, guest), monotonic seconds."""
         self._link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.htons(_ETH_P_ARP))
         self._link.bind(("br0", _ETH_P_ARP))
-        own = self._link.getsockname()[4]
-        self._asker = Asker(own, ipaddress.IPv4Address(HOST), ipaddress.IPv6Address("::1"), 1)
-        threading.Thread(target=self._ask, name="answers", daemon=True).start()
+        own_mac = self._link.getsockname()[4]
+        self._asker = Asker(own_mac, ipaddress.IPv4Address(HOST), ipaddress.IPv6Address("::1"), 1)
+        threading.Thread(target=self._probe_loop, name="answers", daemon=True).start()
 
-    def _ask(self) -> None:
-        asked: dict[tuple[bytes, int], float] = {}
+    def _probe_loop(self) -> None:
+        pending: dict[tuple[bytes, int], float] = {}
         number = 0
         while True:
             number += 1
             for mac in self._macs:
-                asked[mac, number % ARP_TAGS] = time.monotonic()
+                pending[mac, number % ARP_TAGS] = time.monotonic()
                 try:
                     self._link.send(self._asker.who_has(mac, VIP, number))
                 except OSError:
                     continue
-            time.sleep(self.PERIOD)
-            self._take(asked)
+            time.sleep(self.INTERVAL_SECONDS)
+            self._read_replies(pending)
 
-    def _take(self, asked: dict[tuple[bytes, int], float]) -> None:
+    def _read_replies(self, pending: dict[tuple[bytes, int], float]) -> None:
         while True:
             try:
                 frame = self._link.recv(2048)
             except BlockingIOError:
                 return
-            found = self._asker.arp_answer(frame) if len(frame) >= 42 else None
-            if found is None or found[0] != VIP or frame[6:12] not in self._macs:
+            reply = self._asker.arp_answer(frame) if len(frame) >= 42 else None
+            if reply is None or reply[0] != VIP or frame[6:12] not in self._macs:
                 continue
-            since = asked.pop((frame[6:12], found[1]), None)
-            if since is not None:
-                self.seen.append((since, time.monotonic(), self._macs[frame[6:12]]))
+            sent_at = pending.pop((frame[6:12], reply[1]), None)
+            if sent_at is not None:
+                self.replies.append((sent_at, time.monotonic(), self._macs[frame[6:12]]))
 
-    def last(self, guest: str, since: float = 0.0) -> float | None:
+    def last_reply(self, guest: str, since: float = 0.0) -> float | None:
         """When the guest last answered a question asked after ``since``."""
-        return max((at for asked, at, name in self.seen if name == guest and asked >= since), default=None)
+        return max(
+            (received_at for sent_at, received_at, name in self.replies if name == guest and sent_at >= since),
+            default=None,
+        )
 
-    def first(self, guest: str, since: float) -> float | None:
-        return min((at for asked, at, name in self.seen if name == guest and asked >= since), default=None)
+    def first_reply(self, guest: str, since: float) -> float | None:
+        return min(
+            (received_at for sent_at, received_at, name in self.replies if name == guest and sent_at >= since),
+            default=None,
+        )
 
     def holders(self, within: float = 1.0) -> set[str]:
         now = time.monotonic()
-        return {name for asked, _, name in list(self.seen)[-500:] if asked >= now - within}
+        return {name for sent_at, _, name in list(self.replies)[-500:] if sent_at >= now - within}
 
     def overlaps(self, since: float) -> list[str]:
         """Where one guest answered what it was asked after another had begun to, and before that one had ended."""
-        found, seen = [], sorted(s for s in list(self.seen) if s[0] >= since)
-        for (asked, answered, name), (later, _, other), (_, back, again) in zip(seen, seen[1:], seen[2:], strict=False):
-            if name == again != other and answered <= later:
-                found.append(f"{name} and {other} between {asked:.3f} and {back:.3f}")
-        return found
+        overlaps, replies = [], sorted(s for s in list(self.replies) if s[0] >= since)
+        for (sent_at, received_at, name), (other_sent_at, _, other), (_, resumed_at, next_name) in zip(
+            replies, replies[1:], replies[2:], strict=False
+        ):
+            if name == next_name != other and received_at <= other_sent_at:
+                overlaps.append(f"{name} and {other} between {sent_at:.3f} and {resumed_at:.3f}")
+        return overlaps
 
 
-class Stage:
+class VmEnv:
     """The cluster: guests n1 and n2, the witness w, the observer."""
 
-    FIRST = "/vml/guest-init"
+    INIT_PROGRAM = "/vml/guest-init"
     """The first process of a guest."""
-    STEPS: tuple[str, ...] = ()
+    PRELOADED_MODULES: tuple[str, ...] = ()
     """What its steps (tests/vm/steps.py) have loaded."""
-    PATIENT = False
+    LONG_TIMEOUTS = False
     """Members wait long for each other (tests/vm/patient.py): for what claims no times."""
-    LIGHT = False
+    PREFER_UML = False
     """Without KVM their kernel is a process of this machine: tests/vm/uml.py. No watchdog, no group with an address."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        built()  # before this process has no network but its own
-        self.light = self.LIGHT and accelerator() != "kvm"
-        self._network()
-        self.client = folder / "cluster" / "client" / "client.yaml"
-        self._etcd = Server(folder, address=HOST) if IN_ETCD else None
-        self._members(folder / "cluster")
-        self.guests = {name: self._guest(name, number) for number, name in enumerate(NODES, 1)}
-        self.boots = dict.fromkeys(NODES, 0)
-        self.conformed = ""
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        build_image()  # before this process has no network but its own
+        self.uses_uml = self.PREFER_UML and accelerator() != "kvm"
+        self._create_network()
+        self.client = directory / "cluster" / "client" / "client.yaml"
+        self._etcd = EtcdServer(directory, address=HOST) if USE_ETCD else None
+        self._configure_members(directory / "cluster")
+        self.guests = {name: self._create_guest(name, number) for number, name in enumerate(NODES, 1)}
+        self.boot_counts = dict.fromkeys(NODES, 0)
+        self.watchdog_conformance = ""
         """What the guest's watchdog was found to keep, before anything else used it."""
         self.witness: subprocess.Popen[bytes] | None = None
 
     @cached_property
-    def answers(self) -> Answers:
+    def observer(self) -> AddressObserver:
         """Who holds the address, from the first look on."""
-        return Answers({name: qemu.mac(name, 0) for name in NODES})
+        return AddressObserver({name: qemu.mac(name, 0) for name in NODES})
 
-    def _members(self, folder: Path) -> None:
+    def _configure_members(self, directory: Path) -> None:
         """What an administrator gives each machine."""
         run(
-            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(folder),
-            "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", *self._store(),
-            timeout=READY,
+            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(directory),
+            "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", *self._start_store(),
+            timeout=READY_TIMEOUT,
         )  # fmt: skip
-        watchdog = "" if self.light else f"watchdog: {{mode: required, timeout: {WATCHDOG}s}}\n"
+        watchdog = "" if self.uses_uml else f"watchdog: {{mode: required, timeout: {WATCHDOG_SECONDS}s}}\n"
         for name in NODES:
-            with (folder / name / "node.yaml").open("a") as file:
-                file.write(f"{watchdog}{REBOOT}")
-        with (folder / "w" / "node.yaml").open("a") as file:
-            file.write(f"runDir: {folder.parent}/w\n")
+            with (directory / name / "node.yaml").open("a") as file:
+                file.write(f"{watchdog}{REBOOT_CONFIG}")
+        with (directory / "w" / "node.yaml").open("a") as file:
+            file.write(f"runDir: {directory.parent}/w\n")
 
-    def _store(self) -> list[str]:
+    def _start_store(self) -> list[str]:
         """Words for ``hasys init``. A server of etcd runs beside the witness."""
         if self._etcd is None:
             return []
         asyncio.run(self._etcd.start())
         files = self._etcd.issue("hasys")
         tls = [f"--etcd-ca={files.ca}", f"--etcd-cert={files.certificate}", f"--etcd-key={files.key}"]
-        return ["--store=etcd", f"--etcd={self._etcd.place}", *tls]
+        return ["--store=etcd", f"--etcd={self._etcd.endpoint}", *tls]
 
-    def _network(self) -> None:
+    def _create_network(self) -> None:
         """A network namespace of this thread, and of what it starts."""
-        self._before = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        self._original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         if _LIBC.unshare(_CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "unshare")
         run("ip", "link", "set", "lo", "up")
@@ -272,15 +280,15 @@ class Stage:
             run("ip", "tuntap", "add", f"tap-{name}", "mode", "tap")
             run("ip", "link", "set", f"tap-{name}", "master", "br0", "up")
 
-    def _guest(self, name: str, number: int) -> Any:
-        return new_guest(
-            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._disks(name), MEMORY, self.folder, self.FIRST,
-            light=self.light,
+    def _create_guest(self, name: str, number: int) -> Any:
+        return create_guest(
+            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._create_disks(name), MEMORY_MIB, self.directory, self.INIT_PROGRAM,
+            use_uml=self.uses_uml,
         )  # fmt: skip
 
-    def _disks(self, name: str) -> list[str]:
+    def _create_disks(self, name: str) -> list[str]:
         """Images of a guest's disks, as /dev/vda and so on; the first one holds its state."""
-        disk = self.folder / f"{name}.img"
+        disk = self.directory / f"{name}.img"
         with disk.open("wb") as file:
             file.truncate(96 << 20)
         run("mkfs.ext4", "-q", "-F", str(disk))  # with a journal: the note and the log must survive a power cut
@@ -291,41 +299,45 @@ class Stage:
         """Boot, then start the node as a service would."""
         for name in names:
             self.guests[name].start()
-            self.boots[name] = 0
+            self.boot_counts[name] = 0
         for name in names:
-            self.boot(name)
+            self.start_after_boot(name)
 
-    def boot(self, name: str) -> float:
+    def start_after_boot(self, name: str) -> float:
         """Wait for the next boot of a guest and start hasys in it; returns when the boot was over (monotonic)."""
-        at = self.wait_boot(name)
+        booted_at = self.wait_boot(name)
         self.run_node(name)
-        return at
+        return booted_at
 
     def wait_boot(self, name: str) -> float:
         """Wait for the next boot of a guest; returns when it was over (monotonic)."""
         guest = self.guests[name]
-        self.boots[name] += 1
-        guest.wait_boot(self.boots[name], BOOT)
+        self.boot_counts[name] += 1
+        guest.wait_boot(self.boot_counts[name], BOOT_TIMEOUT)
         return time.monotonic()
 
     def run_node(self, name: str) -> None:
         """Start hasys, after what a machine has at its boot."""
         guest = self.guests[name]
         guest.sh(f"mkdir -p /state/{name}; cp -n /cluster/{name}/* /state/{name}/; chmod 600 /state/{name}/*")
-        if not self.light:
+        if not self.uses_uml:
             guest.sh("modprobe softdog && ls /dev/watchdog")
-            guest.sh("nft -f -", stdin=FIREWALL)
-        if name == NODES[0] and not self.conformed:
-            self.conformed = guest.sh(f"cd {ROOT} && {sys.executable} -m tests.conformance.watchdog", timeout=120)
-        command = f"{sys.executable} -m tests.vm.node /state/{name}/node.yaml '{' ' * 200}'{' patient' * self.PATIENT}"
+            guest.sh("nft -f -", stdin=FIREWALL_RULES)
+        if name == NODES[0] and not self.watchdog_conformance:
+            self.watchdog_conformance = guest.sh(
+                f"cd {ROOT} && {sys.executable} -m tests.conformance.watchdog", timeout=120
+            )
+        command = (
+            f"{sys.executable} -m tests.vm.node /state/{name}/node.yaml '{' ' * 200}'{' patient' * self.LONG_TIMEOUTS}"
+        )
         guest.sh(f"cd {ROOT}; setsid {command} >>/state/log 2>&1 </dev/null & echo started")
 
     def start_witness(self) -> None:
         """The store alone, which is all that a witness is: without a supervisor that would outlive or restart it."""
-        log = (self.folder / "w.log").open("ab")
-        hasys = [sys.executable, "-m", "tests.vm.patient"] if self.PATIENT else hasys_command()
+        log = (self.directory / "w.log").open("ab")
+        hasys = [sys.executable, "-m", "tests.vm.patient"] if self.LONG_TIMEOUTS else hasys_command()
         self.witness = subprocess.Popen(
-            [*hasys, "store", "run", "--config", str(self.folder / "cluster" / "w" / "node.yaml")],
+            [*hasys, "store", "run", "--config", str(self.directory / "cluster" / "w" / "node.yaml")],
             stdout=log, stderr=log, preexec_fn=lambda: _LIBC.prctl(_PDEATHSIG, signal.SIGKILL),
         )  # fmt: skip
 
@@ -342,22 +354,22 @@ class Stage:
             self.stop_witness()
         if self._etcd is not None:
             asyncio.run(self._etcd.stop())
-        leave_netns(self._before)
+        restore_netns(self._original_netns)
 
     # ------------------------------------------------------------ in a guest
     def sh(self, name: str, command: str, stdin: str = "") -> str:
-        return str(self.guests[name].sh(command, timeout=SLOW, stdin=stdin)).strip()
+        return str(self.guests[name].sh(command, timeout=SLOW_TIMEOUT, stdin=stdin)).strip()
 
-    def serve(self, name: str) -> None:
+    def start_step_server(self, name: str) -> None:
         """Begin to load hasys there for steps, once in a boot."""
-        words = " ".join([sys.executable, "-m", "tests.vm.steps", *self.STEPS])
-        self.sh(name, f"cd {ROOT}; setsid {words} >/run/steps.log 2>&1 </dev/null &")
+        command = " ".join([sys.executable, "-m", "tests.vm.steps", *self.PRELOADED_MODULES])
+        self.sh(name, f"cd {ROOT}; setsid {command} >/run/steps.log 2>&1 </dev/null &")
 
-    def step(self, name: str, *words: str) -> tuple[str, int]:
+    def run_step(self, name: str, *args: str) -> tuple[str, int]:
         """What the step printed, and its exit status."""
-        ask = f"socat -t{SLOW:g} - UNIX-CONNECT:{SOCKET},retry={SLOW:g},interval=1"
-        told, _, status = self.sh(name, ask, stdin=json.dumps(words) + "\n").rpartition("\n")
-        return told.strip(), int(status)
+        command = f"socat -t{SLOW_TIMEOUT:g} - UNIX-CONNECT:{SOCKET},retry={SLOW_TIMEOUT:g},interval=1"
+        output, _, status = self.sh(name, command, stdin=json.dumps(args) + "\n").rpartition("\n")
+        return output.strip(), int(status)
 
     # ------------------------------------------------------------ looking
     def hasys(self, *argv: str, timeout: float = 60.0) -> str:
@@ -366,10 +378,10 @@ class Stage:
     def status(self) -> dict[str, Any]:
         """Empty while no server answers."""
         try:
-            found: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
+            status: dict[str, Any] = json.loads(self.hasys("status", "-o", "json"))
         except Exception:
             return {}
-        return found if found.get("groups") else {}
+        return status if status.get("groups") else {}
 
     def settle(self) -> str:
         """Wait until both nodes are ready with their watchdog armed, and the group runs; returns its Active.
@@ -378,36 +390,40 @@ class Stage:
         long: that the address answers is waited for as long as everything else.
         """
 
-        def active() -> str:
+        def find_active() -> str:
             status = self.status()
             nodes = [n for n in status.get("nodes", ()) if n["role"] == "Voter"]
-            well = [n for n in nodes if n["state"] == "Ready" and n["guard"]["watchdog"] == f"watchdog {WATCHDOG}s"]
+            healthy = [
+                n for n in nodes if n["state"] == "Ready" and n["guard"]["watchdog"] == f"watchdog {WATCHDOG_SECONDS}s"
+            ]
             group: dict[str, Any] = next((g for g in status.get("groups", ()) if g["name"] == "web"), {})
-            return group["active"] if len(well) == 2 and group.get("phase") == "Running" and group["redundant"] else ""
+            return (
+                group["active"] if len(healthy) == 2 and group.get("phase") == "Running" and group["redundant"] else ""
+            )
 
-        found = until(active, READY, "two ready nodes and a running group", every=1.0)
-        until(lambda: self.answers.holders() == {found}, READY, "the address")
-        return found
+        active_node = until(find_active, READY_TIMEOUT, "two ready nodes and a running group", every=1.0)
+        until(lambda: self.observer.holders() == {active_node}, READY_TIMEOUT, "the address")
+        return active_node
 
     def other(self, name: str) -> str:
         return next(n for n in NODES if n != name)
 
     def wait_active(self, name: str, timeout: float, group: str = "web") -> None:
-        def there() -> bool:
+        def is_active() -> bool:
             groups = [g for g in self.status().get("groups", ()) if g["name"] == group]
             return any(g["active"] == name and g["phase"] == "Running" for g in groups)
 
-        until(there, timeout, f"group {group} on {name}", every=0.5)
+        until(is_active, timeout, f"group {group} on {name}", every=0.5)
 
-    def told(self, reason: str, *words: str, within: float = 60.0) -> str:
+    def wait_for_event(self, reason: str, *fragments: str, timeout: float = 60.0) -> str:
         """Wait for an event; returns its text."""
 
         def message() -> str:
-            found = json.loads(self.hasys("events", "--limit", "200", "-o", "json"))
-            texts = [e["message"] for e in found if e["reason"] == reason]
-            return next((t for t in reversed(texts) if all(word in t for word in words)), "")
+            events = json.loads(self.hasys("events", "--limit", "200", "-o", "json"))
+            texts = [e["message"] for e in events if e["reason"] == reason]
+            return next((t for t in reversed(texts) if all(fragment in t for fragment in fragments)), "")
 
-        return until(message, within, f"an event {reason} with {words}", every=1.0)
+        return until(message, timeout, f"an event {reason} with {fragments}", every=1.0)
 
     def log(self, name: str) -> str:
         return str(self.guests[name].sh("tail -n 40 /state/log", check=False)[1])

@@ -12,37 +12,39 @@ import sys
 import time
 from pathlib import Path
 
-from hasys.cli.supervisor import Plan, Role, Supervisor
-from hasys.config import Watchdog
-from hasys.guard.loop import Loop
-from hasys.guard.watchdog import WatchdogKeeper
-from hasys.notify import READY, Notifier, left_open
+from hasys.cli.supervisor import RoleSpec, Supervisor, SupervisorConfig
+from hasys.config import WatchdogConfig
+from hasys.guard.loop import EventLoop
+from hasys.guard.watchdog import WatchdogManager
+from hasys.notify import READY, Notifier, inherited_fds
 
-TIMEOUT = int(os.environ.get("HASYS_VM_WATCHDOG", "30"))
+WATCHDOG_SECONDS = int(os.environ.get("HASYS_VM_WATCHDOG", "30"))
 """Seconds: several lives of the guard, though emulation makes them long; more on a busy machine."""
 
 
-def guard(folder: Path) -> None:
-    loop = Loop(time.monotonic)
-    keeper = WatchdogKeeper(Watchdog("required", timeout=TIMEOUT), loop, 1.0, left=left_open().get("watchdog"))
-    keeper.held = lambda: True
+def run_guard(directory: Path) -> None:
+    loop = EventLoop(time.monotonic)
+    keeper = WatchdogManager(
+        WatchdogConfig("required", timeout=WATCHDOG_SECONDS), loop, 1.0, inherited_fd=inherited_fds().get("watchdog")
+    )
+    keeper.is_holding = lambda: True
     keeper.start()
-    Notifier.from_environment().say(READY, watchdog=keeper.descriptor)
-    with (folder / "deaths").open("a") as file:
+    Notifier.from_environment().send(READY, watchdog=keeper.descriptor)
+    with (directory / "deaths").open("a") as file:
         file.write("x" if keeper.timeout else "-")
     time.sleep(1.0)
     os.kill(os.getpid(), signal.SIGKILL)
 
 
 def main() -> int:
-    folder, how = Path(sys.argv[1]), sys.argv[2:]
-    folder.mkdir(exist_ok=True)
-    command = [sys.executable, "-m", "tests.vm.holder", str(folder), "guard"]
-    if how == ["guard"]:
-        guard(folder)
-    while how == ["alone"]:
+    directory, mode = Path(sys.argv[1]), sys.argv[2:]
+    directory.mkdir(exist_ok=True)
+    command = [sys.executable, "-m", "tests.vm.holder", str(directory), "guard"]
+    if mode == ["guard"]:
+        run_guard(directory)
+    while mode == ["alone"]:
         os.waitpid(os.spawnv(os.P_NOWAIT, command[0], command), 0)
-    return Supervisor(Plan([Role("guard", command)], folder)).run()
+    return Supervisor(SupervisorConfig([RoleSpec("guard", command)], directory)).run()
 
 
 if __name__ == "__main__":

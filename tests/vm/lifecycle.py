@@ -14,23 +14,23 @@ from tests.lab.lifecycle.topologies import Topology
 from tests.lab.lifecycle.workloads import Volume
 from tests.lab.lifecycle.world import World
 from tests.lab.manager import Manager
-from tests.lab.typist import Typed, typed
-from tests.vm.guests import built
-from tests.vm.servers import Cluster, Servers
+from tests.lab.typist import CommandResult, run_hasys
+from tests.vm.guests import build_image
+from tests.vm.servers import GuestCluster, GuestLab
 
 TOPOLOGY = Topology("guests", profile="wan")
-VOLUME = 32 << 20
+VOLUME_BYTES = 32 << 20
 """Bytes. DRBD resyncs all of a small volume after a crash, and each split brain leaves an image of it."""
-UNSUPPORTED = frozenset({"shutdown", "kill-process", "delete-and-apply"})
+UNSUPPORTED_STEPS = frozenset({"shutdown", "kill-process", "delete-and-apply"})
 
 
 class GuestWorld(World):
     """Commands run on the client and ask one member only, because they take several seconds to start in a guest."""
 
-    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> Typed:
+    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> CommandResult:
         if argv[0] == "quarantine":
-            return Typed(0, self.cluster.machine(node).run(*hasys_command(), *argv, timeout=timeout), "")
-        return typed(self.lab.client, ("--context", str(self._context(node)), *argv), feed, timeout)
+            return CommandResult(0, self.cluster.machine(node).run(*hasys_command(), *argv, timeout=timeout), "")
+        return run_hasys(self.lab.client, ("--context", str(self._context(node)), *argv), feed, timeout)
 
     def disconnect(self, names: list[str]) -> None:
         """Do nothing: a guest loses power at once, and its ports must stay up for its next boot."""
@@ -47,13 +47,13 @@ class GuestWorld(World):
 @contextmanager
 def running_world(log: Callable[[str], None]) -> Iterator[World]:
     """Start the cluster with its one group, and the client."""
-    built()
-    with Servers(VOLUME) as lab:
-        cluster = Cluster(lab, profile=TOPOLOGY.profile)
+    build_image()
+    with GuestLab(VOLUME_BYTES) as lab:
+        cluster = GuestCluster(lab, profile=TOPOLOGY.profile)
         booted.start(cluster)
         cluster.wait_ready()
         workload = Volume(cluster, TOPOLOGY)
         workload.prepare()
         cluster.apply(workload.manifest())
         workload.start_clients()
-        yield GuestWorld(cluster, TOPOLOGY, [workload], Manager(cluster), log, UNSUPPORTED)
+        yield GuestWorld(cluster, TOPOLOGY, [workload], Manager(cluster), log, UNSUPPORTED_STEPS)

@@ -10,11 +10,11 @@ import os
 import sys
 
 from tests import warm
-from tests.vm.patient import be_patient
+from tests.vm.patient import extend_timeouts
 
 if __name__ == "__main__":
-    warm.load()
+    warm.preload()
     if "patient" in sys.argv:
-        be_patient()
+        extend_timeouts()
     os.chdir("/")
     warm.boot(["node", "run", "--config", sys.argv[1]])

@@ -9,19 +9,19 @@ import sys
 
 from hasys.store.raft import accepting, transport
 
-SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 CLIENT_FACTOR = 10.0
 """The factor by which the command's own connection timeouts are extended."""
 
 
-def be_patient() -> None:
-    accepting.HANDSHAKE_TIMEOUT = transport.CONNECT_TIMEOUT = SECONDS
+def extend_timeouts() -> None:
+    accepting.HANDSHAKE_TIMEOUT_SECONDS = transport.CONNECT_TIMEOUT_SECONDS = TIMEOUT_SECONDS
 
 
 if __name__ == "__main__":
-    from hasys.api.client.calling import Servers
+    from hasys.api.client.calling import ServerPool
     from hasys.cli.main import app
 
-    be_patient()
-    Servers._slack = lambda _: CLIENT_FACTOR
+    extend_timeouts()
+    ServerPool._timeout_scale = lambda _: CLIENT_FACTOR
     app(sys.argv[1:], prog_name="hasys")

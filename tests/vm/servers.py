@@ -19,62 +19,69 @@ from hasys.lab.lab import Lab  # noqa: TID251  what judges processes sees none o
 from hasys.lab.machine import Spec
 from hasys.lab.shell import LabError, enter_netns, run
 from hasys.lab.switch import NETWORKS, port_name
-from tests.vm.booted import FIRST, prepare
-from tests.vm.guests import BOOT, BUILT, NODES, accelerator, built, leave_netns, new_guest
+from tests.vm.booted import INIT_PROGRAM, install_systemd_init
+from tests.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image, create_guest, restore_netns
 
-ROOM = 1 << 30
+STATE_DISK_BYTES = 1 << 30
 """Bytes of the disk with all that a server keeps; few are written."""
-VOLUME = 400 << 20
+VOLUME_BYTES = 400 << 20
 """Bytes of the empty disk, /dev/vdb: a new MariaDB has 150 MB."""
-MEMORY = 768
+MEMORY_MIB = 768
 """MiB."""
-FEW_ADDRESSES = """[mariadbd]
+MARIADB_CONFIG = """[mariadbd]
 innodb_buffer_pool_size_max = 256M
 """
 """By default MariaDB reserves 8 TiB of them, and a process of User Mode Linux has less."""
 
 
-def furnish(packages: Sequence[str]) -> None:
+def install_packages(packages: Sequence[str]) -> None:
     """As ``apt install`` on each server, before there is one: into the tree that they boot from. Nothing of it runs by
     itself."""
-    built()
-    root = BUILT / "root"
-    done = root / "var/lib/dpkg/info"
-    missing = [one for one in packages if not list(done.glob(f"{one}.list")) and not list(done.glob(f"{one}:*.list"))]
+    build_image()
+    root = IMAGE_DIR / "root"
+    dpkg_info = root / "var/lib/dpkg/info"
+    missing = [
+        package
+        for package in packages
+        if not list(dpkg_info.glob(f"{package}.list")) and not list(dpkg_info.glob(f"{package}:*.list"))
+    ]
     if not missing:
         return
-    for place in ("resolv.conf", "apt/apt.conf.d"):
-        run("cp", "-aL", "--remove-destination", f"/etc/{place}", str((root / "etc" / place).parent))
-    before = set((root / "etc/systemd/system").rglob("*"))
+    for path in ("resolv.conf", "apt/apt.conf.d"):
+        run("cp", "-aL", "--remove-destination", f"/etc/{path}", str((root / "etc" / path).parent))
+    units_before = set((root / "etc/systemd/system").rglob("*"))
     install = f"apt-get -qq update && apt-get -qq install -y --no-install-recommends {' '.join(missing)}"
     run("chroot", str(root), "env", "DEBIAN_FRONTEND=noninteractive", "sh", "-c", f"{install} && apt-get clean",
         timeout=600)  # fmt: skip
     if (settings := root / "etc/mysql/mariadb.conf.d").is_dir():
-        (settings / "90-addresses.cnf").write_text(FEW_ADDRESSES)
-    for link in set((root / "etc/systemd/system").rglob("*")) - before:
+        (settings / "90-addresses.cnf").write_text(MARIADB_CONFIG)
+    for link in set((root / "etc/systemd/system").rglob("*")) - units_before:
         if link.is_symlink():
             link.unlink()
 
 
-class Server:
+class GuestMachine:
     """A guest in the place of a :class:`hasys.lab.machine.Machine`."""
 
-    def __init__(self, lab: Servers, spec: Spec) -> None:
+    def __init__(self, lab: GuestLab, spec: Spec) -> None:
         self.spec, self.name = spec, spec.name
         self.ports = [port_name(spec.name, n) for n in range(spec.networks)]
         self._switch = lab.switch
-        self._folder = lab.record.data / "cluster"
-        disks = [self._disk(lab.record.data, "own", ROOM), self._disk(lab.record.data, "volume", lab.volume)]
+        self._config_dir = lab.record.data / "cluster"
+        disks = [
+            self._create_disk(lab.record.data, "own", STATE_DISK_BYTES),
+            self._create_disk(lab.record.data, "volume", lab.volume),
+        ]
         run("mkfs.ext4", "-q", "-F", disks[0])
         for port, network in zip(self.ports, NETWORKS, strict=True):
             for line in (f"tuntap add {port} mode tap", f"link set {port} master {network} up"):
                 run("ip", "-n", lab.switch.netns, *line.split())
-        wires = {port: f"10.{77 + n}.0.{spec.host}/24" for n, port in enumerate(self.ports)}
-        light = accelerator() != "kvm"
-        self._guest = new_guest(spec.name, wires, disks, MEMORY, lab.record.data, FIRST, light=light)
+        taps = {port: f"10.{77 + n}.0.{spec.host}/24" for n, port in enumerate(self.ports)}
+        use_uml = accelerator() != "kvm"
+        self._guest = create_guest(spec.name, taps, disks, MEMORY_MIB, lab.record.data, INIT_PROGRAM, use_uml=use_uml)
 
-    def _disk(self, data: Path, use: str, size: int) -> str:
-        image = data / f"{self.name}-{use}.img"
+    def _create_disk(self, data: Path, purpose: str, size: int) -> str:
+        image = data / f"{self.name}-{purpose}.img"
         with image.open("wb") as file:
             file.truncate(size)
         return str(image)
@@ -85,11 +92,11 @@ class Server:
 
     def power_on(self) -> None:
         """Returns when systemd has started everything."""
-        with _within(self._switch.netns):
+        with _in_netns(self._switch.netns):
             self._guest.start()
-        self._guest.wait_boot(1, BOOT)
-        self._guest.sh("systemctl is-system-running --wait", timeout=BOOT, check=False)
-        self.run("sh", "-c", f"mkdir -p {self._folder} && cp -an /cluster/. {self._folder}")
+        self._guest.wait_boot(1, BOOT_TIMEOUT)
+        self._guest.sh("systemctl is-system-running --wait", timeout=BOOT_TIMEOUT, check=False)
+        self.run("sh", "-c", f"mkdir -p {self._config_dir} && cp -an /cluster/. {self._config_dir}")
 
     def power_off(self) -> None:
         self._guest.power_cut()
@@ -103,10 +110,10 @@ class Server:
 
     def run(self, *argv: str, feed: str | None = None, timeout: float = 60.0) -> str:
         """Raises :class:`LabError`."""
-        code, said = self._guest.sh(shlex.join(argv), timeout=timeout, check=False, stdin=feed or "")
+        code, output = self._guest.sh(shlex.join(argv), timeout=timeout, check=False, stdin=feed or "")
         if code:
-            raise LabError(f"{self.name}: {shlex.join(argv)[:300]}: exit {code}: {said.strip()[-3000:]}")
-        return str(said)
+            raise LabError(f"{self.name}: {shlex.join(argv)[:300]}: exit {code}: {output.strip()[-3000:]}")
+        return str(output)
 
     def kill(self, role: str) -> None:
         """Every process of a program, or with a title that begins so. Raises :class:`LabError` if none runs."""
@@ -117,12 +124,12 @@ class Server:
         return str(self._guest.sh(f"journalctl -q --no-pager -n {lines}", check=False)[1]) if self.on else "it is off"
 
 
-class Servers(Lab):
+class GuestLab(Lab):
     """A lab whose nodes are guests."""
 
-    def __init__(self, volume: int = VOLUME) -> None:
+    def __init__(self, volume: int = VOLUME_BYTES) -> None:
         """``volume`` is the size of each server's empty disk, in bytes."""
-        prepare(BUILT / "root")
+        install_systemd_init(IMAGE_DIR / "root")
         super().__init__()
         self.volume = volume
 
@@ -135,25 +142,25 @@ class Servers(Lab):
     def machine(self, name: str, host: int, boot: Sequence[str] = (), *, pid1: bool = False) -> Any:
         if name not in NODES:
             return super().machine(name, host, boot, pid1=pid1)
-        self.machines[name] = server = Server(self, Spec(name, host))
+        self.machines[name] = server = GuestMachine(self, Spec(name, host))
         self.on_close(server.reap)
         server.power_on()
         return server
 
 
-class Cluster(cluster.Cluster):  # noqa: TID251  as above
+class GuestCluster(cluster.Cluster):  # noqa: TID251  as above
     """Its nodes take their time to boot."""
 
-    def wait_ready(self, timeout: float = BOOT) -> Status:
-        return super().wait_ready(max(timeout, BOOT))
+    def wait_ready(self, timeout: float = BOOT_TIMEOUT) -> Status:
+        return super().wait_ready(max(timeout, BOOT_TIMEOUT))
 
 
 @contextmanager
-def _within(netns: str) -> Iterator[None]:
+def _in_netns(netns: str) -> Iterator[None]:
     """What starts meanwhile is in that network namespace."""
-    before = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     enter_netns(netns)
     try:
         yield
     finally:
-        leave_netns(before)
+        restore_netns(original_netns)

@@ -8,33 +8,35 @@ from __future__ import annotations
 import anyio
 from anyio.lowlevel import checkpoint
 
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.share import Share, share
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.share import ShareDriver, create_share_driver
 from hasys.v1 import objects_pb2 as pb
 
 
-def driver(path: str, clients: str) -> Share:
+def create_driver(path: str, clients: str) -> ShareDriver:
     resource = pb.Share(metadata=pb.Metadata(name="files", group="files", uid="the same everywhere"))
     resource.spec.path = path
     resource.spec.clients.append(clients)
     resource.spec.options.append("no_root_squash")
-    return share(Surroundings(Place("guest", "files", "files", 1), checkpoint, lambda: None, print), resource)
+    return create_share_driver(
+        DriverContext(ResourceInstance("guest", "files", "files", 1), checkpoint, lambda: None, print), resource
+    )
 
 
-async def start(offered: Share) -> None:
+async def start(share: ShareDriver) -> None:
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(offered.run)
-        while offered.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110  nobody tells
+        tasks.start_soon(share.run)
+        while share.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110  nobody tells
             await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
 
 
-async def stop(offered: Share) -> None:
-    assert await offered.adopt()
-    await offered.stop(force=False)
+async def stop(share: ShareDriver) -> None:
+    assert await share.adopt()
+    await share.stop(force=False)
 
 
-def step(verb: str, *words: str) -> None:
-    offered = driver(*words)
-    anyio.run({"start": start, "stop": stop}[verb], offered)
-    print(offered.condition.message, end="")
+def step(verb: str, *args: str) -> None:
+    share = create_driver(*args)
+    anyio.run({"start": start, "stop": stop}[verb], share)
+    print(share.condition.message, end="")

@@ -19,51 +19,51 @@ from pathlib import Path
 SOCKET = Path("/run/steps")
 
 
-def one(words: list[str]) -> int:
+def run_step(argv: list[str]) -> int:
     """Do it in this process; returns the exit status."""
-    if words[0] != "hasys":
-        import_module(f"tests.vm.{words[0]}").step(*words[1:])
+    if argv[0] != "hasys":
+        import_module(f"tests.vm.{argv[0]}").step(*argv[1:])
         return 0
     from hasys.cli.main import app
 
     try:
-        app(words[1:], prog_name="hasys")
+        app(argv[1:], prog_name="hasys")
     except SystemExit as e:
         return e.code if isinstance(e.code, int) else int(e.code is not None)
     return 0
 
 
-def endless(work: Callable[[Callable[[], None]], None], log: Path, pid: Path) -> None:
+def run_as_daemon(work: Callable[[Callable[[], None]], None], log: Path, pid_file: Path) -> None:
     """Go on in a process that somebody has to kill; the step ends when ``work`` calls what it gets."""
-    ready, tell = os.pipe()
+    read_fd, write_fd = os.pipe()
     if os.fork():
-        os.close(tell)
-        assert os.read(ready, 1), log.read_text()
+        os.close(write_fd)
+        assert os.read(read_fd, 1), log.read_text()
         return
     os.setsid()
     for descriptor in (1, 2):
         os.dup2(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND), descriptor)
-    pid.write_text(str(os.getpid()))
+    pid_file.write_text(str(os.getpid()))
     try:
-        work(lambda: os.write(tell, b"."))
+        work(lambda: os.write(write_fd, b"."))
     except BaseException as e:
         print(repr(e), flush=True)
     finally:
         os._exit(1)
 
 
-def forked(caller: socket.socket) -> int:
+def handle_request(connection: socket.socket) -> int:
     """Another process does what the caller asks for, and speaks to it. Returns its exit status."""
-    with caller.makefile("r") as asked:
-        words = json.loads(asked.readline())
+    with connection.makefile("r") as request:
+        argv = json.loads(request.readline())
     child = os.fork()
     if child:
         return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     status = 1
     try:
         for descriptor in (1, 2):
-            os.dup2(caller.fileno(), descriptor)
-        status = one(words)
+            os.dup2(connection.fileno(), descriptor)
+        status = run_step(argv)
     except BaseException as e:
         print(repr(e))
     finally:
@@ -75,16 +75,16 @@ def main() -> None:
     for name in ("anyio._backends._asyncio", *sys.argv[1:]):
         import_module(name)
     gc.freeze()
-    new = SOCKET.with_suffix(".new")
-    with socket.socket(socket.AF_UNIX) as door:
-        door.bind(str(new))
-        door.listen()
-        new.rename(SOCKET)
+    temporary = SOCKET.with_suffix(".new")
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(temporary))
+        listener.listen()
+        temporary.rename(SOCKET)
         while True:
-            with door.accept()[0] as caller:
-                status = forked(caller)
-                caller.sendall(f"\n{status}".encode())
-                caller.shutdown(socket.SHUT_RDWR)
+            with listener.accept()[0] as connection:
+                status = handle_request(connection)
+                connection.sendall(f"\n{status}".encode())
+                connection.shutdown(socket.SHUT_RDWR)
 
 
 if __name__ == "__main__":

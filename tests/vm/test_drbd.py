@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import until
-from tests.conformance.drbd import CLAIMS
+from tests.conformance.drbd import CHECKS
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, ROOT, SLOW, Stage, missing
+from tests.vm.guests import NET, NODES, ROOT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
 
 pytestmark = [
     pytest.mark.long,
@@ -25,7 +25,7 @@ pytestmark = [
 ]
 
 PORT = 7788
-RESOURCE = f"""global {{ usage-count no; }}
+RESOURCE_FILE = f"""global {{ usage-count no; }}
 resource r0 {{ protocol C; device /dev/drbd0; disk /dev/vdb; meta-disk internal;
  disk {{ c-plan-ahead 0; resync-rate 200M; }}
  net {{ ping-int 2; ping-timeout 10; timeout 40; connect-int 2; }}
@@ -33,42 +33,42 @@ resource r0 {{ protocol C; device /dev/drbd0; disk /dev/vdb; meta-disk internal;
 """
 
 
-class Replicated(Stage):
+class DrbdEnv(VmEnv):
     """With a second disk in each guest, below DRBD; without hasys."""
 
-    STEPS = ("hasys.cli.run", "hasys.cli.volume.here", "tests.vm.volume")
-    LIGHT = True
+    PRELOADED_MODULES = ("hasys.cli.run", "hasys.cli.volume.here", "tests.vm.volume")
+    PREFER_UML = True
 
-    def _members(self, folder: Path) -> None:
-        folder.mkdir()
+    def _configure_members(self, directory: Path) -> None:
+        directory.mkdir()
 
-    def _disks(self, name: str) -> list[str]:
-        disk = self.folder / f"{name}-data.img"
+    def _create_disks(self, name: str) -> list[str]:
+        disk = self.directory / f"{name}-data.img"
         with disk.open("wb") as file:
             file.truncate(64 << 20)
-        return [*super()._disks(name), str(disk)]
+        return [*super()._create_disks(name), str(disk)]
 
-    def create(self, name: str) -> None:
+    def create_resource(self, name: str) -> None:
         """What an administrator does once, and the service of drbd-utils at boot."""
-        self.sh(name, "cat >/etc/drbd.d/r0.res; : >/etc/drbd.d/global_common.conf; modprobe drbd", stdin=RESOURCE)
+        self.sh(name, "cat >/etc/drbd.d/r0.res; : >/etc/drbd.d/global_common.conf; modprobe drbd", stdin=RESOURCE_FILE)
         self.sh(name, "drbdadm create-md --force r0 2>&1 && drbdadm up r0 2>&1")
 
-    def cut(self, name: str) -> None:
+    def cut_replication(self, name: str) -> None:
         """The network of the replication is down."""
-        self.sh(name, f"ip route add unreachable {self._peer(name)}")
+        self.sh(name, f"ip route add unreachable {self._peer_address(name)}")
 
-    def join(self, name: str) -> None:
-        self.sh(name, f"ip route del unreachable {self._peer(name)}")
+    def restore_replication(self, name: str) -> None:
+        self.sh(name, f"ip route del unreachable {self._peer_address(name)}")
 
-    def _peer(self, name: str) -> str:
+    def _peer_address(self, name: str) -> str:
         return f"{NET}.{NODES.index(self.other(name)) + 1}"
 
-    def volume(self, name: str, verb: str) -> dict[str, Any]:
+    def run_driver(self, name: str, verb: str) -> dict[str, Any]:
         """What the driver there comes to."""
-        told, status = self.step(name, "volume", verb)
-        assert status == 0, told
-        found: dict[str, Any] = json.loads(told.splitlines()[-1])
-        return found
+        output, status = self.run_step(name, "volume", verb)
+        assert status == 0, output
+        condition: dict[str, Any] = json.loads(output.splitlines()[-1])
+        return condition
 
     def role(self, name: str) -> str:
         mounted = "/dev/drbd0 /srv/data " in self.sh(name, "cat /proc/mounts")
@@ -76,60 +76,62 @@ class Replicated(Stage):
 
     def wait_disks(self, name: str, states: str) -> None:
         """As the kernel says it: ``drbdadm dstate`` fails while two nodes are getting to know each other."""
-        until(lambda: f"ds:{states}" in self.sh(name, "cat /proc/drbd"), SLOW, states, every=0.5)
+        until(lambda: f"ds:{states}" in self.sh(name, "cat /proc/drbd"), SLOW_TIMEOUT, states, every=0.5)
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicated]:
-    lack = missing()
-    if lack:
-        pytest.skip(lack)
-    stage = Replicated(tmp_path_factory.mktemp("drbd"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
+    unmet = missing_prerequisite()
+    if unmet:
+        pytest.skip(unmet)
+    env = DrbdEnv(tmp_path_factory.mktemp("drbd"))
     try:
         for name in NODES:
-            stage.guests[name].start()
+            env.guests[name].start()
         for name in NODES:
-            stage.wait_boot(name)
-            stage.serve(name)
-        stage.create("n1")
-        yield stage
+            env.wait_boot(name)
+            env.start_step_server(name)
+        env.create_resource("n1")
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
 @proves("B2", "C6")
-def test_drbd_of_a_real_kernel_keeps_what_the_stand_in_of_the_tests_keeps(stage: Replicated) -> None:
-    asked = f"cd {ROOT} && {sys.executable} -m tests.conformance.drbd r0 /dev/drbd0 2>&1"
-    assert stage.guests["n1"].sh(asked, timeout=900).split() == [claim.__name__ for claim in CLAIMS]
+def test_real_drbd_passes_same_conformance_checks_as_fake(env: DrbdEnv) -> None:
+    command = f"cd {ROOT} && {sys.executable} -m tests.conformance.drbd r0 /dev/drbd0 2>&1"
+    assert env.guests["n1"].sh(command, timeout=900).split() == [claim.__name__ for claim in CHECKS]
 
 
 @proves("B2")
-def test_b2_a_volume_moves_with_what_was_written_and_starts_on_the_latest_data_alone(stage: Replicated) -> None:
-    stage.sh("n1", "drbdadm primary --force r0 && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary r0")
-    stage.cut("n2")
-    stage.create("n2")
+def test_b2_volume_moves_with_its_data_and_starts_only_when_up_to_date(env: DrbdEnv) -> None:
+    env.sh("n1", "drbdadm primary --force r0 && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary r0")
+    env.cut_replication("n2")
+    env.create_resource("n2")
 
-    refused = stage.volume("n2", "start")  # its disk is empty, and it cannot reach the other one
-    assert (refused["state"], stage.role("n2")) == ("Failed", "Secondary")
+    refused = env.run_driver("n2", "start")  # its disk is empty, and it cannot reach the other one
+    assert (refused["state"], env.role("n2")) == ("Failed", "Secondary")
     assert refused["message"].startswith("r0 is not promoted: the local disk is Inconsistent, not UpToDate")
 
-    alone = stage.volume("n1", "start")
-    assert (alone["state"], stage.role("n1")) == ("Running", "Primary and mounted")
-    assert alone["message"].startswith("not connected to the other node")
-    stage.sh("n1", "echo first >/srv/data/said && sync /srv/data/said")
-    stage.join("n2")
-    stage.wait_disks("n1", "UpToDate/UpToDate")
+    disconnected = env.run_driver("n1", "start")
+    assert (disconnected["state"], env.role("n1")) == ("Running", "Primary and mounted")
+    assert disconnected["message"].startswith("not connected to the other node")
+    env.sh("n1", "echo first >/srv/data/said && sync /srv/data/said")
+    env.restore_replication("n2")
+    env.wait_disks("n1", "UpToDate/UpToDate")
 
-    held_back = stage.volume("n2", "start")  # in step, and the other one is Primary
-    assert held_back["message"].startswith("r0 is not promoted: the other node is Primary")
+    blocked = env.run_driver("n2", "start")  # in step, and the other one is Primary
+    assert blocked["message"].startswith("r0 is not promoted: the other node is Primary")
 
-    stage.volume("n1", "stop")
-    assert stage.role("n1") == "Secondary"
-    moved = stage.volume("n2", "start")
+    env.run_driver("n1", "stop")
+    assert env.role("n1") == "Secondary"
+    moved = env.run_driver("n2", "start")
     assert (moved["state"], moved["message"]) == ("Running", "")
-    assert (stage.role("n2"), stage.sh("n2", "cat /srv/data/said")) == ("Primary and mounted", "first")
+    assert (env.role("n2"), env.sh("n2", "cat /srv/data/said")) == ("Primary and mounted", "first")
 
-    stage.sh("n2", "for i in 1 2 3; do echo $i >>/srv/data/said && sync /srv/data/said; done")
-    stage.guests["n2"].power_cut()
-    until(lambda: stage.volume("n1", "start")["state"] == "Running", SLOW, "the power cut to be seen", every=1.0)
-    assert stage.sh("n1", "cat /srv/data/said").split() == ["first", "1", "2", "3"]
+    env.sh("n2", "for i in 1 2 3; do echo $i >>/srv/data/said && sync /srv/data/said; done")
+    env.guests["n2"].power_cut()
+    until(
+        lambda: env.run_driver("n1", "start")["state"] == "Running", SLOW_TIMEOUT, "the power cut to be seen", every=1.0
+    )
+    assert env.sh("n1", "cat /srv/data/said").split() == ["first", "1", "2", "3"]

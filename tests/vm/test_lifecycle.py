@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.lifecycle.runner import run
-from tests.vm.guests import missing
+from tests.vm.guests import missing_prerequisite
 from tests.vm.lifecycle import running_world
 
 MINUTES = float(os.environ.get("HASYS_MINUTES", "3"))
@@ -22,9 +22,9 @@ pytestmark = [
 ]
 
 
-def test_a_replicated_volume_loses_no_acknowledged_write() -> None:
-    if lack := missing():
-        pytest.skip(lack)
+def test_replicated_volume_loses_no_acknowledged_write() -> None:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
     script, records = ("offline-mount", "blackout"), Path(f"out/lifecycle-guests-{SEED}")
     with running_world(lambda line: print(time.strftime("%T"), line, flush=True)) as world:
         assert run(world, SEED, seconds=60 * MINUTES, script=script, records=records) > len(script)

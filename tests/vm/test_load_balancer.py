@@ -21,9 +21,9 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.shell import in_netns, run, until
-from tests.conformance.ipvs import CLAIMS
+from tests.conformance.ipvs import CHECKS
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, SLOW, VIP, Stage, missing
+from tests.vm.guests import NET, NODES, SLOW_TIMEOUT, VIP, VmEnv, missing_prerequisite
 
 pytestmark = [
     pytest.mark.long,
@@ -34,11 +34,11 @@ pytestmark = [
 
 PORT = 80
 CONNECTIONS = 60
-_NUMBERS = itertools.count(1)
+_SERVER_IDS = itertools.count(1)
 SERVERS = (f"{NET}.11", f"{NET}.12")
 
 
-class Echo(socketserver.StreamRequestHandler):
+class NameHandler(socketserver.StreamRequestHandler):
     """Answers each line with the name of its server."""
 
     def handle(self) -> None:
@@ -57,35 +57,37 @@ class RealServer:
     """A machine of its own on the bridge."""
 
     def __init__(
-        self, name: str, address: str, service: type[socketserver.BaseRequestHandler] = Echo, gateway: str = ""
+        self, name: str, address: str, handler: type[socketserver.BaseRequestHandler] = NameHandler, gateway: str = ""
     ) -> None:
         """``gateway``: for NAT; else it has the clients' address too."""
-        self.name, self._service = name, service
-        number = next(_NUMBERS)  # what listened in an earlier one may keep it for a while
+        self.name, self._handler = name, handler
+        number = next(_SERVER_IDS)  # what listened in an earlier one may keep it for a while
         self.netns, self._port = f"hasys-vm-{os.getpid()}-{number}", f"server{number}"
         run("ip", "netns", "add", self.netns)
         run("ip", "link", "add", self._port, "type", "veth", "peer", "name", "eth0", "netns", self.netns)
         run("ip", "link", "set", self._port, "master", "br0", "up")
-        quiet = "echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; echo 2 >/proc/sys/net/ipv4/conf/all/arp_announce"
-        run("ip", "netns", "exec", self.netns, "sh", "-c", quiet)
-        for words in (
+        suppress_arp = (
+            "echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; echo 2 >/proc/sys/net/ipv4/conf/all/arp_announce"
+        )
+        run("ip", "netns", "exec", self.netns, "sh", "-c", suppress_arp)
+        for command in (
             f"addr add {address}/24 dev eth0",
             "link set lo up",
             "link set eth0 up",
             f"route add default via {gateway}" if gateway else f"addr add {VIP}/32 dev lo",
         ):
-            run("ip", "-n", self.netns, *words.split())
+            run("ip", "-n", self.netns, *command.split())
         self._server: Server | None = None
 
-    def up(self) -> None:
+    def start(self) -> None:
         in_netns(self.netns, self._listen)
 
     def _listen(self) -> None:
-        self._server = Server(("0.0.0.0", PORT), self._service)
+        self._server = Server(("0.0.0.0", PORT), self._handler)
         self._server.name = self.name  # type: ignore[attr-defined]
         threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
 
-    def down(self) -> None:
+    def stop(self) -> None:
         """It takes no connection any more; those that are open stay."""
         assert self._server is not None
         self._server.shutdown()
@@ -101,11 +103,11 @@ class Client:
 
     def __init__(self, port: int = 0) -> None:
         """``port``: its own; 0: any."""
-        self._socket = socket.create_connection((VIP, PORT), timeout=SLOW, source_address=("", port))
+        self._socket = socket.create_connection((VIP, PORT), timeout=SLOW_TIMEOUT, source_address=("", port))
         self._lines = self._socket.makefile("r")
-        self.server = self.ask()
+        self.server = self.request()
 
-    def ask(self) -> str:
+    def request(self) -> str:
         """The server that answers now; empty: the connection was cut."""
         try:
             self._socket.sendall(b"who\n")
@@ -126,30 +128,30 @@ class Client:
         run("nft", "delete table ip lost")
 
 
-class Directors(Stage):
+class DirectorEnv(VmEnv):
     """Guests without a node of hasys."""
 
-    STEPS = ("tests.vm.balancer", "pyroute2")
-    LIGHT = True
+    PRELOADED_MODULES = ("tests.vm.balancer", "pyroute2")
+    PREFER_UML = True
 
-    def _members(self, folder: Path) -> None:
-        folder.mkdir()
+    def _configure_members(self, directory: Path) -> None:
+        directory.mkdir()
 
     def rules(self, name: str) -> str:
         return self.sh(name, "ipvsadm -Ln 2>/dev/null | tail -n +4")
 
-    def balance(self, name: str, *servers: str) -> None:
+    def start_director(self, name: str, *servers: str) -> None:
         """It becomes the director: first the rules, then the address."""
-        assert self.step(name, "balancer", "run", VIP, str(PORT), *servers) == ("", 0)
-        assert self.rules(name).count("->") == sum("=" not in word for word in servers)
+        assert self.run_step(name, "balancer", "run", VIP, str(PORT), *servers) == ("", 0)
+        assert self.rules(name).count("->") == sum("=" not in arg for arg in servers)
         self.sh(name, f"ip address add {VIP}/24 dev eth0; arping -q -U -c 2 -I eth0 {VIP}")
 
-    def stop(self, name: str, *servers: str) -> None:
+    def stop_director(self, name: str, *servers: str) -> None:
         """As a later agent does."""
-        assert self.step(name, "balancer", "stop", VIP, str(PORT), *servers) == ("", 0)
+        assert self.run_step(name, "balancer", "stop", VIP, str(PORT), *servers) == ("", 0)
 
-    def told(self, name: str, what: str) -> None:  # type: ignore[override]
-        until(lambda: what in self.sh(name, "cat /run/told"), SLOW, what, every=0.5)
+    def wait_for_event(self, name: str, text: str) -> None:  # type: ignore[override]
+        until(lambda: text in self.sh(name, "cat /run/told"), SLOW_TIMEOUT, text, every=0.5)
 
 
 @pytest.fixture(scope="module")
@@ -158,27 +160,27 @@ def servers() -> list[RealServer]:
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory, servers: list[RealServer]) -> Iterator[Directors]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage = Directors(tmp_path_factory.mktemp("balancer"))
+def env(tmp_path_factory: pytest.TempPathFactory, servers: list[RealServer]) -> Iterator[DirectorEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = DirectorEnv(tmp_path_factory.mktemp("balancer"))
     try:
         for number in (1, 2):
             servers.append(RealServer(f"s{number}", f"{NET}.1{number}"))
-            servers[-1].up()
+            servers[-1].start()
         for name in NODES:
-            stage.guests[name].start()
+            env.guests[name].start()
         for name in NODES:
-            stage.wait_boot(name)
-            stage.serve(name)
-        yield stage
+            env.wait_boot(name)
+            env.start_step_server(name)
+        yield env
     finally:
         for server in servers:
             server.close()
-        stage.close()
+        env.close()
 
 
-def answering(count: int = 20) -> Counter[str]:
+def count_by_server(count: int = 20) -> Counter[str]:
     """Who answers so many new connections."""
     clients = [Client() for _ in range(count)]
     for client in clients:
@@ -186,58 +188,56 @@ def answering(count: int = 20) -> Counter[str]:
     return Counter(client.server for client in clients)
 
 
-def test_ipvs_of_a_real_kernel_keeps_what_the_stand_in_of_the_tests_keeps(stage: Directors) -> None:
-    assert stage.step("n1", "balancer", "conform") == ("\n".join(claim.__name__ for claim in CLAIMS), 0)
+def test_real_ipvs_passes_same_conformance_checks_as_fake(env: DirectorEnv) -> None:
+    assert env.run_step("n1", "balancer", "conform") == ("\n".join(claim.__name__ for claim in CHECKS), 0)
 
 
-def test_clients_are_shared_among_the_servers(stage: Directors) -> None:
-    stage.balance("n1", *SERVERS)
-    assert set(answering(CONNECTIONS)) == {"s1", "s2"}
+def test_clients_are_distributed_among_servers(env: DirectorEnv) -> None:
+    env.start_director("n1", *SERVERS)
+    assert set(count_by_server(CONNECTIONS)) == {"s1", "s2"}
 
 
-def test_a_server_that_ends_gets_no_clients_until_it_is_back(stage: Directors, servers: list[RealServer]) -> None:
+def test_stopped_server_gets_no_clients_until_it_returns(env: DirectorEnv, servers: list[RealServer]) -> None:
     clients = {port: Client(port) for port in range(20_000, 20_020)}
-    of_s1 = [port for port, client in clients.items() if client.server == "s1"]
-    assert of_s1
-    servers[0].down()
-    stage.told("n1", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
-    assert set(answering()) == {"s2"}
-    for port in of_s1:
+    s1_ports = [port for port, client in clients.items() if client.server == "s1"]
+    assert s1_ports
+    servers[0].stop()
+    env.wait_for_event("n1", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    assert set(count_by_server()) == {"s2"}
+    for port in s1_ports:
         clients[port].lose_power()
-    assert {Client(port).server for port in of_s1} == {"s2"}, "who always comes by the same port is a new client too"
-    servers[0].up()
-    stage.told("n1", f"ServerTakenIn {NET}.11:{PORT}")
-    assert set(answering(CONNECTIONS)) == {"s1", "s2"}
+    assert {Client(port).server for port in s1_ports} == {"s2"}, "who always comes by the same port is a new client too"
+    servers[0].start()
+    env.wait_for_event("n1", f"ServerTakenIn {NET}.11:{PORT}")
+    assert set(count_by_server(CONNECTIONS)) == {"s1", "s2"}
 
 
-def test_open_connections_outlive_the_power_loss_of_the_director(stage: Directors) -> None:
+def test_open_connections_survive_power_loss_of_director(env: DirectorEnv) -> None:
     clients = [Client() for _ in range(CONNECTIONS)]
     before = [client.server for client in clients]
     assert set(before) == {"s1", "s2"}
-    stage.guests["n1"].power_cut()
-    stage.balance("n2", *SERVERS)
-    assert [client.ask() for client in clients] == before
+    env.guests["n1"].power_cut()
+    env.start_director("n2", *SERVERS)
+    assert [client.request() for client in clients] == before
 
 
-def test_connections_outlive_a_failover_while_a_server_is_without_power(
-    stage: Directors, servers: list[RealServer]
-) -> None:
+def test_connections_survive_failover_while_one_server_is_down(env: DirectorEnv, servers: list[RealServer]) -> None:
     """The next director does not wait until it has found out by itself."""
     dead = servers[0]
-    dead.down()
-    stage.told("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    dead.stop()
+    env.wait_for_event("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
     clients = [Client() for _ in range(CONNECTIONS)]
     rules = "add table ip off; add chain ip off in { type filter hook input priority 0; policy drop; }"
     run("ip", "netns", "exec", dead.netns, "nft", rules)
-    stage.sh("n2", "kill $(cat /run/pid)")
-    stage.stop("n2", *SERVERS)
-    stage.sh("n2", "modprobe -r ip_vs_mh ip_vs")  # now its kernel knows as much as that of another node
-    stage.balance("n2", *SERVERS, f"out={NET}.11")
-    assert {client.ask() for client in clients} == {"s2"}
+    env.sh("n2", "kill $(cat /run/pid)")
+    env.stop_director("n2", *SERVERS)
+    env.sh("n2", "modprobe -r ip_vs_mh ip_vs")  # now its kernel knows as much as that of another node
+    env.start_director("n2", *SERVERS, f"out={NET}.11")
+    assert {client.request() for client in clients} == {"s2"}
 
 
-def test_what_stops_leaves_no_rule_and_no_setting(stage: Directors) -> None:
-    stage.sh("n2", "kill $(cat /run/pid)")
-    assert stage.rules("n2").count("Route") == 2, "an agent that ends leaves what runs"
-    stage.stop("n2", SERVERS[0])
-    assert (stage.rules("n2"), stage.sh("n2", "cat /proc/sys/net/ipv4/vs/sloppy_tcp")) == ("", "0")
+def test_stop_removes_rules_and_restores_sysctl(env: DirectorEnv) -> None:
+    env.sh("n2", "kill $(cat /run/pid)")
+    assert env.rules("n2").count("Route") == 2, "an agent that ends leaves what runs"
+    env.stop_director("n2", SERVERS[0])
+    assert (env.rules("n2"), env.sh("n2", "cat /proc/sys/net/ipv4/vs/sloppy_tcp")) == ("", "0")

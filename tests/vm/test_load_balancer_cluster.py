@@ -10,8 +10,8 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, VIP, Stage, missing
-from tests.vm.test_load_balancer import CONNECTIONS, PORT, Client, RealServer, answering
+from tests.vm.guests import NET, NODES, VIP, VmEnv, missing_prerequisite
+from tests.vm.test_load_balancer import CONNECTIONS, PORT, Client, RealServer, count_by_server
 
 pytestmark = [
     proves("E3"),
@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-PATIENCE = 1200.0
+TIMEOUT_SECONDS = 1200.0
 """Seconds for what a cluster without KVM does in two minutes on idle processors."""
 MANIFEST = f"""apiVersion: hasys/v1
 kind: Group
@@ -44,63 +44,63 @@ TIMING = """timing: {ttl: 60s, heartbeat: 2s, keepalive: 3s, leaderFallback: 14s
 """
 
 
-class Patient(Stage):
+class SlowTimingEnv(VmEnv):
     """No time is looked at: nodes that emulation holds up for seconds are not taken for lost."""
 
-    PATIENT = True
+    LONG_TIMEOUTS = True
 
-    def _members(self, folder: Path) -> None:
-        super()._members(folder)
-        for file in folder.glob("*/node.yaml"):
+    def _configure_members(self, directory: Path) -> None:
+        super()._configure_members(directory)
+        for file in directory.glob("*/node.yaml"):
             text = re.sub(r"^timing: [^}]*}\n", TIMING, file.read_text(), flags=re.M)
             file.write_text(re.sub(r"^watchdog: .*\n", "", text, flags=re.M))
 
 
-def status(stage: Stage) -> str:
+def status_json(env: VmEnv) -> str:
     try:
-        return stage.hasys("status", "-o", "json")
+        return env.hasys("status", "-o", "json")
     except Exception:
         return ""
 
 
 @pytest.fixture
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage, servers = Patient(tmp_path_factory.mktemp("balancer")), list[RealServer]()
-    stage.conformed = "elsewhere"
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VmEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env, servers = SlowTimingEnv(tmp_path_factory.mktemp("balancer")), list[RealServer]()
+    env.watchdog_conformance = "elsewhere"
     try:
         for number in (1, 2):
             servers.append(RealServer(f"s{number}", f"{NET}.1{number}"))
-            servers[-1].up()
-        stage.start_witness()
-        stage.power_on(*NODES)
-        until(lambda: status(stage).count('"Ready"') == 3, PATIENCE, "three ready members", every=2.0)
-        yield stage
+            servers[-1].start()
+        env.start_witness()
+        env.power_on(*NODES)
+        until(lambda: status_json(env).count('"Ready"') == 3, TIMEOUT_SECONDS, "three ready members", every=2.0)
+        yield env
     finally:
         for server in servers:
             server.close()
-        stage.close()
+        env.close()
 
 
-def rules(stage: Stage, name: str) -> int:
+def count_ipvs_servers(env: VmEnv, name: str) -> int:
     """Servers that IPVS knows there."""
-    return str(stage.guests[name].sh("ipvsadm -Ln 2>/dev/null", check=False)[1]).count("Route")
+    return str(env.guests[name].sh("ipvsadm -Ln 2>/dev/null", check=False)[1]).count("Route")
 
 
-def test_open_connections_outlive_the_failover_of_the_group(stage: Stage) -> None:
-    (stage.folder / "web.yaml").write_text(MANIFEST)
-    stage.hasys("apply", "-f", str(stage.folder / "web.yaml"))
-    stage.wait_active("n1", PATIENCE)
-    assert set(answering(CONNECTIONS)) == {"s1", "s2"}
-    assert (rules(stage, "n1"), rules(stage, "n2")) == (2, 0), "the Active alone balances"
+def test_open_connections_survive_switchover_and_failover(env: VmEnv) -> None:
+    (env.directory / "web.yaml").write_text(MANIFEST)
+    env.hasys("apply", "-f", str(env.directory / "web.yaml"))
+    env.wait_active("n1", TIMEOUT_SECONDS)
+    assert set(count_by_server(CONNECTIONS)) == {"s1", "s2"}
+    assert (count_ipvs_servers(env, "n1"), count_ipvs_servers(env, "n2")) == (2, 0), "the Active alone balances"
     clients = [Client() for _ in range(CONNECTIONS)]
     before = [client.server for client in clients]
 
-    stage.hasys("switchover", "web", "--to", "n2", timeout=PATIENCE)
-    assert [client.ask() for client in clients] == before
-    assert (rules(stage, "n1"), rules(stage, "n2")) == (0, 2)
+    env.hasys("switchover", "web", "--to", "n2", timeout=TIMEOUT_SECONDS)
+    assert [client.request() for client in clients] == before
+    assert (count_ipvs_servers(env, "n1"), count_ipvs_servers(env, "n2")) == (0, 2)
 
-    stage.guests["n2"].power_cut()
-    stage.wait_active("n1", PATIENCE)
-    assert [client.ask() for client in clients] == before
+    env.guests["n2"].power_cut()
+    env.wait_active("n1", TIMEOUT_SECONDS)
+    assert [client.request() for client in clients] == before

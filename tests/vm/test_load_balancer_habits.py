@@ -16,9 +16,9 @@ import pytest
 from hasys.importing import keepalived
 from hasys.lab.shell import in_netns, run, until
 from tests.proofs import proves
-from tests.unit.cli.imported import accepted
-from tests.vm.guests import NET, SLOW, VIP, missing
-from tests.vm.test_load_balancer import PORT, Directors, RealServer, answering
+from tests.unit.cli.imported import validation_errors
+from tests.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite
+from tests.vm.test_load_balancer import PORT, DirectorEnv, RealServer, count_by_server
 
 pytestmark = [
     pytest.mark.long,
@@ -27,14 +27,14 @@ pytestmark = [
     proves("E3"),
 ]
 
-INNER = "10.97.0"
+NAT_NET = "10.97.0"
 """Network of the servers behind NAT."""
-PAGE = "HTTP_GET { url { path /ping } }"
-SICK: set[str] = set()
+HTTP_CHECK = "HTTP_GET { url { path /ping } }"
+UNHEALTHY: set[str] = set()
 """Servers whose page says 404."""
 
 
-class Service(socketserver.StreamRequestHandler):
+class HealthHandler(socketserver.StreamRequestHandler):
     """Answers each line with the name of its server, and a GET with how it is."""
 
     def handle(self) -> None:
@@ -44,239 +44,255 @@ class Service(socketserver.StreamRequestHandler):
                 if line.startswith(b"GET"):
                     while self.rfile.readline().strip():
                         pass
-                    self.wfile.write(f"HTTP/1.0 {404 if name in SICK else 200} so\r\n\r\n".encode())
+                    self.wfile.write(f"HTTP/1.0 {404 if name in UNHEALTHY else 200} so\r\n\r\n".encode())
                     return
                 self.wfile.write(f"{name}\n".encode())
 
 
-def real(number: int, body: str = "", net: str = NET) -> str:
+def real_server(number: int, body: str = "", net: str = NET) -> str:
     return f"real_server {net}.1{number} {PORT} {{\n{body}\n}}\n"
 
 
-def virtual(*lines: str, way: str = "DR", scheduler: str = "wrr") -> str:
-    return f"virtual_server {VIP} {PORT} {{\ndelay_loop 1\nlb_kind {way}\nlb_algo {scheduler}\n{''.join(lines)}}}\n"
+def virtual_server(*lines: str, forwarding: str = "DR", scheduler: str = "wrr") -> str:
+    return (
+        f"virtual_server {VIP} {PORT} {{\ndelay_loop 1\nlb_kind {forwarding}\nlb_algo {scheduler}\n{''.join(lines)}}}\n"
+    )
 
 
 class Operator:
     """Of one director and two servers."""
 
-    def __init__(self, stage: Directors, undo: ExitStack) -> None:
-        self.stage, self._undo = stage, undo
+    def __init__(self, env: DirectorEnv, cleanup: ExitStack) -> None:
+        self.env, self._cleanup = env, cleanup
         self._loaded: dict[str, str] = {}
-        undo.callback(self._unload)
+        cleanup.callback(self._unload)
 
-    def servers(self, net: str = NET, gateway: str = "") -> list[RealServer]:
-        made = [RealServer(f"s{number}", f"{net}.1{number}", Service, gateway) for number in (1, 2)]
-        for server in made:
-            self._undo.callback(server.close)
-            server.up()
-        return made
+    def start_servers(self, net: str = NET, gateway: str = "") -> list[RealServer]:
+        servers = [RealServer(f"s{number}", f"{net}.1{number}", HealthHandler, gateway) for number in (1, 2)]
+        for server in servers:
+            self._cleanup.callback(server.close)
+            server.start()
+        return servers
 
     def load(self, text: str) -> list[str]:
         """As an apply does it: the rules stay, and other drivers go on. Returns what the importer left out."""
-        made = keepalived.translate(text, ["n1", "n2"])
-        assert accepted(made) == []
-        self._end_drivers()
-        for one in (one for one in made.objects if one["kind"] == "LoadBalancer"):
-            word = self._loaded[one["metadata"]["name"]] = f"spec={json.dumps(one['spec'])}"
-            assert self.stage.step("n1", "balancer", "run", VIP, str(PORT), word) == ("", 0)
-            self.stage.sh("n1", "cat /run/pid >>/run/pids; echo >>/run/pids")
-        return made.left
+        translation = keepalived.translate(text, ["n1", "n2"])
+        assert validation_errors(translation) == []
+        self._kill_drivers()
+        for obj in (obj for obj in translation.objects if obj["kind"] == "LoadBalancer"):
+            spec_arg = self._loaded[obj["metadata"]["name"]] = f"spec={json.dumps(obj['spec'])}"
+            assert self.env.run_step("n1", "balancer", "run", VIP, str(PORT), spec_arg) == ("", 0)
+            self.env.sh("n1", "cat /run/pid >>/run/pids; echo >>/run/pids")
+        return translation.skipped
 
-    def _end_drivers(self) -> None:
-        self.stage.sh("n1", "touch /run/pids; for pid in $(cat /run/pids); do kill $pid; done; : >/run/pids")
+    def _kill_drivers(self) -> None:
+        self.env.sh("n1", "touch /run/pids; for pid in $(cat /run/pids); do kill $pid; done; : >/run/pids")
 
     def _unload(self) -> None:
-        self._end_drivers()
-        for word in self._loaded.values():
-            self.stage.stop("n1", word)
+        self._kill_drivers()
+        for spec_arg in self._loaded.values():
+            self.env.stop_director("n1", spec_arg)
 
-    def wait(self, **weights: int) -> None:
+    def wait_for_weights(self, **weights: int) -> None:
         """Until the kernel has these servers, and no others."""
 
-        def there() -> dict[str, int]:
-            lines = (line.split() for line in self.stage.rules("n1").splitlines() if "->" in line)
-            return {f"s{words[1].partition(':')[0][-1]}": int(words[3]) for words in lines}
+        def read_weights() -> dict[str, int]:
+            lines = (line.split() for line in self.env.rules("n1").splitlines() if "->" in line)
+            return {f"s{fields[1].partition(':')[0][-1]}": int(fields[3]) for fields in lines}
 
-        until(lambda: there() == weights, 60, f"the weights {weights}", every=0.5)
+        until(lambda: read_weights() == weights, 60, f"the weights {weights}", every=0.5)
 
-    def datagrams(self, server: RealServer, address: str = VIP) -> socket.socket:
+    def serve_udp(self, server: RealServer, address: str = VIP) -> socket.socket:
         """The server answers them until this is shut."""
 
-        def bound() -> socket.socket:
-            here = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            here.bind((address, PORT))
-            here.settimeout(0.1)
-            return here
+        def bind_socket() -> socket.socket:
+            sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            sock.bind((address, PORT))
+            sock.settimeout(0.1)
+            return sock
 
         def answer() -> None:
-            while here.fileno() >= 0:
+            while sock.fileno() >= 0:
                 with suppress(OSError):
-                    here.sendto(server.name.encode(), here.recvfrom(100)[1])
+                    sock.sendto(server.name.encode(), sock.recvfrom(100)[1])
 
-        here = self._undo.enter_context(in_netns(server.netns, bound))
+        sock = self._cleanup.enter_context(in_netns(server.netns, bind_socket))
         threading.Thread(target=answer, daemon=True).start()
-        return here
+        return sock
 
-    def senders(self) -> list[socket.socket]:
+    def create_udp_clients(self) -> list[socket.socket]:
         """Clients that keep their port, as those of syslog and NetFlow do."""
-        made = [self._undo.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) for _ in range(6)]
-        for one in made:
-            one.settimeout(2)
-            one.connect((VIP, PORT))
-        return made
+        clients = [self._cleanup.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) for _ in range(6)]
+        for sock in clients:
+            sock.settimeout(2)
+            sock.connect((VIP, PORT))
+        return clients
 
 
-def heard(senders: list[socket.socket]) -> set[str]:
+def udp_responders(senders: list[socket.socket]) -> set[str]:
     """Who answers them. The datagram by which IPVS finds that a server is gone is lost."""
 
-    def ask(one: socket.socket) -> str:
+    def query(sock: socket.socket) -> str:
         for _ in range(2):
             with suppress(TimeoutError, ConnectionRefusedError):
-                one.send(b"who")
-                return one.recv(100).decode()
+                sock.send(b"who")
+                return sock.recv(100).decode()
         return ""
 
-    return {ask(one) for one in senders}
+    return {query(sock) for sock in senders}
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Directors]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage = Directors(tmp_path_factory.mktemp("habits"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DirectorEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = DirectorEnv(tmp_path_factory.mktemp("habits"))
     try:
-        stage.guests["n1"].start()
-        stage.wait_boot("n1")
-        stage.serve("n1")
-        stage.sh("n1", f"ip address add {VIP}/24 dev eth0; mkdir /run/balancer; mount -t cgroup2 none /run/balancer")
-        stage.sh("n1", f"ip address add {INNER}.1/24 dev eth0; echo 1 >/proc/sys/net/ipv4/ip_forward")
-        stage.sh("n1", "for i in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$i/send_redirects; done")
-        yield stage
+        env.guests["n1"].start()
+        env.wait_boot("n1")
+        env.start_step_server("n1")
+        env.sh("n1", f"ip address add {VIP}/24 dev eth0; mkdir /run/balancer; mount -t cgroup2 none /run/balancer")
+        env.sh("n1", f"ip address add {NAT_NET}.1/24 dev eth0; echo 1 >/proc/sys/net/ipv4/ip_forward")
+        env.sh("n1", "for i in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$i/send_redirects; done")
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
 @pytest.fixture
-def operator(stage: Directors) -> Iterator[Operator]:
-    SICK.clear()
-    stage.sh("n1", "ip neigh flush all")  # the servers of the last test had these addresses
-    with ExitStack() as undo:
-        yield Operator(stage, undo)
+def operator(env: DirectorEnv) -> Iterator[Operator]:
+    UNHEALTHY.clear()
+    env.sh("n1", "ip neigh flush all")  # the servers of the last test had these addresses
+    with ExitStack() as cleanup:
+        yield Operator(env, cleanup)
 
 
-def test_a_server_comes_back_by_a_check_that_names_no_status(operator: Operator) -> None:
-    one, _ = operator.servers()
-    operator.load(virtual(real(1, PAGE), real(2, PAGE)))
-    one.down()
-    operator.wait(s1=0, s2=1)
-    one.up()
-    operator.wait(s1=1, s2=1)
-    assert answering() == {"s1": 10, "s2": 10}
+def test_server_returns_when_its_http_check_specifies_no_status(operator: Operator) -> None:
+    first, _ = operator.start_servers()
+    operator.load(virtual_server(real_server(1, HTTP_CHECK), real_server(2, HTTP_CHECK)))
+    first.stop()
+    operator.wait_for_weights(s1=0, s2=1)
+    first.start()
+    operator.wait_for_weights(s1=1, s2=1)
+    assert count_by_server() == {"s1": 10, "s2": 10}
 
 
-def test_a_weight_that_was_changed_while_its_server_was_out_counts_when_it_is_back(operator: Operator) -> None:
-    operator.servers()
-    operator.load(virtual(real(1, f"weight 11\ninhibit_on_failure\n{PAGE}"), real(2, PAGE)))
-    SICK.add("s1")
-    operator.wait(s1=0, s2=1)
-    operator.load(virtual(real(1, f"weight 9\ninhibit_on_failure\n{PAGE}"), real(2, PAGE)))
-    assert set(answering()) == {"s2"}
-    SICK.clear()
-    operator.wait(s1=9, s2=1)
-    assert answering() == {"s1": 18, "s2": 2}
+def test_weight_changed_while_server_is_excluded_applies_on_return(operator: Operator) -> None:
+    operator.start_servers()
+    operator.load(
+        virtual_server(real_server(1, f"weight 11\ninhibit_on_failure\n{HTTP_CHECK}"), real_server(2, HTTP_CHECK))
+    )
+    UNHEALTHY.add("s1")
+    operator.wait_for_weights(s1=0, s2=1)
+    operator.load(
+        virtual_server(real_server(1, f"weight 9\ninhibit_on_failure\n{HTTP_CHECK}"), real_server(2, HTTP_CHECK))
+    )
+    assert set(count_by_server()) == {"s2"}
+    UNHEALTHY.clear()
+    operator.wait_for_weights(s1=9, s2=1)
+    assert count_by_server() == {"s1": 18, "s2": 2}
 
 
-def test_a_mended_script_brings_its_server_back_and_one_that_fails_later_takes_it_out(operator: Operator) -> None:
-    operator.servers()
-    operator.load(virtual(real(1, 'MISC_CHECK { misc_path "/bin/false" }'), real(2)))
-    operator.wait(s1=0, s2=1)
-    operator.stage.sh("n1", "touch /run/well")
-    operator.load(virtual(real(1, 'MISC_CHECK { misc_path "/usr/bin/test -e /run/well" }'), real(2)))
-    operator.wait(s1=1, s2=1)
-    operator.stage.sh("n1", "rm /run/well")
-    operator.wait(s1=0, s2=1)
-    assert set(answering()) == {"s2"}
+def test_server_returns_when_check_script_is_fixed_and_is_excluded_when_it_fails(operator: Operator) -> None:
+    operator.start_servers()
+    operator.load(virtual_server(real_server(1, 'MISC_CHECK { misc_path "/bin/false" }'), real_server(2)))
+    operator.wait_for_weights(s1=0, s2=1)
+    operator.env.sh("n1", "touch /run/well")
+    operator.load(
+        virtual_server(real_server(1, 'MISC_CHECK { misc_path "/usr/bin/test -e /run/well" }'), real_server(2))
+    )
+    operator.wait_for_weights(s1=1, s2=1)
+    operator.env.sh("n1", "rm /run/well")
+    operator.wait_for_weights(s1=0, s2=1)
+    assert set(count_by_server()) == {"s2"}
 
 
-def test_a_server_that_is_out_leaves_the_kernel_when_it_leaves_the_file(operator: Operator) -> None:
-    operator.servers()
-    SICK.add("s1")
-    operator.load(virtual(real(1, PAGE), real(2, PAGE)))
-    operator.wait(s1=0, s2=1)
-    operator.load(virtual(real(2, PAGE)))
-    operator.wait(s2=1)
+def test_excluded_server_is_removed_from_kernel_when_removed_from_config(operator: Operator) -> None:
+    operator.start_servers()
+    UNHEALTHY.add("s1")
+    operator.load(virtual_server(real_server(1, HTTP_CHECK), real_server(2, HTTP_CHECK)))
+    operator.wait_for_weights(s1=0, s2=1)
+    operator.load(virtual_server(real_server(2, HTTP_CHECK)))
+    operator.wait_for_weights(s2=1)
 
 
-def test_a_service_that_was_deleted_by_hand_comes_back_without_the_server_that_is_out(operator: Operator) -> None:
-    operator.servers()
-    SICK.add("s1")
-    operator.load(virtual(real(1, PAGE), real(2, PAGE)))
-    operator.wait(s1=0, s2=1)
-    operator.stage.sh("n1", f"ipvsadm -D -t {VIP}:{PORT}")
-    operator.wait(s1=0, s2=1)
-    assert set(answering()) == {"s2"}
+def test_manually_deleted_service_is_restored_with_server_still_excluded(operator: Operator) -> None:
+    operator.start_servers()
+    UNHEALTHY.add("s1")
+    operator.load(virtual_server(real_server(1, HTTP_CHECK), real_server(2, HTTP_CHECK)))
+    operator.wait_for_weights(s1=0, s2=1)
+    operator.env.sh("n1", f"ipvsadm -D -t {VIP}:{PORT}")
+    operator.wait_for_weights(s1=0, s2=1)
+    assert set(count_by_server()) == {"s2"}
 
 
-def test_a_server_of_weight_zero_gets_nobody_and_its_share_of_the_hashes_is_served(operator: Operator) -> None:
-    operator.servers()
-    operator.load(virtual(real(1, "weight 0"), real(2), scheduler="mh"))
-    assert answering(40) == {"s2": 40}
+def test_zero_weight_server_gets_no_clients_and_its_hash_share_is_served(operator: Operator) -> None:
+    operator.start_servers()
+    operator.load(virtual_server(real_server(1, "weight 0"), real_server(2), scheduler="mh"))
+    assert count_by_server(40) == {"s2": 40}
 
 
-def test_a_sorry_server_that_is_a_real_one_too_is_named_and_keeps_nobody_out(operator: Operator) -> None:
-    operator.servers()
-    SICK.update(("s1", "s2"))
-    left = operator.load(virtual(f"sorry_server {NET}.11 {PORT}\n", real(1, PAGE), real(2, PAGE)))
-    assert any("sorry_server" in line for line in left)
-    operator.wait(s1=0, s2=0)
-    SICK.remove("s1")
-    operator.wait(s1=1, s2=0)
-    assert set(answering()) == {"s1"}
+def test_sorry_server_is_reported_as_skipped_and_does_not_block_same_real_server(operator: Operator) -> None:
+    operator.start_servers()
+    UNHEALTHY.update(("s1", "s2"))
+    skipped = operator.load(
+        virtual_server(f"sorry_server {NET}.11 {PORT}\n", real_server(1, HTTP_CHECK), real_server(2, HTTP_CHECK))
+    )
+    assert any("sorry_server" in line for line in skipped)
+    operator.wait_for_weights(s1=0, s2=0)
+    UNHEALTHY.remove("s1")
+    operator.wait_for_weights(s1=1, s2=0)
+    assert set(count_by_server()) == {"s1"}
 
 
-def test_large_weights_leave_each_server_a_share_of_the_clients_by_their_addresses(operator: Operator) -> None:
-    operator.servers()
-    operator.load(virtual(real(1, "weight 1000"), real(2, "weight 999"), scheduler="sh"))
-    told = Counter[str]()
+def test_source_hashing_uses_every_server_when_weights_are_large(operator: Operator) -> None:
+    operator.start_servers()
+    operator.load(virtual_server(real_server(1, "weight 1000"), real_server(2, "weight 999"), scheduler="sh"))
+    counts = Counter[str]()
     for address in (f"{NET}.{number}" for number in range(150, 170)):
         run("ip", "address", "add", f"{address}/32", "dev", "br0")
-        with socket.create_connection((VIP, PORT), timeout=SLOW, source_address=(address, 0)) as client:
+        with socket.create_connection((VIP, PORT), timeout=SLOW_TIMEOUT, source_address=(address, 0)) as client:
             client.sendall(b"who\n")
-            told[client.recv(100).decode().strip()] += 1
-    assert set(told) == {"s1", "s2"}
+            counts[client.recv(100).decode().strip()] += 1
+    assert set(counts) == {"s1", "s2"}
 
 
-def test_who_never_stops_sending_leaves_a_server_that_fails_its_page_or_leaves_the_file(operator: Operator) -> None:
-    for server in operator.servers():
-        operator.datagrams(server)
-    operator.load(virtual("protocol UDP\n", real(1, PAGE), real(2, PAGE)))
-    senders = operator.senders()
-    assert heard(senders) == {"s1", "s2"}
-    SICK.add("s1")
-    operator.wait(s2=1)
-    assert heard(senders) == {"s2"}
-    SICK.clear()
-    operator.load(virtual("protocol UDP\n", real(1, PAGE)))
-    operator.wait(s1=1)
-    assert heard(senders) == {"s1"}
+def test_continuous_udp_clients_leave_unhealthy_or_removed_server(operator: Operator) -> None:
+    for server in operator.start_servers():
+        operator.serve_udp(server)
+    operator.load(virtual_server("protocol UDP\n", real_server(1, HTTP_CHECK), real_server(2, HTTP_CHECK)))
+    senders = operator.create_udp_clients()
+    assert udp_responders(senders) == {"s1", "s2"}
+    UNHEALTHY.add("s1")
+    operator.wait_for_weights(s2=1)
+    assert udp_responders(senders) == {"s2"}
+    UNHEALTHY.clear()
+    operator.load(virtual_server("protocol UDP\n", real_server(1, HTTP_CHECK)))
+    operator.wait_for_weights(s1=1)
+    assert udp_responders(senders) == {"s1"}
 
 
-def test_tcp_and_udp_share_a_port(operator: Operator) -> None:
-    for server in operator.servers():
-        operator.datagrams(server)
-    operator.load(virtual(real(1)) + virtual("protocol UDP\n", real(2)))
-    assert (set(answering()), heard(operator.senders())) == ({"s1"}, {"s2"})
+def test_tcp_and_udp_services_share_port(operator: Operator) -> None:
+    for server in operator.start_servers():
+        operator.serve_udp(server)
+    operator.load(virtual_server(real_server(1)) + virtual_server("protocol UDP\n", real_server(2)))
+    assert (set(count_by_server()), udp_responders(operator.create_udp_clients())) == ({"s1"}, {"s2"})
 
 
-def test_behind_nat_a_server_whose_program_ended_gets_no_datagrams_though_it_answers_a_ping(operator: Operator) -> None:
-    one, two = (operator.datagrams(server, "0.0.0.0") for server in operator.servers(INNER, f"{INNER}.1"))
+def test_nat_server_gets_no_datagrams_when_service_exits_but_host_answers_ping(operator: Operator) -> None:
+    first, second = (
+        operator.serve_udp(server, "0.0.0.0") for server in operator.start_servers(NAT_NET, f"{NAT_NET}.1")
+    )
     check = "UDP_CHECK {\n}"
-    operator.load(virtual("protocol UDP\n", real(1, check, INNER), real(2, check, INNER), way="NAT"))
-    senders = operator.senders()
-    assert heard(senders) == {"s1", "s2"}
-    one.close()
-    operator.wait(s2=1)
-    assert heard(senders) == {"s2"}
-    two.close()
-    operator.wait()
+    operator.load(
+        virtual_server(
+            "protocol UDP\n", real_server(1, check, NAT_NET), real_server(2, check, NAT_NET), forwarding="NAT"
+        )
+    )
+    senders = operator.create_udp_clients()
+    assert udp_responders(senders) == {"s1", "s2"}
+    first.close()
+    operator.wait_for_weights(s2=1)
+    assert udp_responders(senders) == {"s2"}
+    second.close()
+    operator.wait_for_weights()

@@ -13,11 +13,11 @@ from dataclasses import replace
 import pytest
 
 from hasys.lab.played import FAULTS, Play, missing_packages
-from hasys.modules.shelf import library
-from hasys.modules.trial import trials
+from hasys.modules.shelf import builtin_modules
+from hasys.modules.trial import parse_tests
 from tests.proofs import proves
-from tests.vm.guests import missing
-from tests.vm.servers import Cluster, Servers, furnish
+from tests.vm.guests import missing_prerequisite
+from tests.vm.servers import GuestCluster, GuestLab, install_packages
 
 TIMES = int(os.environ.get("HASYS_TIMES", "1"))
 
@@ -30,23 +30,25 @@ pytestmark = [
 
 @proves("B4", "D1")
 @pytest.mark.parametrize("name", ["mariadb"])
-def test_b4_a_module_on_drbd_loses_nothing_when_it_is_killed_moved_and_without_power(name: str) -> None:
-    module = library()[name]
-    trial = replace(trials(module)[0], set={**trials(module)[0].set, "data": "volume", "device": "/dev/vdb"})
-    if lack := missing() or " ".join(missing_packages(trial.packages)):
-        pytest.skip(f"needs {lack}")
-    furnish(trial.packages)
-    with Servers() as lab:
-        play = Play(Cluster(lab, profile="wan"), module, name, trial)
-        play.prepare()
-        print(play.install("--yes"))
-        play.begin()
-        found = []
+def test_b4_module_on_drbd_loses_no_write_on_kill_move_or_power_loss(name: str) -> None:
+    module = builtin_modules()[name]
+    module_test = replace(
+        parse_tests(module)[0], set={**parse_tests(module)[0].set, "data": "volume", "device": "/dev/vdb"}
+    )
+    if unmet := missing_prerequisite() or " ".join(missing_packages(module_test.packages)):
+        pytest.skip(f"needs {unmet}")
+    install_packages(module_test.packages)
+    with GuestLab() as lab:
+        runner = Play(GuestCluster(lab, profile="wan"), module, name, module_test)
+        runner.prepare()
+        print(runner.install("--yes"))
+        runner.begin()
+        results = []
         for fault in FAULTS * TIMES:
-            found.append(play.strike(fault))
-            print(found[-1], flush=True)
+            results.append(runner.strike(fault))
+            print(results[-1], flush=True)
         for fault in FAULTS:
-            outages = sorted(round(one.outage, 1) for one in found if one.fault == fault)
+            outages = sorted(round(result.outage, 1) for result in results if result.fault == fault)
             print(f"{name} on DRBD: {fault} x {len(outages)}: seconds {outages}")
-        print(f"{len(play.acknowledged())} writes were acknowledged")
-        assert [one for one in found if one.lost] == []
+        print(f"{len(runner.acknowledged())} writes were acknowledged")
+        assert [result for result in results if result.lost] == []

@@ -15,9 +15,18 @@ import pytest
 
 from hasys.lab.shell import until
 from hasys.model.timing import PROFILES
-from tests.conformance.watchdog import CLAIMS
+from tests.conformance.watchdog import CHECKS
 from tests.proofs import proves
-from tests.vm.guests import FIREWALL, MANIFEST, NODES, READY, ROOT, WATCHDOG, Stage, missing
+from tests.vm.guests import (
+    FIREWALL_RULES,
+    MANIFEST,
+    NODES,
+    READY_TIMEOUT,
+    ROOT,
+    WATCHDOG_SECONDS,
+    VmEnv,
+    missing_prerequisite,
+)
 
 pytestmark = [
     pytest.mark.long,
@@ -26,26 +35,26 @@ pytestmark = [
 ]
 
 TTL = PROFILES["wan"].ttl
-SLACK = 3.0
+SLACK_SECONDS = 3.0
 """Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
-_OURS = """pids=; for p in /proc/[0-9]*; do case "$(readlink $p/exe)" in */python3*)
+_FIND_PIDS = """pids=; for p in /proc/[0-9]*; do case "$(readlink $p/exe)" in */python3*)
   case "$(tr '\\0' ' ' <$p/cmdline)" in *guest-agent*) ;; {}) pids="$pids ${{p#/proc/}}";; esac;; esac; done"""
 """Sets ``pids`` to the matching processes of hasys. In an emulated guest the search can outlast the watchdog, so no
 signal is sent before it is over."""
-FREEZE = _OURS.format("*") + "; kill -STOP $pids; true"
+FREEZE_COMMAND = _FIND_PIDS.format("*") + "; kill -STOP $pids; true"
 """Every process of hasys in a guest, and of no one else."""
-GUARDLESS = "; ".join((
-    _OURS.format('*" node run "*'), "supervisor=$pids",
-    _OURS.format('*" guard run "*'), "kill -STOP $supervisor; kill -9 $pids; true",
+KILL_GUARD_COMMAND = "; ".join((
+    _FIND_PIDS.format('*" node run "*'), "supervisor=$pids",
+    _FIND_PIDS.format('*" guard run "*'), "kill -STOP $supervisor; kill -9 $pids; true",
 ))  # fmt: skip
 """Its supervisor frozen, its guard killed."""
-STATUS = (
+GUARD_STATUS_COMMAND = (
     "python3 -c 'import socket; s = socket.socket(socket.AF_UNIX);"
     ' s.connect("/run/hasys/vm-{name}/guard.sock"); s.sendall(b"{{\\"id\\":1,\\"op\\":\\"status\\"}}\\n");'
     " print(s.makefile().readline())'"
 )
-BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
-SHOP = """apiVersion: hasys/v1
+BOOT_ID_COMMAND = "cat /proc/sys/kernel/random/boot_id"
+SHOP_MANIFEST = """apiVersion: hasys/v1
 kind: Group
 metadata: {{name: shop}}
 spec:
@@ -59,193 +68,197 @@ spec:
   run: {{command: [sh, -c, "test ! -e /run/broken && exec sleep 4718"]}}
   restart: {{retries: 1, backoff: 100ms}}
 """
-BOUND = WATCHDOG + 0.5 + 2 * TTL + 60
+FAILOVER_TIMEOUT = WATCHDOG_SECONDS + 0.5 + 2 * TTL + 60
 """Seconds until the group runs elsewhere: watchdog, lease, and the start of everything by emulation."""
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
-    lack = missing()
-    if lack:
-        pytest.skip(lack)
-    stage = Stage(tmp_path_factory.mktemp("vm"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VmEnv]:
+    unmet = missing_prerequisite()
+    if unmet:
+        pytest.skip(unmet)
+    env = VmEnv(tmp_path_factory.mktemp("vm"))
     try:
-        stage.start_witness()
-        stage.power_on(*NODES)
-        until(lambda: '"Ready"' in _nodes(stage), READY, "a leader", every=1.0)
-        manifest = stage.folder / "web.yaml"
+        env.start_witness()
+        env.power_on(*NODES)
+        until(lambda: '"Ready"' in _status_json(env), READY_TIMEOUT, "a leader", every=1.0)
+        manifest = env.directory / "web.yaml"
         manifest.write_text(MANIFEST)
-        stage.hasys("apply", "-f", str(manifest))
-        yield stage
+        env.hasys("apply", "-f", str(manifest))
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
-def _nodes(stage: Stage) -> str:
+def _status_json(env: VmEnv) -> str:
     try:
-        return stage.hasys("status", "-o", "json")
+        return env.hasys("status", "-o", "json")
     except Exception:
         return ""
 
 
-def say(text: str) -> None:
+def report(text: str) -> None:
     print(f"\n  {text}", file=sys.stderr, flush=True)
 
 
-def test_a_real_watchdog_keeps_what_the_fake_of_the_guards_tests_keeps(stage: Stage) -> None:
-    assert stage.conformed.split() == [claim.__name__ for claim in CLAIMS]
+def test_real_watchdog_passes_same_conformance_checks_as_fake(env: VmEnv) -> None:
+    assert env.watchdog_conformance.split() == [claim.__name__ for claim in CHECKS]
 
 
 @proves("S1b", "A27", "row-19")
-def test_row_19_a_frozen_node_is_muted_by_its_kernel_and_reset_by_its_watchdog(stage: Stage) -> None:
-    active = stage.settle()
-    other, began = stage.other(active), time.monotonic()
-    guest, before = stage.guests[active], barks(stage, active)
-    guest.sh(FREEZE)
-    struck = time.monotonic()
-    until(lambda: barks(stage, active) > before, WATCHDOG + 30, "the watchdog")
-    barked = time.monotonic()
-    silent = stage.answers.last(active, began)
-    assert silent is not None
-    assert silent - struck < TTL + SLACK, "muted at the end of the lease, by a kernel whose processes all sleep"
-    assert barked - struck < WATCHDOG + SLACK
-    stage.boot(active)
-    stage.wait_active(other, BOUND)
-    first = stage.answers.first(other, struck)
-    assert first is not None
-    assert stage.answers.overlaps(began) == []
-    note = stage.told("NodeWentDown", active, "web (epoch", f"its watchdog (watchdog {WATCHDOG}s) was armed")
-    say(f"row 19: silent after {silent - struck:.1f} s, reset after {barked - struck:.1f} s, other node answers after "
-        f"{first - struck:.1f} s; {note}")  # fmt: skip
-    assert stage.settle() == other, "the one that returns moves nothing"
+def test_row_19_frozen_node_is_blocked_by_kernel_and_reset_by_watchdog(env: VmEnv) -> None:
+    active = env.settle()
+    other, began = env.other(active), time.monotonic()
+    guest, resets_before = env.guests[active], count_watchdog_resets(env, active)
+    guest.sh(FREEZE_COMMAND)
+    fault_at = time.monotonic()
+    until(lambda: count_watchdog_resets(env, active) > resets_before, WATCHDOG_SECONDS + 30, "the watchdog")
+    reset_at = time.monotonic()
+    last_reply_at = env.observer.last_reply(active, began)
+    assert last_reply_at is not None
+    assert last_reply_at - fault_at < TTL + SLACK_SECONDS, (
+        "muted at the end of the lease, by a kernel whose processes all sleep"
+    )
+    assert reset_at - fault_at < WATCHDOG_SECONDS + SLACK_SECONDS
+    env.start_after_boot(active)
+    env.wait_active(other, FAILOVER_TIMEOUT)
+    first_reply_at = env.observer.first_reply(other, fault_at)
+    assert first_reply_at is not None
+    assert env.observer.overlaps(began) == []
+    message = env.wait_for_event(
+        "NodeWentDown", active, "web (epoch", f"its watchdog (watchdog {WATCHDOG_SECONDS}s) was armed"
+    )
+    report(f"row 19: silent after {last_reply_at - fault_at:.1f} s, reset after {reset_at - fault_at:.1f} s, other node answers after "
+        f"{first_reply_at - fault_at:.1f} s; {message}")  # fmt: skip
+    assert env.settle() == other, "the one that returns moves nothing"
 
 
 @proves("A2", "row-1")
-def test_row_1_power_loss_of_the_active(stage: Stage) -> None:
-    active = stage.settle()
-    other, began = stage.other(active), time.monotonic()
-    stage.guests[active].power_cut()
-    struck = time.monotonic()
-    stage.wait_active(other, BOUND)
-    first = stage.answers.first(other, struck)
-    assert first is not None
-    stage.power_on(active)
-    stage.told("NodeWentDown", active, "lost power")
-    assert stage.settle() == other
-    assert stage.answers.overlaps(began) == []
-    say(f"row 1: the other node answers after {first - struck:.1f} s")
+def test_row_1_group_fails_over_when_active_loses_power(env: VmEnv) -> None:
+    active = env.settle()
+    other, began = env.other(active), time.monotonic()
+    env.guests[active].power_cut()
+    fault_at = time.monotonic()
+    env.wait_active(other, FAILOVER_TIMEOUT)
+    first_reply_at = env.observer.first_reply(other, fault_at)
+    assert first_reply_at is not None
+    env.power_on(active)
+    env.wait_for_event("NodeWentDown", active, "lost power")
+    assert env.settle() == other
+    assert env.observer.overlaps(began) == []
+    report(f"row 1: the other node answers after {first_reply_at - fault_at:.1f} s")
 
 
 @proves("row-38")
-def test_row_38_a_flushed_ruleset_is_back_and_nobody_else_answers(stage: Stage) -> None:
-    active = stage.settle()
+def test_row_38_flushed_ruleset_is_restored_and_standby_never_answers(env: VmEnv) -> None:
+    active = env.settle()
     began = time.monotonic()
     for name in NODES:
-        stage.guests[name].sh("nft flush ruleset")
+        env.guests[name].sh("nft flush ruleset")
         time.sleep(1.0)
-        stage.guests[name].sh("nft -f -", stdin=FIREWALL)
-    opened = {}
+        env.guests[name].sh("nft -f -", stdin=FIREWALL_RULES)
+    open_ms = {}
     for name in NODES:
-        until(lambda: "netdev" in stage.guests[name].sh("nft list ruleset"), 10, "the gate", every=0.2)  # noqa: B023
-        opened[name] = json.loads(stage.guests[name].sh(STATUS.format(name=name)))["gate"]["last_open_ms"]
-    assert stage.answers.overlaps(began) == []
-    assert stage.settle() == active
-    assert stage.answers.last(stage.other(active), began) is None
-    say(f"row 38: open for {opened} ms")
+        until(lambda: "netdev" in env.guests[name].sh("nft list ruleset"), 10, "the gate", every=0.2)  # noqa: B023
+        open_ms[name] = json.loads(env.guests[name].sh(GUARD_STATUS_COMMAND.format(name=name)))["gate"]["last_open_ms"]
+    assert env.observer.overlaps(began) == []
+    assert env.settle() == active
+    assert env.observer.last_reply(env.other(active), began) is None
+    report(f"row 38: open for {open_ms} ms")
 
 
 @proves("row-25")
-def test_row_25_power_loss_of_everything_in_the_middle_of_writes(stage: Stage) -> None:
-    stage.settle()
-    acknowledged = stage.folder / "acknowledged"
+def test_row_25_acknowledged_writes_survive_power_loss_of_all_members(env: VmEnv) -> None:
+    env.settle()
+    acknowledged = env.directory / "acknowledged"
     with acknowledged.open("wb") as out:
         writer = subprocess.Popen(
-            [sys.executable, "-m", "tests.matrix.writer", str(stage.client), *NODES], cwd=ROOT, stdout=out
+            [sys.executable, "-m", "tests.matrix.writer", str(env.client), *NODES], cwd=ROOT, stdout=out
         )
     try:
         until(lambda: len(acknowledged.read_text().split()) >= 20, 60, "twenty acknowledged writes")
         began = time.monotonic()
         for name in NODES:
-            stage.guests[name].power_cut()
-        stage.stop_witness()
+            env.guests[name].power_cut()
+        env.stop_witness()
     finally:
         writer.kill()
         writer.wait()
     last = int(acknowledged.read_text().split()[-1])
-    stage.start_witness()
-    stage.power_on(*NODES)
-    stage.settle()
-    found = json.loads(stage.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
-    assert int(found["metadata"]["labels"]["seq"]) >= last
-    assert stage.answers.overlaps(began) == []
-    say(f"row 25: {last} writes acknowledged, the store has {found['metadata']['labels']['seq']}")
+    env.start_witness()
+    env.power_on(*NODES)
+    env.settle()
+    stored = json.loads(env.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
+    assert int(stored["metadata"]["labels"]["seq"]) >= last
+    assert env.observer.overlaps(began) == []
+    report(f"row 25: {last} writes acknowledged, the store has {stored['metadata']['labels']['seq']}")
 
 
 @proves("S1b", "row-35")
-def test_row_35_no_guard_no_network_nobody_who_starts_one(stage: Stage) -> None:
+def test_row_35_watchdog_resets_node_without_guard_supervisor_or_network(env: VmEnv) -> None:
     """The supervisor is frozen, its guard killed, the cable pulled: only kernel and watchdog are left."""
-    active = stage.settle()
-    other, began = stage.other(active), time.monotonic()
-    guest, before = stage.guests[active], barks(stage, active)
-    guest.sh(GUARDLESS)
+    active = env.settle()
+    other, began = env.other(active), time.monotonic()
+    guest, resets_before = env.guests[active], count_watchdog_resets(env, active)
+    guest.sh(KILL_GUARD_COMMAND)
     guest.qmp("set_link", name="nic0", up=False)
-    struck = time.monotonic()
-    until(lambda: barks(stage, active) > before, WATCHDOG + 30, "the watchdog")
-    barked = time.monotonic()
-    assert barked - struck < WATCHDOG + SLACK
-    stage.wait_active(other, BOUND)
+    fault_at = time.monotonic()
+    until(lambda: count_watchdog_resets(env, active) > resets_before, WATCHDOG_SECONDS + 30, "the watchdog")
+    reset_at = time.monotonic()
+    assert reset_at - fault_at < WATCHDOG_SECONDS + SLACK_SECONDS
+    env.wait_active(other, FAILOVER_TIMEOUT)
     guest.qmp("set_link", name="nic0", up=True)
-    stage.boot(active)
-    assert stage.settle() == other
-    assert stage.answers.overlaps(began) == []
-    say(f"row 35: reset after {barked - struck:.1f} s")
+    env.start_after_boot(active)
+    assert env.settle() == other
+    assert env.observer.overlaps(began) == []
+    report(f"row 35: reset after {reset_at - fault_at:.1f} s")
 
 
 @proves("S1a", "row-32")
-def test_row_32_a_paused_machine_gives_up_when_it_goes_on(stage: Stage) -> None:
-    active = stage.settle()
-    other, began = stage.other(active), time.monotonic()
-    guest = stage.guests[active]
+def test_row_32_paused_machine_releases_address_when_resumed(env: VmEnv) -> None:
+    active = env.settle()
+    other, began = env.other(active), time.monotonic()
+    guest = env.guests[active]
     guest.qmp("stop")
-    struck = time.monotonic()
-    stage.wait_active(other, BOUND)
-    time.sleep(max(0.0, struck + 30 - time.monotonic()))
-    resumed = time.monotonic()
+    fault_at = time.monotonic()
+    env.wait_active(other, FAILOVER_TIMEOUT)
+    time.sleep(max(0.0, fault_at + 30 - time.monotonic()))
+    resumed_at = time.monotonic()
     guest.qmp("cont")
-    assert stage.settle() == other
-    last = stage.answers.last(active, resumed)
-    answered = 0.0 if last is None else last - resumed
-    assert answered < TTL + SLACK, "at most for the rest of its lease"
-    say(f"row 32: after the pause the old address answered for {answered * 1000:.0f} ms; "
-        f"overlaps: {stage.answers.overlaps(began) or 'none'}")  # fmt: skip
+    assert env.settle() == other
+    last_reply_at = env.observer.last_reply(active, resumed_at)
+    answered = 0.0 if last_reply_at is None else last_reply_at - resumed_at
+    assert answered < TTL + SLACK_SECONDS, "at most for the rest of its lease"
+    report(f"row 32: after the pause the old address answered for {answered * 1000:.0f} ms; "
+        f"overlaps: {env.observer.overlaps(began) or 'none'}")  # fmt: skip
 
 
 @proves("A18")
-def test_a18_a_node_that_a_failing_application_left_reboots_once_and_takes_the_group_again(stage: Stage) -> None:
-    active = stage.settle()
-    other, began = stage.other(active), time.monotonic()
-    manifest = stage.folder / "shop.yaml"
-    manifest.write_text(SHOP.format(first=other, second=active))
-    stage.hasys("apply", "-f", str(manifest))
-    stage.wait_active(other, BOUND, "shop")
-    guest, before = stage.guests[other], barks(stage, other)
-    booted = guest.sh(BOOT_ID)
+def test_a18_node_reboots_once_after_application_failover_and_can_host_group_again(env: VmEnv) -> None:
+    active = env.settle()
+    other, began = env.other(active), time.monotonic()
+    manifest = env.directory / "shop.yaml"
+    manifest.write_text(SHOP_MANIFEST.format(first=other, second=active))
+    env.hasys("apply", "-f", str(manifest))
+    env.wait_active(other, FAILOVER_TIMEOUT, "shop")
+    guest, resets_before = env.guests[other], count_watchdog_resets(env, other)
+    old_boot_id = guest.sh(BOOT_ID_COMMAND)
     guest.sh("touch /run/broken && pkill -f '[s]leep 4718'")  # the file is gone with the boot
-    struck = time.monotonic()
-    stage.wait_active(active, BOUND, "shop")
-    stage.boot(other)
-    assert guest.sh(BOOT_ID) != booted
-    assert barks(stage, other) == before, "a reboot, not its watchdog"
-    cause = stage.told("NodeRebooting", f"{other} is asked to reboot: shop failed over")
-    assert stage.settle() == active, "the other group has not moved"
-    again = guest.sh(BOOT_ID)
-    stage.hasys("switchover", "shop", "--to", other)
-    stage.wait_active(other, BOUND, "shop")
-    assert guest.sh(BOOT_ID) == again, "the old request is not obeyed twice"
-    assert stage.answers.overlaps(began) == []
-    say(f"A18: {cause}; the node was ready again after {time.monotonic() - struck:.0f} s")
+    fault_at = time.monotonic()
+    env.wait_active(active, FAILOVER_TIMEOUT, "shop")
+    env.start_after_boot(other)
+    assert guest.sh(BOOT_ID_COMMAND) != old_boot_id
+    assert count_watchdog_resets(env, other) == resets_before, "a reboot, not its watchdog"
+    cause = env.wait_for_event("NodeRebooting", f"{other} is asked to reboot: shop failed over")
+    assert env.settle() == active, "the other group has not moved"
+    new_boot_id = guest.sh(BOOT_ID_COMMAND)
+    env.hasys("switchover", "shop", "--to", other)
+    env.wait_active(other, FAILOVER_TIMEOUT, "shop")
+    assert guest.sh(BOOT_ID_COMMAND) == new_boot_id, "the old request is not obeyed twice"
+    assert env.observer.overlaps(began) == []
+    report(f"A18: {cause}; the node was ready again after {time.monotonic() - fault_at:.0f} s")
 
 
-def barks(stage: Stage, name: str) -> int:
+def count_watchdog_resets(env: VmEnv, name: str) -> int:
     """How often softdog has reset the guest since its power was switched on."""
-    return (stage.folder / "run" / f"{name}.console").read_text(errors="replace").count("Initiating system reboot")
+    return (env.directory / "run" / f"{name}.console").read_text(errors="replace").count("Initiating system reboot")

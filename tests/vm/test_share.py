@@ -13,9 +13,20 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import run, until
-from hasys.modules.shelf import LIBRARY
+from hasys.modules.shelf import LIBRARY_DIR
 from tests.proofs import proves
-from tests.vm.guests import BOOT, BUILT, NET, NODES, SLOW, VIP, Stage, accelerator, as_a_machine, missing
+from tests.vm.guests import (
+    BOOT_TIMEOUT,
+    IMAGE_DIR,
+    NET,
+    NODES,
+    SLOW_TIMEOUT,
+    VIP,
+    VmEnv,
+    accelerator,
+    missing_prerequisite,
+    prepare_guest_process,
+)
 from tests.vm.vmlab import qemu
 
 pytestmark = [
@@ -25,16 +36,16 @@ pytestmark = [
     proves("D9"),
 ]
 
-FOLDER = "/srv/data"
+EXPORT_DIR = "/srv/data"
 CLIENT = "c3"
-START = (LIBRARY / "nfs/scripts/start.sh").read_text()
+START_SERVER = (LIBRARY_DIR / "nfs/scripts/start.sh").read_text()
 """Of the module's server."""
-END = "rpc.nfsd 0; kill $(pidof nfsdcld rpc.mountd); while pidof nfsdcld; do sleep 0.5; done"
-PREPARED = """mount --make-rshared /; mkdir -p /state/srv/data; mount --bind /state/srv /srv
+STOP_SERVER = "rpc.nfsd 0; kill $(pidof nfsdcld rpc.mountd); while pidof nfsdcld; do sleep 0.5; done"
+SETUP_SCRIPT = """mount --make-rshared /; mkdir -p /state/srv/data; mount --bind /state/srv /srv
 mkdir -p /etc/nfs.conf.d; printf '[exports]\\nrootdir=/state\\n' >/etc/nfs.conf.d/guest.conf
 """
 """NFS cannot offer the root of a guest, an overlay: the servers take the disk of its state for the root."""
-WRITER = """
+WRITER_SCRIPT = """
 import fcntl, os, sys
 journal = os.open("/mnt/" + sys.argv[1], os.O_CREAT | os.O_WRONLY)
 if sys.argv[1] == "locked":
@@ -49,136 +60,136 @@ while True:
 """Opens one file, and never again; says what the server has confirmed."""
 
 
-class Offering(Stage):
+class NfsEnv(VmEnv):
     """Each guest has the shared disk as /dev/vdb; a third one is the client."""
 
-    STEPS = ("tests.vm.share",)
+    PRELOADED_MODULES = ("tests.vm.share",)
 
-    def _members(self, folder: Path) -> None:
-        folder.mkdir()
+    def _configure_members(self, directory: Path) -> None:
+        directory.mkdir()
 
-    def _network(self) -> None:
-        super()._network()
+    def _create_network(self) -> None:
+        super()._create_network()
         run("ip", "tuntap", "add", f"tap-{CLIENT}", "mode", "tap")
         run("ip", "link", "set", f"tap-{CLIENT}", "master", "br0", "up")
 
-    def _guest(self, name: str, number: int) -> Any:
-        made, disk = super()._guest(name, number), self.folder / "shared.img"
+    def _create_guest(self, name: str, number: int) -> Any:
+        guest, disk = super()._create_guest(name, number), self.directory / "shared.img"
         if not disk.exists():
             with disk.open("wb") as file:
                 file.truncate(64 << 20)
             run("mkfs.ext4", "-q", "-F", str(disk))
         drive = f"file={disk},format=raw,if=none,id=shared,file.locking=off"
-        made.command += ["-drive", drive, "-device", "virtio-blk-pci,drive=shared"]
-        return made
+        guest.command += ["-drive", drive, "-device", "virtio-blk-pci,drive=shared"]
+        return guest
 
     def boot_all(self) -> None:
         self.guests[CLIENT] = qemu.Guest(
-            BUILT, CLIENT, self.folder / "run", accelerator=accelerator(), taps={f"tap-{CLIENT}": f"{NET}.3/24"},
-            preexec=as_a_machine,
+            IMAGE_DIR, CLIENT, self.directory / "run", accelerator=accelerator(), taps={f"tap-{CLIENT}": f"{NET}.3/24"},
+            preexec=prepare_guest_process,
         )  # fmt: skip
         for guest in self.guests.values():
             guest.start()
         for guest in self.guests.values():
-            guest.wait_boot(1, BOOT)
+            guest.wait_boot(1, BOOT_TIMEOUT)
         for name in NODES:
-            self.serve(name)
-            self.sh(name, PREPARED)
-        self.sh(CLIENT, "cat >/run/writer", stdin=WRITER)
+            self.start_step_server(name)
+            self.sh(name, SETUP_SCRIPT)
+        self.sh(CLIENT, "cat >/run/writer", stdin=WRITER_SCRIPT)
 
-    def share(self, name: str, verb: str) -> None:
-        assert self.step(name, "share", verb, FOLDER, f"{NET}.0/24") == ("", 0)
+    def run_driver(self, name: str, verb: str) -> None:
+        assert self.run_step(name, "share", verb, EXPORT_DIR, f"{NET}.0/24") == ("", 0)
 
-    def take(self, name: str, *, moves: bool) -> None:
-        """The group starts there. ``moves``: with the server of the module, else with one that runs on each node."""
-        self.sh(name, f"mount /dev/vdb {FOLDER}")
-        if moves:
-            self.sh(name, f"sh -s files {FOLDER}", stdin=START)
-        self.share(name, "start")
+    def start_group(self, name: str, *, module_server: bool) -> None:
+        """The group starts there. ``module_server``: with the server of the module, else with one that runs on each node."""
+        self.sh(name, f"mount /dev/vdb {EXPORT_DIR}")
+        if module_server:
+            self.sh(name, f"sh -s files {EXPORT_DIR}", stdin=START_SERVER)
+        self.run_driver(name, "start")
         self.sh(name, f"ip address add {VIP}/24 dev eth0; arping -q -U -c 2 -I eth0 {VIP}")
 
-    def give(self, name: str, *, moves: bool) -> None:
+    def stop_group(self, name: str, *, module_server: bool) -> None:
         """The group stops there, in the same order backwards."""
         self.sh(name, f"ip address del {VIP}/24 dev eth0")
-        self.share(name, "stop")
-        if moves:
-            self.sh(name, END)
-        self.sh(name, f"umount {FOLDER}")
+        self.run_driver(name, "stop")
+        if module_server:
+            self.sh(name, STOP_SERVER)
+        self.sh(name, f"umount {EXPORT_DIR}")
 
-    def write(self, file: str) -> None:
+    def start_writer(self, file: str) -> None:
         self.sh(CLIENT, f"setsid python3 /run/writer {file} >/run/{file} 2>&1 </dev/null & echo $! >/run/pid")
-        self.goes_on(file)
+        self.wait_for_progress(file)
 
-    def goes_on(self, file: str) -> None:
+    def wait_for_progress(self, file: str) -> None:
         """The client writes on without an error."""
-        before = self.confirmed(file)
-        until(lambda: self.confirmed(file) > before + 5, SLOW, f"{file} to go on", every=2.0)
+        before = self.last_acknowledged(file)
+        until(lambda: self.last_acknowledged(file) > before + 5, SLOW_TIMEOUT, f"{file} to go on", every=2.0)
 
-    def confirmed(self, file: str) -> int:
+    def last_acknowledged(self, file: str) -> int:
         """How many numbers the server has; all before the last are there."""
-        said = self.sh(CLIENT, f"tail -n 3 /run/{file}")
-        assert "Error" not in said, said
-        return int(said.split()[-1]) if said else -1
+        output = self.sh(CLIENT, f"tail -n 3 /run/{file}")
+        assert "Error" not in output, output
+        return int(output.split()[-1]) if output else -1
 
-    def locks(self, name: str) -> int:
+    def count_locks(self, name: str) -> int:
         """That clients have from the server there."""
         return self.sh(name, "cat /proc/fs/nfsd/clients/*/states").count("type: lock")
 
-    def whole(self, name: str, file: str) -> None:
+    def assert_file_complete(self, name: str, file: str) -> None:
         """What was confirmed is on the disk, once and in order."""
-        before = self.confirmed(file)
-        lines = self.sh(name, f"cat {FOLDER}/{file}").split()
+        before = self.last_acknowledged(file)
+        lines = self.sh(name, f"cat {EXPORT_DIR}/{file}").split()
         assert lines == [str(number) for number in range(len(lines))]
         assert len(lines) > before
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Offering]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage = Offering(tmp_path_factory.mktemp("share"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NfsEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = NfsEnv(tmp_path_factory.mktemp("share"))
     try:
-        stage.boot_all()
-        yield stage
+        env.boot_all()
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
-def test_d9_a_share_ends_though_clients_have_files_open_and_they_go_on_elsewhere(stage: Offering) -> None:
+def test_d9_share_stops_despite_open_files_and_clients_continue_on_other_node(env: NfsEnv) -> None:
     """On a server that runs on every node and stays. (It does not know locks of the other one.)"""
     for name in NODES:
-        stage.sh(name, "modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; mkdir -p /run/rpc_pipefs")
-        stage.sh(name, "mount -t rpc_pipefs sunrpc /run/rpc_pipefs; nfsdcld; rpc.mountd -N 3; rpc.nfsd -N 3 8")
-    stage.take("n1", moves=False)
-    stage.sh(CLIENT, f"mount -t nfs4 {VIP}:{FOLDER} /mnt")
-    stage.write("open")
-    stage.give("n1", moves=False)
-    assert stage.sh("n1", "cat /proc/fs/nfsd/threads") == "8"
-    stage.take("n2", moves=False)
-    stage.goes_on("open")
-    stage.whole("n2", "open")
-    stage.sh(CLIENT, "pid=$(cat /run/pid); kill $pid; while kill -0 $pid 2>/dev/null; do sleep 0.5; done; umount /mnt")
-    stage.give("n2", moves=False)
+        env.sh(name, "modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; mkdir -p /run/rpc_pipefs")
+        env.sh(name, "mount -t rpc_pipefs sunrpc /run/rpc_pipefs; nfsdcld; rpc.mountd -N 3; rpc.nfsd -N 3 8")
+    env.start_group("n1", module_server=False)
+    env.sh(CLIENT, f"mount -t nfs4 {VIP}:{EXPORT_DIR} /mnt")
+    env.start_writer("open")
+    env.stop_group("n1", module_server=False)
+    assert env.sh("n1", "cat /proc/fs/nfsd/threads") == "8"
+    env.start_group("n2", module_server=False)
+    env.wait_for_progress("open")
+    env.assert_file_complete("n2", "open")
+    env.sh(CLIENT, "pid=$(cat /run/pid); kill $pid; while kill -0 $pid 2>/dev/null; do sleep 0.5; done; umount /mnt")
+    env.stop_group("n2", module_server=False)
     for name in NODES:
-        stage.sh(name, END)
+        env.sh(name, STOP_SERVER)
 
 
-def test_d9_with_the_modules_server_open_files_and_their_locks_go_on_after_a_move_and_a_power_loss(
-    stage: Offering,
+def test_d9_open_files_and_locks_survive_move_and_power_loss_with_module_server(
+    env: NfsEnv,
 ) -> None:
-    stage.take("n1", moves=True)
-    stage.sh(CLIENT, f"mount -t nfs4 {VIP}:{FOLDER} /mnt")
-    stage.write("plain")
-    stage.write("locked")
+    env.start_group("n1", module_server=True)
+    env.sh(CLIENT, f"mount -t nfs4 {VIP}:{EXPORT_DIR} /mnt")
+    env.start_writer("plain")
+    env.start_writer("locked")
 
-    stage.give("n1", moves=True)
-    stage.take("n2", moves=True)
-    stage.goes_on("locked")
-    assert stage.locks("n2") == 1, "nobody else gets it"
+    env.stop_group("n1", module_server=True)
+    env.start_group("n2", module_server=True)
+    env.wait_for_progress("locked")
+    assert env.count_locks("n2") == 1, "nobody else gets it"
 
-    stage.guests["n2"].power_cut()
-    stage.take("n1", moves=True)
+    env.guests["n2"].power_cut()
+    env.start_group("n1", module_server=True)
     for file in ("locked", "plain"):
-        stage.goes_on(file)
-        stage.whole("n1", file)
-    assert stage.locks("n1") == 1
+        env.wait_for_progress(file)
+        env.assert_file_complete("n1", file)
+    assert env.count_locks("n1") == 1

@@ -10,11 +10,11 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.cli.volume.plan import in_file, resource_file
+from hasys.cli.volume.plan import from_resource_file, render_resource_file
 from tests.proofs import proves
 from tests.vm.guests import NODES
-from tests.vm.test_drbd import Replicated
-from tests.vm.wired import made, two_guests, typed, write
+from tests.vm.test_drbd import DrbdEnv
+from tests.vm.wired import append_line, create_volume, run_volume_command, two_guests
 
 pytestmark = [
     pytest.mark.long,
@@ -23,54 +23,54 @@ pytestmark = [
 ]
 
 
-class Resizable(Replicated):
+class ResizableEnv(DrbdEnv):
     """Their disks become larger while they run."""
 
-    LIGHT = False
+    PREFER_UML = False
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicated]:
-    with two_guests(tmp_path_factory.mktemp("volume"), Resizable) as stage:
-        yield stage
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
+    with two_guests(tmp_path_factory.mktemp("volume"), ResizableEnv) as env:
+        yield env
 
 
 @proves("D1", "B2")
-def test_d1_a_volume_is_made_from_two_bare_disks(stage: Replicated) -> None:
-    made(stage)
-    rows = [line.split() for line in typed("status").output.splitlines()[1:]]
+def test_d1_volume_is_created_from_two_bare_disks(env: DrbdEnv) -> None:
+    create_volume(env)
+    rows = [line.split() for line in run_volume_command("status").output.splitlines()[1:]]
     assert rows == [
         ["r0", name, role, "UpToDate", "Connected", "-", "-"]
         for name, role in zip(NODES, ("Primary", "Secondary"), strict=True)
     ]
-    write(stage, "n1", "first")
+    append_line(env, "n1", "first")
 
 
 @proves("D1")
-def test_d1_the_tools_of_drbd_9_take_its_file_and_promote_nothing_by_themselves(stage: Replicated) -> None:
-    plan = in_file(stage.sh("n1", "cat /etc/drbd.d/r0.res"))
+def test_d1_drbd_9_tools_accept_resource_file_and_disable_auto_promote(env: DrbdEnv) -> None:
+    plan = from_resource_file(env.sh("n1", "cat /etc/drbd.d/r0.res"))
     assert plan is not None
-    stage.sh("n1", "cat >/run/nine.res", stdin=resource_file(replace(plan, drbd=9)))
-    said = stage.sh("n1", "DRBD_DRIVER_VERSION_OVERRIDE=9.1.0 drbdadm -c /run/nine.res --dry-run up r0 2>/dev/null")
-    assert "drbdsetup new-resource r0 0 --auto-promote=no" in said
+    env.sh("n1", "cat >/run/nine.res", stdin=render_resource_file(replace(plan, drbd=9)))
+    output = env.sh("n1", "DRBD_DRIVER_VERSION_OVERRIDE=9.1.0 drbdadm -c /run/nine.res --dry-run up r0 2>/dev/null")
+    assert "drbdsetup new-resource r0 0 --auto-promote=no" in output
 
 
 @proves("D1")
-def test_d1_it_grows_while_it_is_in_use(stage: Replicated) -> None:
-    same = typed("grow", "r0")
-    assert "make the disk larger on both nodes first" in same.stderr, same.output
+def test_d1_volume_grows_while_in_use(env: DrbdEnv) -> None:
+    refused = run_volume_command("grow", "r0")
+    assert "make the disk larger on both nodes first" in refused.stderr, refused.output
     for name in NODES:
-        stage.guests[name].qmp("block_resize", device="d1", size=96 << 20)
-    grown = typed("grow", "r0")
+        env.guests[name].qmp("block_resize", device="d1", size=96 << 20)
+    grown = run_volume_command("grow", "r0")
     assert grown.exit_code == 0, grown.output
-    assert int(stage.sh("n1", "df --output=size -m /srv/data | tail -1")) > 75
+    assert int(env.sh("n1", "df --output=size -m /srv/data | tail -1")) > 75
 
 
 @proves("D1")
-def test_d1_a_block_that_differs_is_found_and_taken_from_the_active(stage: Replicated) -> None:
-    stage.wait_disks("n1", "UpToDate/UpToDate")
-    stage.sh("n2", "head -c4096 /dev/urandom | dd of=/dev/vdb bs=4096 seek=15000 conv=notrunc oflag=direct")
-    assert "r0: 4KiB differ" in typed("verify", "r0").stderr
-    repaired = typed("verify", "r0", "--repair")
+def test_d1_verify_finds_differing_block_and_repairs_it_from_active(env: DrbdEnv) -> None:
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    env.sh("n2", "head -c4096 /dev/urandom | dd of=/dev/vdb bs=4096 seek=15000 conv=notrunc oflag=direct")
+    assert "r0: 4KiB differ" in run_volume_command("verify", "r0").stderr
+    repaired = run_volume_command("verify", "r0", "--repair")
     assert repaired.exit_code == 0, repaired.output
-    assert typed("verify", "r0").stdout == "r0: both copies are the same\n"
+    assert run_volume_command("verify", "r0").stdout == "r0: both copies are the same\n"

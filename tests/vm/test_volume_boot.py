@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from hasys.cli.volume.plan import Plan, Side
+from hasys.cli.volume.plan import ReplicaPlan, VolumePlan
 from tests.proofs import proves
-from tests.vm.booted import Booted
-from tests.vm.guests import NET, missing
+from tests.vm.booted import SystemdEnv
+from tests.vm.guests import NET, missing_prerequisite
 from tests.vm.test_drbd import PORT
 
 pytestmark = [
@@ -25,43 +25,46 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Booted]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage = Booted(tmp_path_factory.mktemp("boot"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = SystemdEnv(tmp_path_factory.mktemp("boot"))
     try:
-        on(stage)
-        yield stage
+        power_on(env)
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
-def on(stage: Booted) -> None:
-    stage.guests["n1"].start()
-    stage.boots["n1"] = 0
-    stage.wait_boot("n1")
-    stage.serve("n1")
+def power_on(env: SystemdEnv) -> None:
+    env.guests["n1"].start()
+    env.boot_counts["n1"] = 0
+    env.wait_boot("n1")
+    env.start_step_server("n1")
 
 
-def step(stage: Booted, verb: str, /, **known: Any) -> Any:
-    told, status = stage.step("n1", "hasys", "node", "volume", verb, json.dumps(known))
-    assert status == 0, told
-    return json.loads(told)
+def run_volume_step(env: SystemdEnv, verb: str, /, **arguments: Any) -> Any:
+    output, status = env.run_step("n1", "hasys", "node", "volume", verb, json.dumps(arguments))
+    assert status == 0, output
+    return json.loads(output)
 
 
 @proves("D1")
 @pytest.mark.parametrize("size", [0, 32 << 20], ids=["disk", "file"])
-def test_d1_a_volume_is_up_and_secondary_after_a_boot_and_its_removal_leaves_the_data(stage: Booted, size: int) -> None:
-    found = step(stage, "check", name="r0", disk="" if size else "/dev/vdb", size=size, fs="ext4")
-    below, image = ("/dev/loop1000", "/var/lib/hasys/volumes/r0.img") if size else (found["disk"], "")
-    sides = (Side("n1", "n1", f"{NET}.1", below, image), Side("n2", "n2", f"{NET}.2", below, image))
-    step(stage, "make", text=Plan("r0", 0, PORT, "ext4", 10, 8, size, sides).to_json(), node="n1")
-    stage.sh("n1", "drbdadm primary --force r0 && mkfs.ext4 -q /dev/drbd0 && mount /dev/drbd0 /mnt")
-    stage.sh("n1", "echo said >/mnt/file && umount /mnt && drbdadm secondary r0 && sync")
-    stage.guests["n1"].power_cut()
-    on(stage)
-    assert stage.sh("n1", "systemctl is-active drbd-volume-r0") == "active"
-    assert "cs:WFConnection ro:Secondary/Unknown ds:UpToDate/DUnknown" in stage.sh("n1", "cat /proc/drbd")
-    assert step(stage, "unmake", name="r0", node="n1", erase=False) == {"left": image or below}
-    assert stage.sh("n1", "ls /etc/drbd.d/r0.res /etc/systemd/system/drbd-volume-r0.service 2>/dev/null || true") == ""
-    assert stage.sh("n1", f"mount {image or below} /mnt && cat /mnt/file && umount /mnt") == "said"
+def test_d1_volume_is_secondary_after_boot_and_removal_keeps_data(env: SystemdEnv, size: int) -> None:
+    checked = run_volume_step(env, "check", name="r0", disk="" if size else "/dev/vdb", size=size, fs="ext4")
+    backing_device, image = ("/dev/loop1000", "/var/lib/hasys/volumes/r0.img") if size else (checked["disk"], "")
+    replicas = (
+        ReplicaPlan("n1", "n1", f"{NET}.1", backing_device, image),
+        ReplicaPlan("n2", "n2", f"{NET}.2", backing_device, image),
+    )
+    run_volume_step(env, "make", text=VolumePlan("r0", 0, PORT, "ext4", 10, 8, size, replicas).to_json(), node="n1")
+    env.sh("n1", "drbdadm primary --force r0 && mkfs.ext4 -q /dev/drbd0 && mount /dev/drbd0 /mnt")
+    env.sh("n1", "echo said >/mnt/file && umount /mnt && drbdadm secondary r0 && sync")
+    env.guests["n1"].power_cut()
+    power_on(env)
+    assert env.sh("n1", "systemctl is-active drbd-volume-r0") == "active"
+    assert "cs:WFConnection ro:Secondary/Unknown ds:UpToDate/DUnknown" in env.sh("n1", "cat /proc/drbd")
+    assert run_volume_step(env, "unmake", name="r0", node="n1", erase=False) == {"left": image or backing_device}
+    assert env.sh("n1", "ls /etc/drbd.d/r0.res /etc/systemd/system/drbd-volume-r0.service 2>/dev/null || true") == ""
+    assert env.sh("n1", f"mount {image or backing_device} /mnt && cat /mnt/file && umount /mnt") == "said"

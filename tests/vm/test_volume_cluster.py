@@ -14,9 +14,9 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
-from tests.vm.guests import NODES, READY, SLOW, Stage, missing
-from tests.vm.test_drbd import Replicated
-from tests.vm.wired import serve
+from tests.vm.guests import NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.vm.test_drbd import DrbdEnv
+from tests.vm.wired import bring_up_volume
 
 pytestmark = [
     pytest.mark.long,
@@ -25,119 +25,125 @@ pytestmark = [
 ]
 
 FILE = "/srv/shop/said"
-KEPT = "mkdir -p /state/drbd.d; cp -n /etc/drbd.d/* /state/drbd.d/; mount --bind /state/drbd.d /etc/drbd.d"
+PERSIST_DRBD_CONFIG = (
+    "mkdir -p /state/drbd.d; cp -n /etc/drbd.d/* /state/drbd.d/; mount --bind /state/drbd.d /etc/drbd.d"
+)
 
 
-class Clustered(Replicated):
+class DrbdClusterEnv(DrbdEnv):
     """Both: a node of hasys in each guest, and a disk below DRBD."""
 
-    _members = Stage._members
+    _configure_members = VmEnv._configure_members
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        self.conformed = "elsewhere"
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.watchdog_conformance = "elsewhere"
 
     def wait_boot(self, name: str) -> float:
-        at = super().wait_boot(name)
-        self.sh(name, KEPT)
+        booted_at = super().wait_boot(name)
+        self.sh(name, PERSIST_DRBD_CONFIG)
         if self.sh(name, "ls /etc/drbd.d/data.res 2>/dev/null || true"):
-            serve(self, name, "data")
-        return at
+            bring_up_volume(self, name, "data")
+        return booted_at
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clustered]:
-    if lack := missing():
-        pytest.skip(lack)
-    stage = Clustered(tmp_path_factory.mktemp("cluster"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdClusterEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = DrbdClusterEnv(tmp_path_factory.mktemp("cluster"))
     try:
-        stage.start_witness()
-        stage.power_on(*NODES)
-        until(lambda: ready(stage) == set(NODES), READY, "two ready nodes", every=1.0)
-        yield stage
+        env.start_witness()
+        env.power_on(*NODES)
+        until(lambda: ready_nodes(env) == set(NODES), READY_TIMEOUT, "two ready nodes", every=1.0)
+        yield env
     finally:
-        stage.close()
+        env.close()
 
 
-def seen(stage: Clustered) -> str:
+def status_json(env: DrbdClusterEnv) -> str:
     """The status as JSON; "" while no server answers."""
     try:
-        return stage.hasys("status", "-o", "json")
+        return env.hasys("status", "-o", "json")
     except Exception:
         return ""
 
 
-def ready(stage: Clustered) -> set[str]:
+def ready_nodes(env: DrbdClusterEnv) -> set[str]:
     return {
-        node["name"] for node in json.loads(seen(stage) or '{"nodes": []}')["nodes"] if node["state"] == "Ready"
+        node["name"] for node in json.loads(status_json(env) or '{"nodes": []}')["nodes"] if node["state"] == "Ready"
     } - {"w"}
 
 
-def partner(stage: Clustered) -> str:
+def sync_standby(env: DrbdClusterEnv) -> str:
     """The node that has everything, beside the Active."""
-    copies = json.loads(stage.hasys("get", "group", "shop", "-o", "json"))["status"].get("copies", {})
-    return str(copies.get("data", {}).get("partner", ""))
+    replicas = json.loads(env.hasys("get", "group", "shop", "-o", "json"))["status"].get("copies", {})
+    return str(replicas.get("data", {}).get("partner", ""))
 
 
-def whole(stage: Clustered) -> None:
+def wait_in_sync(env: DrbdClusterEnv) -> None:
     """Wait until either node may be lost."""
     for name in NODES:
-        stage.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
-    until(lambda: partner(stage) in NODES, SLOW, "two copies", every=1.0)
-    until(lambda: ready(stage) == set(NODES), READY, "two ready nodes", every=1.0)
+        env.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
+    until(lambda: sync_standby(env) in NODES, SLOW_TIMEOUT, "two copies", every=1.0)
+    until(lambda: ready_nodes(env) == set(NODES), READY_TIMEOUT, "two ready nodes", every=1.0)
 
 
-def write(stage: Clustered, name: str, word: str) -> None:
-    stage.sh(name, f"echo {word} >>{FILE} && sync {FILE}")
+def append_line(env: DrbdClusterEnv, name: str, line: str) -> None:
+    env.sh(name, f"echo {line} >>{FILE} && sync {FILE}")
 
 
-def read(stage: Clustered, name: str) -> list[str]:
-    return stage.sh(name, f"cat {FILE}").split()
+def read_lines(env: DrbdClusterEnv, name: str) -> list[str]:
+    return env.sh(name, f"cat {FILE}").split()
 
 
 @proves("D1", "B2")
-def test_d1_what_was_written_is_there_after_the_power_loss_of_the_active(stage: Clustered) -> None:
-    stage.hasys(
-        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW
+def test_d1_written_data_survives_power_loss_of_active(env: DrbdClusterEnv) -> None:
+    env.hasys(
+        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW_TIMEOUT
     )  # fmt: skip
-    stage.wait_active("n1", SLOW, "shop")
-    write(stage, "n1", "first")
-    whole(stage)
-    write(stage, "n1", "last")
-    stage.guests["n1"].power_cut()
-    stage.wait_active("n2", SLOW, "shop")
-    assert read(stage, "n2") == ["first", "last"]
+    env.wait_active("n1", SLOW_TIMEOUT, "shop")
+    append_line(env, "n1", "first")
+    wait_in_sync(env)
+    append_line(env, "n1", "last")
+    env.guests["n1"].power_cut()
+    env.wait_active("n2", SLOW_TIMEOUT, "shop")
+    assert read_lines(env, "n2") == ["first", "last"]
 
 
 @proves("D1", "B2")
-def test_d1_a_node_that_returns_brings_its_copy_up_and_can_have_the_volume_again(stage: Clustered) -> None:
-    write(stage, "n2", "meanwhile")
-    stage.power_on("n1")
-    whole(stage)
-    stage.hasys("switchover", "shop", "--to", "n1", timeout=SLOW)
-    assert read(stage, "n1") == ["first", "last", "meanwhile"]
+def test_d1_returning_node_resyncs_and_can_take_volume_again(env: DrbdClusterEnv) -> None:
+    append_line(env, "n2", "meanwhile")
+    env.power_on("n1")
+    wait_in_sync(env)
+    env.hasys("switchover", "shop", "--to", "n1", timeout=SLOW_TIMEOUT)
+    assert read_lines(env, "n1") == ["first", "last", "meanwhile"]
 
 
 @proves("D1", "B2")
-def test_d1_a_copy_that_was_off_while_the_other_one_went_on_is_never_served(stage: Clustered) -> None:
-    whole(stage)
-    stage.guests["n2"].power_cut()
-    until(lambda: not partner(stage), SLOW, "the copy to be left out", every=1.0)
-    write(stage, "n1", "alone")
-    stage.guests["n1"].power_cut()
-    stage.power_on("n2")
-    until(lambda: "only the copy on n1 has everything" in seen(stage), SLOW, "the reason to wait", every=1.0)
-    assert stage.role("n2") == "Secondary"
-    stage.power_on("n1")
-    found = until(lambda: stage.sh("n1", f"cat {FILE} 2>/dev/null || true"), READY, "the volume on n1", every=1.0)
-    assert found.split()[-1] == "alone"
+def test_d1_stale_replica_is_never_served(env: DrbdClusterEnv) -> None:
+    wait_in_sync(env)
+    env.guests["n2"].power_cut()
+    until(lambda: not sync_standby(env), SLOW_TIMEOUT, "the copy to be left out", every=1.0)
+    append_line(env, "n1", "alone")
+    env.guests["n1"].power_cut()
+    env.power_on("n2")
+    until(
+        lambda: "only the copy on n1 has everything" in status_json(env), SLOW_TIMEOUT, "the reason to wait", every=1.0
+    )
+    assert env.role("n2") == "Secondary"
+    env.power_on("n1")
+    content = until(
+        lambda: env.sh("n1", f"cat {FILE} 2>/dev/null || true"), READY_TIMEOUT, "the volume on n1", every=1.0
+    )
+    assert content.split()[-1] == "alone"
 
 
 @proves("D1")
-def test_d1_what_is_removed_leaves_its_data(stage: Clustered) -> None:
-    whole(stage)
-    removed = stage.hasys("volume", "remove", "data", timeout=SLOW)
+def test_d1_removal_keeps_data(env: DrbdClusterEnv) -> None:
+    wait_in_sync(env)
+    removed = env.hasys("volume", "remove", "data", timeout=SLOW_TIMEOUT)
     assert removed.splitlines()[-1] == "data is removed"
     for name in NODES:
-        assert stage.sh(name, "ls /etc/drbd.d/data.res 2>/dev/null || true") == ""
-        assert "alone" in stage.sh(name, "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left; cat /mnt/left/said")
+        assert env.sh(name, "ls /etc/drbd.d/data.res 2>/dev/null || true") == ""
+        assert "alone" in env.sh(name, "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left; cat /mnt/left/said")

@@ -11,9 +11,9 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
-from tests.vm.guests import NODES, SLOW
-from tests.vm.test_drbd import Replicated
-from tests.vm.wired import boot, given, two_guests, typed, write
+from tests.vm.guests import NODES, SLOW_TIMEOUT
+from tests.vm.test_drbd import DrbdEnv
+from tests.vm.wired import append_line, boot_with_volume, run_volume_command, set_up_volume, two_guests
 
 pytestmark = [
     pytest.mark.long,
@@ -23,62 +23,64 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicated]:
-    with two_guests(tmp_path_factory.mktemp("volume")) as stage:
-        given(stage)
-        write(stage, "n1", "first")
-        yield stage
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
+    with two_guests(tmp_path_factory.mktemp("volume")) as env:
+        set_up_volume(env)
+        append_line(env, "n1", "first")
+        yield env
 
 
-def gave_up(stage: Replicated, name: str) -> bool:
-    return "cs:StandAlone" in stage.sh(name, "cat /proc/drbd")
+def is_standalone(env: DrbdEnv, name: str) -> bool:
+    return "cs:StandAlone" in env.sh(name, "cat /proc/drbd")
 
 
 @proves("D1", "B2")
-def test_d1_after_a_power_loss_the_other_copy_has_everything(stage: Replicated) -> None:
-    write(stage, "n1", "last")
-    stage.guests["n1"].power_cut()
-    until(lambda: stage.volume("n2", "start")["state"] == "Running", SLOW, "the power cut to be seen", every=1.0)
-    assert stage.sh("n2", "cat /srv/data/said").split() == ["first", "last"]
-    boot(stage, "n1")
-    stage.wait_disks("n1", "UpToDate/UpToDate")
+def test_d1_other_replica_has_all_writes_after_power_loss(env: DrbdEnv) -> None:
+    append_line(env, "n1", "last")
+    env.guests["n1"].power_cut()
+    until(
+        lambda: env.run_driver("n2", "start")["state"] == "Running", SLOW_TIMEOUT, "the power cut to be seen", every=1.0
+    )
+    assert env.sh("n2", "cat /srv/data/said").split() == ["first", "last"]
+    boot_with_volume(env, "n1")
+    env.wait_disks("n1", "UpToDate/UpToDate")
 
 
 @proves("D1")
-def test_d1_after_a_split_brain_the_changes_of_the_victim_are_kept_in_an_image(stage: Replicated) -> None:
-    victim = next(name for name in NODES if "mounted" not in stage.role(name))
-    active, before = stage.other(victim), stage.sh(stage.other(victim), "cat /srv/data/said").split()
-    stage.cut(victim)
-    until(lambda: "cs:WFConnection" in stage.sh(victim, "cat /proc/drbd"), SLOW, "the cut to be seen", every=1.0)
-    assert stage.volume(victim, "start")["state"] == "Running"
-    write(stage, victim, "lost")
-    stage.volume(victim, "stop")
-    write(stage, active, "kept")
-    stage.join(victim)
-    until(lambda: any(gave_up(stage, name) for name in NODES), SLOW, "the split brain", every=1.0)
+def test_d1_split_brain_resolution_saves_changes_of_victim_in_image(env: DrbdEnv) -> None:
+    victim = next(name for name in NODES if "mounted" not in env.role(name))
+    active, before = env.other(victim), env.sh(env.other(victim), "cat /srv/data/said").split()
+    env.cut_replication(victim)
+    until(lambda: "cs:WFConnection" in env.sh(victim, "cat /proc/drbd"), SLOW_TIMEOUT, "the cut to be seen", every=1.0)
+    assert env.run_driver(victim, "start")["state"] == "Running"
+    append_line(env, victim, "lost")
+    env.run_driver(victim, "stop")
+    append_line(env, active, "kept")
+    env.restore_replication(victim)
+    until(lambda: any(is_standalone(env, name) for name in NODES), SLOW_TIMEOUT, "the split brain", every=1.0)
 
-    split = typed("connect", "r0", "--tries", "1", "--every", "5s")
+    split = run_volume_command("connect", "r0", "--tries", "1", "--every", "5s")
     assert "Whose changes are set aside? hasys volume resolve r0 --victim n1|n2" in split.stderr, split.output
-    used = typed("resolve", "r0", "--victim", active)
-    assert f"db runs on {active}" in used.stderr, used.output
-    solved = typed("resolve", "r0", "--victim", victim, "--aside", "/run/aside")
-    assert solved.exit_code == 0, solved.output
-    stage.sh(victim, "modprobe loop; mkdir -p /mnt/aside; mount -o loop /run/aside/r0-*.img /mnt/aside")
-    assert stage.sh(victim, "cat /mnt/aside/said").split() == [*before, "lost"]
-    stage.wait_disks(victim, "UpToDate/UpToDate")
-    stage.volume(active, "stop")
-    stage.volume(victim, "start")
-    assert stage.sh(victim, "cat /srv/data/said").split() == [*before, "kept"]
+    refused = run_volume_command("resolve", "r0", "--victim", active)
+    assert f"db runs on {active}" in refused.stderr, refused.output
+    resolved = run_volume_command("resolve", "r0", "--victim", victim, "--aside", "/run/aside")
+    assert resolved.exit_code == 0, resolved.output
+    env.sh(victim, "modprobe loop; mkdir -p /mnt/aside; mount -o loop /run/aside/r0-*.img /mnt/aside")
+    assert env.sh(victim, "cat /mnt/aside/said").split() == [*before, "lost"]
+    env.wait_disks(victim, "UpToDate/UpToDate")
+    env.run_driver(active, "stop")
+    env.run_driver(victim, "start")
+    assert env.sh(victim, "cat /srv/data/said").split() == [*before, "kept"]
 
 
 @proves("D1")
-def test_d1_what_is_removed_leaves_its_data_unless_they_are_erased_by_name(stage: Replicated) -> None:
-    active = next(name for name in NODES if "mounted" in stage.role(name))
-    last = stage.sh(active, "tail -1 /srv/data/said")
-    stage.volume(active, "stop")
-    removed = typed("remove", "r0")
+def test_d1_removal_without_erase_keeps_data_and_blocks_reuse_of_disk(env: DrbdEnv) -> None:
+    active = next(name for name in NODES if "mounted" in env.role(name))
+    last = env.sh(active, "tail -1 /srv/data/said")
+    env.run_driver(active, "stop")
+    removed = run_volume_command("remove", "r0")
     assert removed.stdout.splitlines()[0] == "n1: its data stay on /dev/vdb", removed.output
-    stage.sh("n1", "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left")
-    assert stage.sh("n1", "tail -1 /mnt/left/said; umount /mnt/left") == last
-    again = typed("create", "r0", "-g", "db", "--mount", "/srv/data", "--disk", "/dev/vdb")
-    assert "n1: /dev/vdb is not empty (ext4)" in again.stderr, again.output
+    env.sh("n1", "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left")
+    assert env.sh("n1", "tail -1 /mnt/left/said; umount /mnt/left") == last
+    recreated = run_volume_command("create", "r0", "-g", "db", "--mount", "/srv/data", "--disk", "/dev/vdb")
+    assert "n1: /dev/vdb is not empty (ext4)" in recreated.stderr, recreated.output

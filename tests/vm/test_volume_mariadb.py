@@ -12,9 +12,9 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.proofs import proves
-from tests.vm.guests import NET, NODES, READY, ROOT, SLOW, missing
-from tests.vm.servers import furnish
-from tests.vm.test_volume_cluster import Clustered, ready, whole
+from tests.vm.guests import NET, NODES, READY_TIMEOUT, ROOT, SLOW_TIMEOUT, missing_prerequisite
+from tests.vm.servers import install_packages
+from tests.vm.test_volume_cluster import DrbdClusterEnv, ready_nodes, wait_in_sync
 
 pytestmark = [
     pytest.mark.long,
@@ -22,50 +22,52 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-SIZE = 400 << 20
+DISK_BYTES = 400 << 20
 """Bytes of each disk: an empty MariaDB has 150 MB."""
 # In an emulated guest, a TLS handshake takes longer than the second that the command allows a server.
 HASYS = f"HOME=/root PYTHONPATH={ROOT} {sys.executable} -m tests.vm.patient --context /cluster/client/client.yaml"
 
 
-class WithServer(Clustered):
+class MariaDbEnv(DrbdClusterEnv):
     """Each guest has the server's programs, and room for its data."""
 
-    PATIENT = True
-    LIGHT = False  # a new MariaDB reserves more addresses than a process of User Mode Linux has
+    LONG_TIMEOUTS = True
+    PREFER_UML = False  # a new MariaDB reserves more addresses than a process of User Mode Linux has
 
-    def _disks(self, name: str) -> list[str]:
-        *others, data = super()._disks(name)
+    def _create_disks(self, name: str) -> list[str]:
+        *others, data = super()._create_disks(name)
         with open(data, "r+b") as file:
-            file.truncate(SIZE)
+            file.truncate(DISK_BYTES)
         return [*others, data]
 
 
 @pytest.fixture
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WithServer]:
-    if lack := missing():
-        pytest.skip(lack)
-    furnish(("mariadb-server",))
-    made = WithServer(tmp_path_factory.mktemp("mariadb"))
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MariaDbEnv]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    install_packages(("mariadb-server",))
+    environment = MariaDbEnv(tmp_path_factory.mktemp("mariadb"))
     try:
-        made.start_witness()
-        made.power_on(*NODES)
-        until(lambda: ready(made) == set(NODES), READY, "two ready nodes", every=1.0)
-        yield made
+        environment.start_witness()
+        environment.power_on(*NODES)
+        until(lambda: ready_nodes(environment) == set(NODES), READY_TIMEOUT, "two ready nodes", every=1.0)
+        yield environment
     finally:
-        made.close()
+        environment.close()
 
 
 @proves("B4", "D1")
-def test_b4_a_new_mariadb_on_a_replicated_volume_has_every_row_after_a_power_cut(stage: WithServer) -> None:
-    stage.hasys("volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW)
-    stage.wait_active("n1", SLOW, "shop")
-    whole(stage)
-    stage.sh("n1", f"cd /root && {HASYS} new mariadb --volume data --address {NET}.120/24")
-    stage.sh("n1", f"cd /root && {HASYS} apply -f mariadb.yaml --wait --timeout {SLOW:g}s")
+def test_b4_new_mariadb_on_replicated_volume_keeps_every_row_after_power_cut(env: MariaDbEnv) -> None:
+    env.hasys(
+        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW_TIMEOUT
+    )
+    env.wait_active("n1", SLOW_TIMEOUT, "shop")
+    wait_in_sync(env)
+    env.sh("n1", f"cd /root && {HASYS} new mariadb --volume data --address {NET}.120/24")
+    env.sh("n1", f"cd /root && {HASYS} apply -f mariadb.yaml --wait --timeout {SLOW_TIMEOUT:g}s")
     rows = "create database shop; create table shop.t (n int); insert into shop.t values (1), (2), (3)"
-    stage.sh("n1", f"mariadb --defaults-file=/root/.my.shop.cnf -e '{rows}'")
-    stage.guests["n1"].power_cut()
-    stage.wait_active("n2", SLOW, "shop")
-    found = stage.sh("n2", "mariadb --no-defaults -S /srv/shop/mysql/sock -NBe 'select n from shop.t order by n'")
-    assert found.split() == ["1", "2", "3"]
+    env.sh("n1", f"mariadb --defaults-file=/root/.my.shop.cnf -e '{rows}'")
+    env.guests["n1"].power_cut()
+    env.wait_active("n2", SLOW_TIMEOUT, "shop")
+    output = env.sh("n2", "mariadb --no-defaults -S /srv/shop/mysql/sock -NBe 'select n from shop.t order by n'")
+    assert output.split() == ["1", "2", "3"]

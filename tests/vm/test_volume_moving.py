@@ -12,13 +12,13 @@ import pytest
 
 from hasys.cli import session
 from hasys.cli.module import volumes
-from hasys.cli.volume.asking import ask
+from hasys.cli.volume.asking import run_remote_step
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.vm.guests import NODES, SLOW
-from tests.vm.test_drbd import Replicated
-from tests.vm.wired import hurry, two_guests
+from tests.vm.guests import NODES, SLOW_TIMEOUT
+from tests.vm.test_drbd import DrbdEnv
+from tests.vm.wired import speed_up_resync, two_guests
 
 pytestmark = [
     pytest.mark.long,
@@ -26,47 +26,51 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-FOLDER = "/srv/data"
-ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": FOLDER}
-OLD = f"mkdir -p {FOLDER}/db; chown 105:109 {FOLDER}; chmod 700 {FOLDER}; cd {FOLDER}; echo old >db/rows; ln -s db link"
-THERE = f"cat {FOLDER}/link/rows; stat -c '%u:%g %a' {FOLDER}; ls -A {FOLDER}"
+DATA_DIR = "/srv/data"
+ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR}
+CREATE_DATA = f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR}; cd {DATA_DIR}; echo old >db/rows; ln -s db link"
+DESCRIBE_DATA = f"cat {DATA_DIR}/link/rows; stat -c '%u:%g %a' {DATA_DIR}; ls -A {DATA_DIR}"
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Replicated]:
-    with two_guests(tmp_path_factory.mktemp("moving")) as stage:
-        yield stage
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
+    with two_guests(tmp_path_factory.mktemp("moving")) as env:
+        yield env
 
 
 @proves("D1")
-def test_d1_the_files_of_a_service_are_on_its_new_volume_and_survive_a_power_loss(stage: Replicated) -> None:
+def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: DrbdEnv) -> None:
     cluster = session.connect()
-    stage.sh("n1", OLD)
-    before = stage.sh("n1", THERE)
-    new = asyncio.run(volumes.planned(cluster, "db", ANSWERS, NODES))
-    assert stage.sh("n1", "ls /etc/drbd.d/r0.res 2>/dev/null || true") == ""
-    asyncio.run(volumes.make(cluster, new))
+    env.sh("n1", CREATE_DATA)
+    before = env.sh("n1", DESCRIBE_DATA)
+    new_volume = asyncio.run(volumes.plan_volume(cluster, "db", ANSWERS, NODES))
+    assert env.sh("n1", "ls /etc/drbd.d/r0.res 2>/dev/null || true") == ""
+    asyncio.run(volumes.create_volume(cluster, new_volume))
     for name in NODES:
-        hurry(stage, name)
-    asyncio.run(volumes.fill(cluster, new))
-    stage.wait_disks("n1", "UpToDate/UpToDate")
-    assert stage.volume("n1", "start")["state"] == "Running"
-    assert stage.sh("n1", THERE) == before
+        speed_up_resync(env, name)
+    asyncio.run(volumes.copy_data(cluster, new_volume))
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    assert env.run_driver("n1", "start")["state"] == "Running"
+    assert env.sh("n1", DESCRIBE_DATA) == before
     with pytest.raises(Refused, match="is in use at /srv/data"):
-        asyncio.run(volumes.fill(cluster, new))
-    stage.sh("n1", f"echo new >>{FOLDER}/db/rows && sync {FOLDER}/db/rows")
-    stage.guests["n1"].power_cut()
-    until(lambda: stage.volume("n2", "start")["state"] == "Running", SLOW, "the power cut to be seen", every=1.0)
-    assert stage.sh("n2", f"cat {FOLDER}/db/rows").split() == ["old", "new"]
+        asyncio.run(volumes.copy_data(cluster, new_volume))
+    env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
+    env.guests["n1"].power_cut()
+    until(
+        lambda: env.run_driver("n2", "start")["state"] == "Running", SLOW_TIMEOUT, "the power cut to be seen", every=1.0
+    )
+    assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]
 
 
 @proves("D1")
-def test_d1_files_that_a_volume_has_are_never_replaced_by_older_ones(stage: Replicated) -> None:
+def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> None:
     """As when somebody removes a group and installs its module anew."""
-    stage.volume("n2", "stop")
-    stage.sh("n2", f"mkdir -p {FOLDER}; echo older >{FOLDER}/rows")
-    plan = stage.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
-    again = asyncio.run(ask(session.connect(), "n2", "fill", "again", SLOW, text=plan, folder=FOLDER))
-    assert again == {"filled": False}
-    assert stage.volume("n2", "start")["state"] == "Running"
-    assert stage.sh("n2", f"cat {FOLDER}/db/rows").split() == ["old", "new"]
+    env.run_driver("n2", "stop")
+    env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
+    plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
+    result = asyncio.run(
+        run_remote_step(session.connect(), "n2", "fill", "again", SLOW_TIMEOUT, text=plan, folder=DATA_DIR)
+    )
+    assert result == {"filled": False}
+    assert env.run_driver("n2", "start")["state"] == "Running"
+    assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]

@@ -15,8 +15,18 @@ from typing import Any
 import pytest
 
 from hasys.lab.shell import until
-from tests.vm.guests import BOOT, BUILT, MEMORY, READY, ROOT, accelerator, as_a_machine, built, missing
-from tests.vm.holder import TIMEOUT
+from tests.vm.guests import (
+    BOOT_TIMEOUT,
+    IMAGE_DIR,
+    MEMORY_MIB,
+    READY_TIMEOUT,
+    ROOT,
+    accelerator,
+    build_image,
+    missing_prerequisite,
+    prepare_guest_process,
+)
+from tests.vm.holder import WATCHDOG_SECONDS
 from tests.vm.vmlab import qemu
 
 pytestmark = [
@@ -25,60 +35,73 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-SLACK = 3.0
+SLACK_SECONDS = 3.0
 """Seconds that emulation may cost between an event in a guest and what is seen of it outside."""
 
 
 @pytest.fixture
 def guest(tmp_path: Path) -> Iterator[Any]:
-    if lack := missing():
-        pytest.skip(lack)
-    built()
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    build_image()
     base = str(Path(sys.base_prefix).resolve())
     shares = [(str(ROOT), str(ROOT)), *([] if base.startswith("/usr") else [(base, base)])]
-    made = qemu.Guest(
-        BUILT, "n1", tmp_path / "run", accelerator=accelerator(), shares=shares, memory=MEMORY, preexec=as_a_machine
+    machine = qemu.Guest(
+        IMAGE_DIR,
+        "n1",
+        tmp_path / "run",
+        accelerator=accelerator(),
+        shares=shares,
+        memory=MEMORY_MIB,
+        preexec=prepare_guest_process,
     )
-    made.start()
+    machine.start()
     try:
-        made.wait_boot(1, BOOT)
-        made.sh("modprobe softdog && ls /dev/watchdog")
-        yield made
+        machine.wait_boot(1, BOOT_TIMEOUT)
+        machine.sh("modprobe softdog && ls /dev/watchdog")
+        yield machine
     finally:
-        made.stop()
+        machine.stop()
 
 
-def begin(guest: Any, folder: str, *how: str) -> float:
+def start_crash_loop(guest: Any, directory: str, *mode: str) -> float:
     """Start the guard that dies; returns when it had armed the watchdog."""
-    command = " ".join([f"env HASYS_VM_WATCHDOG={TIMEOUT}", sys.executable, "-m", "tests.vm.holder", folder, *how])
-    guest.sh(f"cd {ROOT}; setsid {command} >{folder}.log 2>&1 </dev/null & echo $! >{folder}.pid")
-    until(lambda: deaths(guest, folder) > 0, READY, "an armed watchdog", every=0.5)
+    command = " ".join(
+        [f"env HASYS_VM_WATCHDOG={WATCHDOG_SECONDS}", sys.executable, "-m", "tests.vm.holder", directory, *mode]
+    )
+    guest.sh(f"cd {ROOT}; setsid {command} >{directory}.log 2>&1 </dev/null & echo $! >{directory}.pid")
+    until(lambda: count_deaths(guest, directory) > 0, READY_TIMEOUT, "an armed watchdog", every=0.5)
     return time.monotonic()
 
 
-def deaths(guest: Any, folder: str) -> int:
-    return str(guest.sh(f"cat {folder}/deaths", timeout=5, check=False)[1]).count("x")
+def count_deaths(guest: Any, directory: str) -> int:
+    return str(guest.sh(f"cat {directory}/deaths", timeout=5, check=False)[1]).count("x")
 
 
-def barked(guest: Any) -> bool:
+def was_reset(guest: Any) -> bool:
     return "Initiating system reboot" in guest.console.read_text(errors="replace")
 
 
-def test_without_anybody_who_keeps_it_open_the_kernel_pets_it_at_each_death(guest: Any) -> None:
+def test_kernel_pets_watchdog_at_each_crash_when_no_process_keeps_it_open(guest: Any) -> None:
     """What the next test would be worth nothing without."""
-    armed = begin(guest, "/run/alone", "alone")
-    until(lambda: time.monotonic() > armed + 1.5 * TIMEOUT, 2 * TIMEOUT, "half a timeout more", every=1.0)
-    assert not barked(guest)
+    armed_at = start_crash_loop(guest, "/run/alone", "alone")
+    until(
+        lambda: time.monotonic() > armed_at + 1.5 * WATCHDOG_SECONDS,
+        2 * WATCHDOG_SECONDS,
+        "half a timeout more",
+        every=1.0,
+    )
+    assert not was_reset(guest)
 
 
-def test_a_guard_that_dies_again_and_again_does_not_put_the_reset_off(guest: Any) -> None:
-    armed = begin(guest, "/run/kept")
-    lives = 0
-    while not barked(guest):
-        assert time.monotonic() < armed + TIMEOUT + SLACK, f"no reset after {lives} deaths"
+def test_crash_looping_guard_does_not_postpone_reset(guest: Any) -> None:
+    armed_at = start_crash_loop(guest, "/run/kept")
+    death_count = 0
+    while not was_reset(guest):
+        assert time.monotonic() < armed_at + WATCHDOG_SECONDS + SLACK_SECONDS, f"no reset after {death_count} deaths"
         with suppress(TimeoutError):  # it has just been reset
-            lives = max(lives, deaths(guest, "/run/kept"))
+            death_count = max(death_count, count_deaths(guest, "/run/kept"))
         time.sleep(0.2)
-    took = time.monotonic() - armed
-    print(f"\n  reset {took:.1f} s after it was armed, {lives} deaths later", file=sys.stderr, flush=True)
-    assert lives > 1
+    elapsed = time.monotonic() - armed_at
+    print(f"\n  reset {elapsed:.1f} s after it was armed, {death_count} deaths later", file=sys.stderr, flush=True)
+    assert death_count > 1

@@ -23,8 +23,8 @@ from tests.vm import gating
 from tests.vm.vmlab.qemu import mac
 
 PACKAGE, KERNEL = "user-mode-linux", "linux.uml"
-INIT = "vml/uml-init"
-FIRST = """#!/bin/sh
+INIT_PATH = "vml/uml-init"
+INIT_SCRIPT = """#!/bin/sh
 # The first process: a writable layer over the tree, then what the lab's guests begin with.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 mount -t proc proc /proc
@@ -48,116 +48,116 @@ exec "$first"
 """
 
 
-def build(work: Path) -> None:
+def build(image_dir: Path) -> None:
     """The kernel, and its modules in the tree: also those that Debian leaves out."""
-    if not (work / KERNEL).exists():
-        _unpack(work)
-    if not (work / "gating").exists():
-        gating.build(work / KERNEL, work / "root")
-        (work / "gating").touch()
+    if not (image_dir / KERNEL).exists():
+        _unpack(image_dir)
+    if not (image_dir / "gating").exists():
+        gating.build(image_dir / KERNEL, image_dir / "root")
+        (image_dir / "gating").touch()
 
 
-def _unpack(work: Path) -> None:
-    place = work / "uml"
-    shutil.rmtree(place, ignore_errors=True)
-    place.mkdir()
-    run("sh", "-c", f"cd {place} && apt-get download -qq {PACKAGE} && dpkg-deb -x *.deb .", timeout=600)
-    for version in (place / "usr/lib/uml/modules").iterdir():
-        shutil.copytree(version, work / "root/usr/lib/modules" / version.name, symlinks=True, dirs_exist_ok=True)
-    (place / "usr/bin" / KERNEL).rename(work / KERNEL)
-    shutil.rmtree(place)
+def _unpack(image_dir: Path) -> None:
+    download_dir = image_dir / "uml"
+    shutil.rmtree(download_dir, ignore_errors=True)
+    download_dir.mkdir()
+    run("sh", "-c", f"cd {download_dir} && apt-get download -qq {PACKAGE} && dpkg-deb -x *.deb .", timeout=600)
+    for version in (download_dir / "usr/lib/uml/modules").iterdir():
+        shutil.copytree(version, image_dir / "root/usr/lib/modules" / version.name, symlinks=True, dirs_exist_ok=True)
+    (download_dir / "usr/bin" / KERNEL).rename(image_dir / KERNEL)
+    shutil.rmtree(download_dir)
 
 
-def hurry(process: int) -> None:
+def raise_priority(pid: int) -> None:
     """hasys comes first on its server. This machine sees one session of a guest: that comes first, too."""
-    Path(f"/proc/{process}/autogroup").write_text("-10")
+    Path(f"/proc/{pid}/autogroup").write_text("-10")
 
 
 class Guest:
     """As ``vmlab.qemu.Guest``, as far as tests of DRBD need it."""
 
     def __init__(
-        self, work: Path, name: str, wires: Mapping[str, str], disks: Sequence[str], memory: int, folder: Path,
-        shares: Sequence[tuple[str, str]], first: str, begin: Callable[[], None],
+        self, image_dir: Path, name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path,
+        shares: Sequence[tuple[str, str]], guest_init: str, preexec: Callable[[], None],
     ) -> None:  # fmt: skip
-        """``wires``: its address at each tap; ``first``: its first process; ``begin``: called in the new process."""
-        folder.mkdir(parents=True, exist_ok=True)
-        init = work / "root" / INIT
-        new = init.with_name(f".{os.getpid()}-{name}")
-        new.write_text(FIRST)
-        new.chmod(0o755)
-        new.rename(init)
+        """``taps``: its address at each tap; ``guest_init``: its first process; ``preexec``: called in the new process."""
+        directory.mkdir(parents=True, exist_ok=True)
+        init = image_dir / "root" / INIT_PATH
+        temporary = init.with_name(f".{os.getpid()}-{name}")
+        temporary.write_text(INIT_SCRIPT)
+        temporary.chmod(0o755)
+        temporary.rename(init)
         self.name = name
-        self._console, self._begin = folder / f"{name}.console", begin
+        self._console, self._preexec = directory / f"{name}.console", preexec
         self._command = [
             "taskset", "-c", str(sorted(os.sched_getaffinity(0))[int(name[-1]) % len(os.sched_getaffinity(0))]),
             "unshare", "--pid", "--mount-proc", "--fork", "--kill-child", "--",
-            str(work / KERNEL), f"mem={memory}M", "rootfstype=hostfs", f"rootflags={work / 'root'}", "ro",
-            f"init=/{INIT}", "con=null", "con0=null,fd:1", "ssl=null",
-            *(f"vec{n}:transport=tap,ifname={tap},mac={mac(name, n)},depth=64,gro=1" for n, tap in enumerate(wires)),
+            str(image_dir / KERNEL), f"mem={memory}M", "rootfstype=hostfs", f"rootflags={image_dir / 'root'}", "ro",
+            f"init=/{INIT_PATH}", "con=null", "con0=null,fd:1", "ssl=null",
+            *(f"vec{n}:transport=tap,ifname={tap},mac={mac(name, n)},depth=64,gro=1" for n, tap in enumerate(taps)),
             *(f"ubd{'abc'[n]}={disk}" for n, disk in enumerate(disks)),
-            *(f"uml.share={source}:{place}" for source, place in shares),
-            f"vml.name={name}", f"vml.init={first}", f"vml.ip={','.join(wires.values())}", "vml.state=/dev/vda",
+            *(f"uml.share={source}:{target}" for source, target in shares),
+            f"vml.name={name}", f"vml.init={guest_init}", f"vml.ip={','.join(taps.values())}", "vml.state=/dev/vda",
             "vml.port=/dev/ttyS0",
         ]  # fmt: skip
         self.proc: subprocess.Popen[bytes] | None = None
-        self._hello: list[float] = []
-        self._answers: dict[str, dict[str, Any]] = {}
-        self._told = threading.Condition()
-        self._number = 0
+        self._boot_times: list[float] = []
+        self._replies: dict[str, dict[str, Any]] = {}
+        self._changed = threading.Condition()
+        self._request_count = 0
 
     def start(self) -> None:
         """Power on."""
-        self._hello = []
-        self._line, its = socket.socketpair()
-        with its, self._console.open("ab") as console:
+        self._boot_times = []
+        self._serial, guest_end = socket.socketpair()
+        with guest_end, self._console.open("ab") as console:
             self.proc = subprocess.Popen(
-                [*self._command, f"ssl0=fd:{its.fileno()},fd:{its.fileno()}"], stdin=subprocess.DEVNULL, stdout=console,
-                stderr=console, pass_fds=[its.fileno()], preexec_fn=self._begin,
+                [*self._command, f"ssl0=fd:{guest_end.fileno()},fd:{guest_end.fileno()}"], stdin=subprocess.DEVNULL, stdout=console,
+                stderr=console, pass_fds=[guest_end.fileno()], preexec_fn=self._preexec,
             )  # fmt: skip
-        threading.Thread(target=self._listen, args=(self._line,), daemon=True).start()
+        threading.Thread(target=self._read_replies, args=(self._serial,), daemon=True).start()
         (kernel,) = until(self._children, 30, f"the kernel of {self.name}")
         until(lambda: os.getsid(kernel) == kernel, 30, f"{self.name} to begin")  # it makes a session of its own
-        hurry(kernel)
+        raise_priority(kernel)
 
     def _children(self) -> list[int]:
         assert self.proc is not None
         return [int(pid) for pid in Path(f"/proc/{self.proc.pid}/task/{self.proc.pid}/children").read_text().split()]
 
-    def _listen(self, line: socket.socket) -> None:
-        with line.makefile("r", errors="replace") as told:
-            for text in told:
+    def _read_replies(self, connection: socket.socket) -> None:
+        with connection.makefile("r", errors="replace") as lines:
+            for text in lines:
                 try:
                     message = json.loads(text)
                 except ValueError:
                     continue
-                with self._told:
+                with self._changed:
                     if "hello" in message:
-                        self._hello.append(time.time())
+                        self._boot_times.append(time.time())
                     else:
-                        self._answers[message["id"]] = message
-                    self._told.notify_all()
+                        self._replies[message["id"]] = message
+                    self._changed.notify_all()
 
     def wait_boot(self, number: int = 1, timeout: float = 90) -> None:
         """Until it has booted so often since it was switched on."""
-        with self._told:
-            if not self._told.wait_for(lambda: len(self._hello) >= number, timeout):
+        with self._changed:
+            if not self._changed.wait_for(lambda: len(self._boot_times) >= number, timeout):
                 raise TimeoutError(f"{self.name}: {self._console.read_text(errors='replace')[-2000:]}")
 
     def sh(self, command: str, timeout: float = 60, check: bool = True, stdin: str = "") -> Any:
-        with self._told:
-            self._number += 1
-            mine = str(self._number)
-        self._line.sendall(
-            json.dumps({"id": mine, "cmd": command, "timeout": timeout, "stdin": stdin}).encode() + b"\n"
+        with self._changed:
+            self._request_count += 1
+            request_id = str(self._request_count)
+        self._serial.sendall(
+            json.dumps({"id": request_id, "cmd": command, "timeout": timeout, "stdin": stdin}).encode() + b"\n"
         )
-        with self._told:
-            if not self._told.wait_for(lambda: mine in self._answers, timeout + 5):
+        with self._changed:
+            if not self._changed.wait_for(lambda: request_id in self._replies, timeout + 5):
                 raise TimeoutError(f"{self.name}: {command}")
-            answer = self._answers.pop(mine)
-        if check and answer["rc"]:
-            raise RuntimeError(f"{self.name}: {command!r} -> {answer['rc']}\n{answer['out']}")
-        return answer["out"] if check else (answer["rc"], answer["out"])
+            reply = self._replies.pop(request_id)
+        if check and reply["rc"]:
+            raise RuntimeError(f"{self.name}: {command!r} -> {reply['rc']}\n{reply['out']}")
+        return reply["out"] if check else (reply["rc"], reply["out"])
 
     def power_cut(self) -> None:
         """Everything of it has ended when this returns."""
@@ -165,7 +165,7 @@ class Guest:
         for child in self._children():
             os.kill(child, signal.SIGKILL)
         self.proc.wait()
-        self._line.close()
+        self._serial.close()
 
     def stop(self) -> None:
         if self.proc is not None and self.proc.poll() is None:

@@ -11,54 +11,58 @@ from pathlib import Path
 import anyio
 from anyio.lowlevel import checkpoint
 
-from hasys.resources.cgroup import Cgroup, base_of
-from hasys.resources.drbd import Drbd
-from hasys.resources.mounts import Mounts
-from hasys.resources.output import Outputs
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.records import Records
-from hasys.resources.replicated_volume import Replica
-from hasys.resources.service import Home
-from hasys.resources.shared_disk import SharedDisk
+from hasys.resources.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.drbd import DrbdAdmin
+from hasys.resources.mounts import MountManager
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.replicated_volume import DrbdReplica
+from hasys.resources.service import ServicePaths
+from hasys.resources.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 
-RESOURCE, DEVICE, POINT = "r0", "/dev/drbd0", "/srv/data"
-PATIENCE = 240.0
+RESOURCE, DEVICE, MOUNT_POINT = "r0", "/dev/drbd0", "/srv/data"
+START_TIMEOUT_SECONDS = 240.0
 """Seconds for a start, in a guest without KVM."""
 
 
-def driver() -> SharedDisk:
-    spec = pb.ReplicatedVolumeSpec(drbd_resource=RESOURCE, device=DEVICE, mount_point=POINT)
+def create_driver() -> SharedDiskDriver:
+    spec = pb.ReplicatedVolumeSpec(drbd_resource=RESOURCE, device=DEVICE, mount_point=MOUNT_POINT)
     spec.promote_timeout.FromSeconds(10)
-    place, base, run = Place("guest", "store", "data", 1), Cgroup(base_of("vm-volume")), Path("/run/vm-volume")
+    instance, base, run_dir = (
+        ResourceInstance("guest", "store", "data", 1),
+        Cgroup(node_cgroup_path("vm-volume")),
+        Path("/run/vm-volume"),
+    )
     base.create()
-    home = Home(
-        place, Cgroup(base.path / "groups/store/data"), Cgroup(base.path / "agent/store.data"),
-        Records(run / "records"), Outputs(run / "output"),
+    paths = ServicePaths(
+        instance, Cgroup(base.path / "groups/store/data"), Cgroup(base.path / "agent/store.data"),
+        RuntimeRecords(run_dir / "records"), OutputFiles(run_dir / "output"),
     )  # fmt: skip
-    around = Surroundings(place, checkpoint, lambda: None, lambda reason, cause: None)
-    return SharedDisk(around, spec, home, Mounts(), Replica(around, spec, Drbd()))
+    context = DriverContext(instance, checkpoint, lambda: None, lambda reason, cause: None)
+    return SharedDiskDriver(context, spec, paths, MountManager(), DrbdReplica(context, spec, DrbdAdmin()))
 
 
-async def start(volume: SharedDisk) -> None:
+async def start(volume: SharedDiskDriver) -> None:
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(volume.run)
-        with anyio.fail_after(PATIENCE):
+        with anyio.fail_after(START_TIMEOUT_SECONDS):
             while volume.condition.state not in (State.RUNNING, State.FAILED):  # noqa: ASYNC110  nobody tells
                 await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
 
 
 async def main(verb: str) -> None:
-    volume = driver()
+    volume = create_driver()
     match verb:
         case "start":
             await start(volume)
         case "stop":
             assert await volume.adopt()
             await volume.stop(force=False)
-    c = volume.condition
-    print(json.dumps({"state": c.state.value, "message": c.message}))
+    condition = volume.condition
+    print(json.dumps({"state": condition.state.value, "message": condition.message}))
 
 
 def step(verb: str) -> None:

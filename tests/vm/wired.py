@@ -18,43 +18,43 @@ from click.testing import CliRunner, Result
 from hasys.api.schema.kinds import Ref
 from hasys.cli import session
 from hasys.cli.main import app
-from hasys.cli.volume.plan import Plan, Side, in_file, resource_file, unit
+from hasys.cli.volume.plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake import FakeCluster
-from tests.vm.guests import NET, NODES, missing
-from tests.vm.test_drbd import PORT, Replicated
+from tests.vm.guests import NET, NODES, missing_prerequisite
+from tests.vm.test_drbd import PORT, DrbdEnv
 
 
-class Wired(FakeCluster):
+class GuestBackedCluster(FakeCluster):
     """A cluster whose nodes are the guests: an operation is over when it is asked for."""
 
-    def __init__(self, stage: Replicated) -> None:
+    def __init__(self, env: DrbdEnv) -> None:
         super().__init__()
-        self._stage = stage
+        self._env = env
         for number, name in enumerate(NODES, 1):
             node = pb.Node(metadata=pb.Metadata(name=name))
             node.spec.addresses.append(f"{NET}.{number}")
             self.put(node)
 
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
-        self.asked.append(spec)
+        self.operations.append(spec)
         began = time.monotonic()
-        told, status = await asyncio.to_thread(self._stage.step, spec.node, *spec.command)
-        took = f"{time.monotonic() - began:5.1f} s"
-        print(f"{took}: {spec.node} {spec.command[3]}: {status} {told}"[:200], file=sys.__stderr__)
+        output, status = await asyncio.to_thread(self._env.run_step, spec.node, *spec.command)
+        elapsed = f"{time.monotonic() - began:5.1f} s"
+        print(f"{elapsed}: {spec.node} {spec.command[3]}: {status} {output}"[:200], file=sys.__stderr__)
         operation = pb.Operation(spec=spec)
-        operation.metadata.name = f"run-{len(self.asked)}"
+        operation.metadata.name = f"run-{len(self.operations)}"
         operation.status.run.exited, operation.status.run.exit_code = True, status
-        operation.status.run.output = told
+        operation.status.run.output = output
         operation.status.state = "Failed" if status else "Succeeded"
         return operation
 
     async def delete(self, ref: Ref) -> api.DeleteResponse:
-        answer = await super().delete(ref)
+        response = await super().delete(ref)
         del self.objects[ref]
-        return answer
+        return response
 
     async def status(self, group: str = "") -> api.StatusResponse:
         if group and Ref("Group", "", group) not in self.objects:
@@ -63,86 +63,88 @@ class Wired(FakeCluster):
 
 
 @contextmanager
-def two_guests(folder: Path, kind: type[Replicated] = Replicated) -> Iterator[Replicated]:
+def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[DrbdEnv]:
     """With an empty disk each; every command speaks to them."""
-    if lack := missing():
-        pytest.skip(lack)
-    stage = kind(folder)
-    wired = Wired(stage)
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = env_class(directory)
+    cluster = GuestBackedCluster(env)
     try:
         for name in NODES:
-            stage.guests[name].start()
+            env.guests[name].start()
         for name in NODES:
-            stage.wait_boot(name)
-            stage.serve(name)
+            env.wait_boot(name)
+            env.start_step_server(name)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("hasys.cli.session.connect", lambda: wired)
-            yield stage
+            patch.setattr("hasys.cli.session.connect", lambda: cluster)
+            yield env
     finally:
-        stage.close()
+        env.close()
 
 
-def typed(*words: str) -> Result:
-    return CliRunner().invoke(app, ["volume", *words], prog_name="hasys")
+def run_volume_command(*argv: str) -> Result:
+    return CliRunner().invoke(app, ["volume", *argv], prog_name="hasys")
 
 
-def made(stage: Replicated, *place: str) -> None:
+def create_volume(env: DrbdEnv, *backing_options: str) -> None:
     """The volume r0 of the group db, whole on both nodes; n1 has it."""
-    result = typed("create", "r0", "-g", "db", "--mount", "/srv/data", *(place or ("--disk", "/dev/vdb")))
+    result = run_volume_command(
+        "create", "r0", "-g", "db", "--mount", "/srv/data", *(backing_options or ("--disk", "/dev/vdb"))
+    )
     assert result.exit_code == 0, result.output
     assert "r0 is made, for the group db at /srv/data" in result.output
     for name in NODES:
-        hurry(stage, name)
-    stage.wait_disks("n1", "UpToDate/UpToDate")
-    assert stage.volume("n1", "start")["state"] == "Running"
+        speed_up_resync(env, name)
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    assert env.run_driver("n1", "start")["state"] == "Running"
 
 
-def given(stage: Replicated) -> None:
+def set_up_volume(env: DrbdEnv) -> None:
     """The same, from the files that ``create`` writes, but without a first copy: both disks are called equal."""
-    sides = tuple(Side(name, name, f"{NET}.{number}", "/dev/vdb") for number, name in enumerate(NODES, 1))
-    text = resource_file(Plan("r0", 0, PORT, "ext4", 2, 8, 0, sides))
+    replicas = tuple(ReplicaPlan(name, name, f"{NET}.{number}", "/dev/vdb") for number, name in enumerate(NODES, 1))
+    text = render_resource_file(VolumePlan("r0", 0, PORT, "ext4", 2, 8, 0, replicas))
     for name in NODES:
-        stage.sh(name, "cat >/etc/drbd.d/r0.res; modprobe drbd", stdin=text)
-        stage.sh(name, "drbdadm create-md r0 2>&1 && drbdadm up r0 2>&1")
-        hurry(stage, name)
-    stage.wait_disks("n1", "Inconsistent/Inconsistent")
-    stage.sh("n1", "drbdadm new-current-uuid --clear-bitmap r0/0 2>&1")
-    stage.wait_disks("n1", "UpToDate/UpToDate")
-    stage.sh("n1", "drbdadm primary r0 && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary r0")
+        env.sh(name, "cat >/etc/drbd.d/r0.res; modprobe drbd", stdin=text)
+        env.sh(name, "drbdadm create-md r0 2>&1 && drbdadm up r0 2>&1")
+        speed_up_resync(env, name)
+    env.wait_disks("n1", "Inconsistent/Inconsistent")
+    env.sh("n1", "drbdadm new-current-uuid --clear-bitmap r0/0 2>&1")
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    env.sh("n1", "drbdadm primary r0 && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary r0")
     group = pb.Group(metadata=pb.Metadata(name="db"))
     for number, name in enumerate(NODES):
         group.spec.nodes.add(name=name, priority=100 - number)
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="r0", group="db"))
     volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point = "r0", "/dev/drbd0", "/srv/data"
     session.connect().put(group, volume)  # type: ignore[attr-defined]  # the fixture's cluster
-    assert stage.volume("n1", "start")["state"] == "Running"
+    assert env.run_driver("n1", "start")["state"] == "Running"
 
 
-def hurry(stage: Replicated, name: str) -> None:
+def speed_up_resync(env: DrbdEnv, name: str) -> None:
     """Copy at once what differs; by itself DRBD begins slowly, and nothing else waits for this disk."""
-    stage.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
+    env.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
 
 
-def boot(stage: Replicated, name: str) -> None:
+def boot_with_volume(env: DrbdEnv, name: str) -> None:
     """Start a guest with the files that its disk would have kept, and do what the volume's service does."""
-    kept = stage.sh(stage.other(name), "cat /etc/drbd.d/r0.res")
-    stage.guests[name].start()
-    stage.boots[name] = 0
-    stage.wait_boot(name)
-    stage.serve(name)
-    stage.sh(name, "cat >/etc/drbd.d/r0.res", stdin=kept)
-    serve(stage, name, "r0")
-    hurry(stage, name)
+    resource_file = env.sh(env.other(name), "cat /etc/drbd.d/r0.res")
+    env.guests[name].start()
+    env.boot_counts[name] = 0
+    env.wait_boot(name)
+    env.start_step_server(name)
+    env.sh(name, "cat >/etc/drbd.d/r0.res", stdin=resource_file)
+    bring_up_volume(env, name, "r0")
+    speed_up_resync(env, name)
 
 
-def serve(stage: Replicated, name: str, volume: str) -> None:
+def bring_up_volume(env: DrbdEnv, name: str, volume: str) -> None:
     """What the volume's service does at boot."""
-    plan = in_file(stage.sh(name, f"cat /etc/drbd.d/{volume}.res"))
+    plan = from_resource_file(env.sh(name, f"cat /etc/drbd.d/{volume}.res"))
     assert plan is not None
-    for line in unit(plan, plan.side(name)).splitlines():
+    for line in render_unit(plan, plan.replica_on(name)).splitlines():
         if line.startswith("ExecStart="):
-            stage.sh(name, line.removeprefix("ExecStart=").removeprefix("-"))
+            env.sh(name, line.removeprefix("ExecStart=").removeprefix("-"))
 
 
-def write(stage: Replicated, name: str, word: str) -> None:
-    stage.sh(name, f"echo {word} >>/srv/data/said && sync /srv/data/said")
+def append_line(env: DrbdEnv, name: str, line: str) -> None:
+    env.sh(name, f"echo {line} >>/srv/data/said && sync /srv/data/said")

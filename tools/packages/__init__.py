@@ -9,7 +9,7 @@ from pathlib import Path
 from hasys.model.level import LEVEL
 
 ROOT = Path(__file__).parents[2]
-SOURCES = ROOT / "packaging"
+PACKAGING_DIR = ROOT / "packaging"
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,12 +22,12 @@ class Release:
     epoch: int
     """Seconds: the date of everything in it."""
 
-    def fill(self, source: str, values: Mapping[str, object] | None = None) -> str:
+    def render_template(self, source: str, values: Mapping[str, object] | None = None) -> str:
         """A file of ``packaging/`` with its places filled in: ``@VERSION@``."""
-        text = (SOURCES / source).read_text("utf-8")
+        text = (PACKAGING_DIR / source).read_text("utf-8")
         for step in ("may-install", "may-remove"):
-            place = f"@{step.upper().replace('-', '_')}@"
-            text = text.replace(place, (SOURCES / step).read_text("utf-8").strip())
+            placeholder = f"@{step.upper().replace('-', '_')}@"
+            text = text.replace(placeholder, (PACKAGING_DIR / step).read_text("utf-8").strip())
         for name, value in {"VERSION": self.version, "LEVEL": LEVEL, **(values or {})}.items():
             text = text.replace(f"@{name}@", str(value))
         return text

@@ -19,33 +19,33 @@ def main() -> None:
     arguments = parser.parse_args()
     os.umask(0o022)
     version = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
-    release = Release(version, arguments.machine, _epoch())
+    release = Release(version, arguments.machine, _source_date_epoch())
     dist, work = ROOT / "dist", ROOT / "build"
     dist.mkdir(exist_ok=True)
-    wanted = arguments.only or ["wheel", "deb", "rpm"]
+    formats = arguments.only or ["wheel", "deb", "rpm"]
 
     manual.write(ROOT / "share", version, release.epoch)
-    own, sdist = source.build(release, dist)
-    made = [own, sdist, client.build(release, work, dist)]
-    if {"deb", "rpm"} & set(wanted):
-        found = wheels.fetch(release.machine, work / "wheels")
-        tree.make(work / "tree", own, found, release.epoch)
-        made += [
-            kind.build(work / "tree", work, release, dist)
-            for kind in (deb, rpm)
-            if kind.__name__.rpartition(".")[2] in wanted
+    wheel, sdist = source.build(release, dist)
+    packages = [wheel, sdist, client.build(release, work, dist)]
+    if {"deb", "rpm"} & set(formats):
+        dependencies = wheels.fetch(release.machine, work / "wheels")
+        tree.build(work / "tree", wheel, dependencies, release.epoch)
+        packages += [
+            builder.build(work / "tree", work, release, dist)
+            for builder in (deb, rpm)
+            if builder.__name__.rpartition(".")[2] in formats
         ]
     if arguments.check:
-        for package in (package for package in made if package.suffix == ".deb"):
-            deb.check(package)
-    for package in made:
+        for package in (package for package in packages if package.suffix == ".deb"):
+            deb.run_lintian(package)
+    for package in packages:
         print(f"{package.relative_to(ROOT)}  {package.stat().st_size / 2**20:.1f} MiB")
 
 
-def _epoch() -> int:
+def _source_date_epoch() -> int:
     """Seconds: the date of the commit, so that two builds of it are equal; or what SOURCE_DATE_EPOCH says."""
-    asked = os.environ.get("SOURCE_DATE_EPOCH")
-    return int(asked or subprocess.check_output(["git", "-C", str(ROOT), "log", "-1", "--format=%ct"], text=True))
+    override = os.environ.get("SOURCE_DATE_EPOCH")
+    return int(override or subprocess.check_output(["git", "-C", str(ROOT), "log", "-1", "--format=%ct"], text=True))
 
 
 if __name__ == "__main__":

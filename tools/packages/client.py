@@ -11,13 +11,13 @@ from pathlib import Path
 
 from tools.packages import ROOT, Release
 
-NEEDS = ("grpcio", "grpcio-health-checking", "protobuf", "PyYAML")
-_ASK = """
+DEPENDENCIES = ("grpcio", "grpcio-health-checking", "protobuf", "PyYAML")
+_LIST_MODULES_SCRIPT = """
 import pkgutil, sys, hasys.api.client as client
 for one in pkgutil.iter_modules(client.__path__): __import__(f"{client.__name__}.{one.name}")
 print(*(m.__file__ for name, m in sorted(sys.modules.items()) if name.partition(".")[0] == "hasys"), sep="\\n")
 """
-_PROJECT = """
+_PYPROJECT_TEMPLATE = """
 [build-system]
 requires = ["setuptools"]
 build-backend = "setuptools.build_meta"
@@ -35,27 +35,31 @@ hasys = ["py.typed"]
 """
 
 
-def copy(folder: Path) -> None:
+def copy_modules(directory: Path) -> None:
     """Every module that the client imports, and nothing else."""
-    found = subprocess.check_output([sys.executable, "-c", _ASK], cwd=ROOT, text=True).split()
-    for path in [*map(Path, found), ROOT / "hasys/py.typed"]:
-        target = folder / path.relative_to(ROOT)
+    module_files = subprocess.check_output([sys.executable, "-c", _LIST_MODULES_SCRIPT], cwd=ROOT, text=True).split()
+    for path in [*map(Path, module_files), ROOT / "hasys/py.typed"]:
+        target = directory / path.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)
 
 
 def build(release: Release, work: Path, dist: Path) -> Path:
     """Returns its file."""
-    folder = work / "client"
-    shutil.rmtree(folder, ignore_errors=True)
-    copy(folder)
-    known = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    needs = [one for one in known["dependencies"] if one.split(">")[0].split("=")[0] in NEEDS]
-    text = _PROJECT.format(
-        version=release.version, python=known["requires-python"], license=known["license"], needs=needs
+    directory = work / "client"
+    shutil.rmtree(directory, ignore_errors=True)
+    copy_modules(directory)
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    requirements = [
+        requirement
+        for requirement in project["dependencies"]
+        if requirement.split(">")[0].split("=")[0] in DEPENDENCIES
+    ]
+    text = _PYPROJECT_TEMPLATE.format(
+        version=release.version, python=project["requires-python"], license=project["license"], needs=requirements
     )
-    (folder / "pyproject.toml").write_text(text, "utf-8")
-    command = ["pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", str(dist), str(folder)]
+    (directory / "pyproject.toml").write_text(text, "utf-8")
+    command = ["pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", str(dist), str(directory)]
     subprocess.run([sys.executable, "-m", *command], check=True)
     return dist / f"hasys_client-{release.version}-py3-none-any.whl"
 

@@ -9,28 +9,28 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tools.packages import SOURCES, Release, tree
+from tools.packages import PACKAGING_DIR, Release, tree
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-_SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
-_ACCEPTED = (  # what others compiled is taken as it is, each Python has its own; zstd is unknown to lintian of Debian 12
+_MAINTAINER_SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
+_SUPPRESSED_LINTIAN_TAGS = (  # what others compiled is taken as it is, each Python has its own; zstd is unknown to lintian of Debian 12
     "unstripped-binary-or-object", "embedded-library", "malformed-deb-archive", "unusual-interpreter",
     "non-standard-dir-perm", "bogus-mail-host", "bogus-mail-host-in-debian-changelog",
 )  # fmt: skip
-_RESTARTS = Path("etc/needrestart/conf.d/hasys.conf")
+_NEEDRESTART_CONF = Path("etc/needrestart/conf.d/hasys.conf")
 
 
-def build(made: Path, work: Path, release: Release, dist: Path) -> Path:
+def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
     """Make the package of a copy of the tree; returns its file."""
     root, architecture = work / "debian", ARCHITECTURES[release.machine]
     shutil.rmtree(root, ignore_errors=True)
-    shutil.copytree(made, root, symlinks=True, copy_function=os.link)
-    (root / _RESTARTS).parent.mkdir(parents=True)
-    shutil.copyfile(SOURCES / "debian/needrestart.conf", root / _RESTARTS)
-    changes = release.fill("debian/changelog", {"DATE": email.utils.formatdate(release.epoch)})
-    tree.packed(root / "usr/share/doc/hasys/changelog.gz", changes)
-    tree.even(root, release.epoch)
-    _describe(root, release, architecture)
+    shutil.copytree(tree_root, root, symlinks=True, copy_function=os.link)
+    (root / _NEEDRESTART_CONF).parent.mkdir(parents=True)
+    shutil.copyfile(PACKAGING_DIR / "debian/needrestart.conf", root / _NEEDRESTART_CONF)
+    changelog = release.render_template("debian/changelog", {"DATE": email.utils.formatdate(release.epoch)})
+    tree.write_gzip(root / "usr/share/doc/hasys/changelog.gz", changelog)
+    tree.normalize(root, release.epoch)
+    _write_control_files(root, release, architecture)
     package = dist / f"hasys_{release.version}_{architecture}.deb"
     options = ["--root-owner-group", "--threads-max=1", "-Zzstd", "-z10"]
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
@@ -43,24 +43,24 @@ def build(made: Path, work: Path, release: Release, dist: Path) -> Path:
     return package
 
 
-def check(package: Path) -> None:
+def run_lintian(package: Path) -> None:
     """What Debian's own checker says of it; an error ends the build."""
-    words = ["--allow-root", "--fail-on", "error", "--suppress-tags", ",".join(_ACCEPTED)]
-    if subprocess.run(["lintian", *words, str(package)], check=False).returncode:
+    options = ["--allow-root", "--fail-on", "error", "--suppress-tags", ",".join(_SUPPRESSED_LINTIAN_TAGS)]
+    if subprocess.run(["lintian", *options, str(package)], check=False).returncode:
         raise SystemExit(f"packages: lintian refuses {package.name}")
 
 
-def _describe(root: Path, release: Release, architecture: str) -> None:
+def _write_control_files(root: Path, release: Release, architecture: str) -> None:
     files = sorted(path for path in root.rglob("*") if path.is_file() and not path.is_symlink())
     sums = [f"{hashlib.md5(path.read_bytes()).hexdigest()}  {path.relative_to(root)}\n" for path in files]
-    size = tree.size(root)
+    size = tree.size_kib(root)
     control = root / "DEBIAN"
     control.mkdir()
-    for name in _SCRIPTS:
-        tree.program(control / name, release.fill(f"debian/{name}"))
+    for name in _MAINTAINER_SCRIPTS:
+        tree.write_executable(control / name, release.render_template(f"debian/{name}"))
     (control / "control").write_text(
-        release.fill("debian/control", {"ARCHITECTURE": architecture, "SIZE": size}), "utf-8"
+        release.render_template("debian/control", {"ARCHITECTURE": architecture, "SIZE": size}), "utf-8"
     )
-    (control / "triggers").write_text(release.fill("debian/triggers"), "utf-8")
-    (control / "conffiles").write_text(f"/{_RESTARTS}\n", "utf-8")
-    (control / "md5sums").write_text("".join(line for line in sums if f"  {_RESTARTS}" not in line), "utf-8")
+    (control / "triggers").write_text(release.render_template("debian/triggers"), "utf-8")
+    (control / "conffiles").write_text(f"/{_NEEDRESTART_CONF}\n", "utf-8")
+    (control / "md5sums").write_text("".join(line for line in sums if f"  {_NEEDRESTART_CONF}" not in line), "utf-8")

@@ -14,7 +14,7 @@ from click.shell_completion import get_completion_class
 from hasys.cli.main import COMMANDS, app
 from hasys.cli.witness import USAGE
 
-_SHELLS = {
+_COMPLETION_PATHS = {
     "bash": "bash-completion/completions/hasys",
     "zsh": "zsh/site-functions/_hasys",
     "fish": "fish/vendor_completions.d/hasys.fish",
@@ -24,89 +24,93 @@ _SHELLS = {
 def write(share: Path, version: str, epoch: int) -> None:
     """A page per command and a script per shell below ``share``, as ``/usr/share`` has them."""
     shutil.rmtree(share, ignore_errors=True)
-    for name, text in _pages().items():
+    for name, text in _render_pages().items():
         date = time.strftime("%Y-%m-%d", time.gmtime(epoch))
         path = share / "man/man1" / f"{name}.1"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f'.TH {name.upper()} 1 "{date}" "hasys {version}" "hasys"\n{text}', "utf-8")
-    for shell, place in _SHELLS.items():
-        kind = get_completion_class(shell)
-        assert kind is not None
-        path = share / place
+    for shell, relative_path in _COMPLETION_PATHS.items():
+        completion_class = get_completion_class(shell)
+        assert completion_class is not None
+        path = share / relative_path
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(kind(app, {}, "hasys", "_HASYS_COMPLETE").source().lstrip() + "\n", "utf-8")
+        path.write_text(completion_class(app, {}, "hasys", "_HASYS_COMPLETE").source().lstrip() + "\n", "utf-8")
 
 
-def _pages() -> dict[str, str]:
+def _render_pages() -> dict[str, str]:
     root = click.Context(app, info_name="hasys")
-    rows = "".join(f".TP\n\\fBhasys\\-{_roff(name)}\\fR(1)\n{_roff(lazy.summary)}\n" for name, lazy in COMMANDS.items())
+    rows = "".join(
+        f".TP\n\\fBhasys\\-{_escape(name)}\\fR(1)\n{_escape(lazy.summary)}\n" for name, lazy in COMMANDS.items()
+    )
     summary = "keeps a service running when its server dies"
-    pages = {"hasys": _page("hasys", summary, app, root) + f".SH COMMANDS\n{rows}" + _ends("hasys\\-witness")}
+    pages = {
+        "hasys": _render_page("hasys", summary, app, root) + f".SH COMMANDS\n{rows}" + _render_footer("hasys\\-witness")
+    }
     for name, lazy in COMMANDS.items():
         command = lazy.load()
         context = click.Context(command, info_name=name, parent=root)
-        pages[f"hasys-{name}"] = _page(f"hasys-{name}", lazy.summary, command, context) + _ends("hasys")
+        pages[f"hasys-{name}"] = _render_page(f"hasys-{name}", lazy.summary, command, context) + _render_footer("hasys")
     usage = USAGE.removeprefix("usage: ")
     witness = ".SH NAME\nhasys\\-witness \\- the witness of a cluster as one process\n"
-    witness += f".SH SYNOPSIS\n{_roff(usage)}\n.SH DESCRIPTION\n"
+    witness += f".SH SYNOPSIS\n{_escape(usage)}\n.SH DESCRIPTION\n"
     witness += "It votes and runs nothing. No root, no supervisor: systemd starts it again.\n"
-    taken = pages["hasys-witness"]  # of 'hasys witness run', the same with a supervisor
-    pages["hasys-witness"] = witness + taken[taken.index(".SH DESCRIPTION") :].replace(
+    subcommand_page = pages["hasys-witness"]  # of 'hasys witness run', the same with a supervisor
+    pages["hasys-witness"] = witness + subcommand_page[subcommand_page.index(".SH DESCRIPTION") :].replace(
         ".SH DESCRIPTION", ".SH THE SAME WITH A SUPERVISOR", 1
     )
     return pages
 
 
-def _page(title: str, summary: str, command: click.Command, context: click.Context) -> str:
+def _render_page(title: str, summary: str, command: click.Command, context: click.Context) -> str:
     usage = " ".join(command.collect_usage_pieces(context))
     return (
-        f".SH NAME\n{_roff(title)} \\- {_roff(summary.rstrip('.'))}\n.SH SYNOPSIS\n"
-        f"\\fB{_roff(context.command_path)}\\fR {_roff(usage)}\n.SH DESCRIPTION\n{_text(command.help or '')}"
-        + _options(command, context)
-        + "".join(_subcommands(command, context))
+        f".SH NAME\n{_escape(title)} \\- {_escape(summary.rstrip('.'))}\n.SH SYNOPSIS\n"
+        f"\\fB{_escape(context.command_path)}\\fR {_escape(usage)}\n.SH DESCRIPTION\n{_render_help(command.help or '')}"
+        + _render_options(command, context)
+        + "".join(_render_subcommands(command, context))
     )
 
 
-def _subcommands(command: click.Command, context: click.Context) -> Iterator[str]:
+def _render_subcommands(command: click.Command, context: click.Context) -> Iterator[str]:
     if not isinstance(command, click.Group) or command is app:
         return
     for name in command.list_commands(context):
-        one = command.get_command(context, name)
-        if one is None or one.hidden:
+        subcommand = command.get_command(context, name)
+        if subcommand is None or subcommand.hidden:
             continue
-        below = click.Context(one, info_name=name, parent=context)
-        usage = " ".join(one.collect_usage_pieces(below))
-        yield f".SH {_roff(below.command_path.upper())}\n\\fB{_roff(below.command_path)}\\fR {_roff(usage)}\n.PP\n"
-        yield _text(one.help or "") + _options(one, below, ".SS Options")
-        yield from _subcommands(one, below)
+        subcontext = click.Context(subcommand, info_name=name, parent=context)
+        usage = " ".join(subcommand.collect_usage_pieces(subcontext))
+        yield f".SH {_escape(subcontext.command_path.upper())}\n\\fB{_escape(subcontext.command_path)}\\fR {_escape(usage)}\n.PP\n"
+        yield _render_help(subcommand.help or "") + _render_options(subcommand, subcontext, ".SS Options")
+        yield from _render_subcommands(subcommand, subcontext)
 
 
-def _options(command: click.Command, context: click.Context, title: str = ".SH OPTIONS") -> str:
+def _render_options(command: click.Command, context: click.Context, title: str = ".SH OPTIONS") -> str:
     records = [record for parameter in command.get_params(context) if (record := parameter.get_help_record(context))]
-    rows = [f".TP\n\\fB{_roff(words)}\\fR\n{_roff(meaning)}\n" for words, meaning in records]
+    rows = [f".TP\n\\fB{_escape(flags)}\\fR\n{_escape(description)}\n" for flags, description in records]
     return f"{title}\n{''.join(rows)}" if rows else ""
 
 
-def _ends(others: str) -> str:
+def _render_footer(see_also: str) -> str:
     return (
         ".SH EXIT STATUS\n0 done, 1 refused or failed (one line says why), 2 wrong usage, 3 no server reached, "
-        f"4 timed out.\n.SH SEE ALSO\n\\fB{others}\\fR(1); the manual: \\fBhasys docs\\fR\n"
+        f"4 timed out.\n.SH SEE ALSO\n\\fB{see_also}\\fR(1); the manual: \\fBhasys docs\\fR\n"
     )
 
 
-def _text(text: str) -> str:
+def _render_help(text: str) -> str:
     """Paragraphs as click keeps them: after ``\\b`` the lines stay as they are."""
-    made = []
+    paragraphs = []
     for paragraph in re.split(r"\n\s*\n", text.strip()):
         lines = [line.strip() for line in paragraph.splitlines()]
         if lines[0] == "\b":
-            made.append(".nf\n" + "\n".join(map(_roff, lines[1:])) + "\n.fi\n")
+            paragraphs.append(".nf\n" + "\n".join(map(_escape, lines[1:])) + "\n.fi\n")
         else:
-            made.append(_roff(" ".join(lines)) + "\n")
-    return ".PP\n".join(made)
+            paragraphs.append(_escape(" ".join(lines)) + "\n")
+    return ".PP\n".join(paragraphs)
 
 
-def _roff(text: str) -> str:
+def _escape(text: str) -> str:
     """As text, whatever it begins with or has in it."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("\b", "").replace("\n", " ")
     return f"\\&{escaped}" if escaped[:1] in (".", "'") else escaped

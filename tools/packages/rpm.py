@@ -10,13 +10,13 @@ from pathlib import Path
 from tools.packages import Release
 
 
-def build(made: Path, work: Path, release: Release, dist: Path) -> Path:
+def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
     """Returns its file."""
     top = work / "rpm"
     shutil.rmtree(top, ignore_errors=True)
     top.mkdir()
     spec = top / "hasys.spec"
-    spec.write_text(release.fill("rpm/hasys.spec", {"TREE": made}), "utf-8")
+    spec.write_text(release.render_template("rpm/hasys.spec", {"TREE": tree_root}), "utf-8")
     command = [
         "rpmbuild",
         "-bb",

@@ -8,20 +8,20 @@ import subprocess
 from pathlib import Path
 
 
-def strip(lib: Path) -> None:
+def strip_debug_symbols(lib: Path) -> None:
     """Some wheels have ten times as much for debuggers as for the processor; eu-strip knows every processor."""
-    programs = [str(path) for path in sorted(lib.rglob("*.so")) if not path.parent.name.endswith(".libs")]
-    for program in programs:
-        subprocess.run(["eu-strip", "--strip-debug", program], check=True)
+    libraries = [str(path) for path in sorted(lib.rglob("*.so")) if not path.parent.name.endswith(".libs")]
+    for library in libraries:
+        subprocess.run(["eu-strip", "--strip-debug", library], check=True)
 
 
-def once(lib: Path) -> None:
+def link_duplicates(lib: Path) -> None:
     """What the wheels for several Pythons have alike is one file with several names."""
-    known: dict[tuple[int, bytes], Path] = {}
+    originals: dict[tuple[int, bytes], Path] = {}
     for path in sorted(lib.rglob("*")):
         if path.is_symlink() or not path.is_file():
             continue
-        first = known.setdefault((path.stat().st_mode, hashlib.sha256(path.read_bytes()).digest()), path)
+        first = originals.setdefault((path.stat().st_mode, hashlib.sha256(path.read_bytes()).digest()), path)
         if first is not path:
             path.unlink()
             os.link(first, path)

@@ -15,46 +15,49 @@ from pathlib import Path
 
 from tools.packages import ROOT, Release
 
-_STEP = (
+_RUN_HOOK_SCRIPT = (
     "import importlib, sys; sys.path.insert(0, 'web'); _, module, step, folder = sys.argv;"
     " getattr(importlib.import_module(module), step)(folder)"
 )
-_STEPS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
+_BUILD_HOOKS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
 """The first builds the page of the web manager too, and the second finds it there."""
 
 
 def build(release: Release, dist: Path) -> tuple[Path, Path]:
     """Returns their files."""
-    for left in (*ROOT.glob("build/lib*"), ROOT / "hasys.egg-info", *dist.glob("hasys-*.whl")):  # would come along
-        shutil.rmtree(left) if left.is_dir() else left.unlink(missing_ok=True)
+    for stale in (*ROOT.glob("build/lib*"), ROOT / "hasys.egg-info", *dist.glob("hasys-*.whl")):  # would come along
+        shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     if release.machine != platform.machine():
         environment["CC"] = "false"  # the fast path would be for this machine; without it Python does the same
-    for step, module in _STEPS.items():
-        command = [sys.executable, "-c", _STEP, module, step, str(dist)]
-        done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise SystemExit(f"packages: {step} failed:\n{done.stderr}")
+    for hook, module in _BUILD_HOOKS.items():
+        command = [sys.executable, "-c", _RUN_HOOK_SCRIPT, module, hook, str(dist)]
+        result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+        if result.returncode:
+            raise SystemExit(f"packages: {hook} failed:\n{result.stderr}")
     sdist = dist / f"hasys-{release.version}.tar.gz"
-    _even(sdist, release.epoch)
+    _normalize_sdist(sdist, release.epoch)
     (wheel,) = dist.glob(f"hasys-{release.version}-*.whl")
     with zipfile.ZipFile(wheel) as archive:
-        strange = {name.partition("/")[0] for name in archive.namelist()} - {"hasys", *_beside(release.version)}
-    if strange:  # it would stand beside everybody's packages
-        raise SystemExit(f"packages: the wheel must have nothing but hasys at its top: {', '.join(sorted(strange))}")
+        unexpected = {name.partition("/")[0] for name in archive.namelist()} - {
+            "hasys",
+            *_metadata_directories(release.version),
+        }
+    if unexpected:  # it would stand beside everybody's packages
+        raise SystemExit(f"packages: the wheel must have nothing but hasys at its top: {', '.join(sorted(unexpected))}")
     return wheel, sdist
 
 
-def _beside(version: str) -> tuple[str, ...]:
+def _metadata_directories(version: str) -> tuple[str, ...]:
     return f"hasys-{version}.dist-info", f"hasys-{version}.data"
 
 
-def _even(sdist: Path, epoch: int) -> None:
+def _normalize_sdist(sdist: Path, epoch: int) -> None:
     """Write it anew in a fixed order, without dates and owners of this machine."""
-    packed = io.BytesIO()
-    with tarfile.open(sdist) as old, tarfile.open(fileobj=packed, mode="w", format=tarfile.PAX_FORMAT) as new:
-        for member in sorted(old.getmembers(), key=lambda one: one.name):
+    buffer = io.BytesIO()
+    with tarfile.open(sdist) as old, tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as new:
+        for member in sorted(old.getmembers(), key=lambda entry: entry.name):
             member.mtime, member.uid, member.gid, member.uname, member.gname = epoch, 0, 0, "root", "root"
             member.pax_headers = {}
             new.addfile(member, old.extractfile(member) if member.isfile() else None)
-    sdist.write_bytes(gzip.compress(packed.getvalue(), 9, mtime=epoch))
+    sdist.write_bytes(gzip.compress(buffer.getvalue(), 9, mtime=epoch))

@@ -14,13 +14,13 @@ import zipfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from tools.packages import SOURCES, smaller
-from tools.packages.wheels import ANY
+from tools.packages import PACKAGING_DIR, smaller
+from tools.packages.wheels import ANY_PYTHON
 
-HOME = Path("usr/lib/hasys")
-_DOC = Path("usr/share/doc/hasys")
-_PROGRAMS = {"hasys": "hasys.cli.main", "hasys-witness": "hasys.cli.witness"}
-_PROGRAM = """\
+INSTALL_DIR = Path("usr/lib/hasys")
+_DOC_DIR = Path("usr/share/doc/hasys")
+_ENTRY_POINTS = {"hasys": "hasys.cli.main", "hasys-witness": "hasys.cli.witness"}
+_LAUNCHER_TEMPLATE = """\
 #!/usr/lib/hasys/bin/python -I
 import sys
 
@@ -28,7 +28,7 @@ from {module} import main
 
 sys.exit(main())
 """
-_VENV = "home = /usr/bin\ninclude-system-site-packages = false\n"
+_PYVENV_CFG = "home = /usr/bin\ninclude-system-site-packages = false\n"
 _COPYRIGHT = """\
 Copyright: the hasys developers
 
@@ -39,70 +39,79 @@ These libraries are in the package too, below /usr/lib/hasys/lib, each with its 
 """
 
 
-def make(root: Path, own: Path, wheels: Mapping[str, list[Path]], epoch: int) -> None:
-    """Write the tree to ``root``. ``own``: the wheel of hasys; ``wheels``: by version of Python what it needs."""
+def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch: int) -> None:
+    """Write the tree to ``root``. ``hasys_wheel``: the wheel of hasys; ``wheels``: by version of Python what it needs."""
     shutil.rmtree(root, ignore_errors=True)
-    for python, found in wheels.items():
-        site = root / HOME / "lib" / (f"python{python}/site-packages" if python != ANY else "all")
-        for wheel in [*found, *([own] if python == ANY else [])]:
+    for python, dependencies in wheels.items():
+        site = root / INSTALL_DIR / "lib" / (f"python{python}/site-packages" if python != ANY_PYTHON else "all")
+        for wheel in [*dependencies, *([hasys_wheel] if python == ANY_PYTHON else [])]:
             _unpack(wheel, site, root / "usr")
-        if python != ANY:
+        if python != ANY_PYTHON:
             (site / "hasys.pth").write_text("/usr/lib/hasys/lib/all\n")
-    smaller.strip(root / HOME / "lib")
-    smaller.once(root / HOME / "lib")
-    (root / HOME / "pyvenv.cfg").write_text(_VENV)
-    shutil.copytree(SOURCES / "home", root / HOME, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
-    for name, module in _PROGRAMS.items():
-        program(root / "usr/bin" / name, _PROGRAM.format(module=module))
+    smaller.strip_debug_symbols(root / INSTALL_DIR / "lib")
+    smaller.link_duplicates(root / INSTALL_DIR / "lib")
+    (root / INSTALL_DIR / "pyvenv.cfg").write_text(_PYVENV_CFG)
+    shutil.copytree(
+        PACKAGING_DIR / "home", root / INSTALL_DIR, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True
+    )
+    for name, module in _ENTRY_POINTS.items():
+        write_executable(root / "usr/bin" / name, _LAUNCHER_TEMPLATE.format(module=module))
     for page in (root / "usr/share/man/man1").iterdir():
-        packed(page.with_name(f"{page.name}.gz"), page.read_text("utf-8"))
+        write_gzip(page.with_name(f"{page.name}.gz"), page.read_text("utf-8"))
         page.unlink()
-    for folder in ("etc/hasys", "var/lib/hasys", _DOC):
-        (root / folder).mkdir(parents=True)
-    for name, place in {"manual": "pages", "examples": "examples"}.items():  # programs need them too, so they are there
-        (root / _DOC / name).symlink_to(os.path.relpath(HOME / "lib/all/hasys" / place, _DOC))
-    (root / _DOC / "copyright").write_text(_COPYRIGHT + "".join(sorted(_licences(root / HOME / "lib"))), "utf-8")
-    even(root, epoch)
+    for directory in ("etc/hasys", "var/lib/hasys", _DOC_DIR):
+        (root / directory).mkdir(parents=True)
+    for name, target in {
+        "manual": "pages",
+        "examples": "examples",
+    }.items():  # programs need them too, so they are there
+        (root / _DOC_DIR / name).symlink_to(os.path.relpath(INSTALL_DIR / "lib/all/hasys" / target, _DOC_DIR))
+    (root / _DOC_DIR / "copyright").write_text(
+        _COPYRIGHT + "".join(sorted(_license_lines(root / INSTALL_DIR / "lib"))), "utf-8"
+    )
+    normalize(root, epoch)
 
 
-def even(root: Path, epoch: int) -> None:
+def normalize(root: Path, epoch: int) -> None:
     """The same modes and dates whenever and by whomever it was made; keys and data are root's alone."""
     for path in [root, *root.rglob("*")]:
         if not path.is_symlink():
             path.chmod(0o755 if path.is_dir() or path.stat().st_mode & 0o100 else 0o644)
-    for folder in ("etc/hasys", "var/lib/hasys"):
-        (root / folder).chmod(0o700)
+    for directory in ("etc/hasys", "var/lib/hasys"):
+        (root / directory).chmod(0o700)
     for path in [root, *root.rglob("*")]:
         os.utime(path, (epoch, epoch), follow_symlinks=False)
 
 
-def size(root: Path) -> int:
+def size_kib(root: Path) -> int:
     """KiB that the files take, each once however many names it has."""
     files = {(status := path.lstat()).st_ino: status.st_size for path in root.rglob("*") if not path.is_dir()}
-    return sum(-(-one // 1024) for one in files.values())
+    return sum(-(-size // 1024) for size in files.values())
 
 
-def program(path: Path, text: str) -> None:
+def write_executable(path: Path, text: str) -> None:
     """Write a program."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text, "utf-8")
     path.chmod(0o755)
 
 
-def packed(path: Path, text: str) -> None:
+def write_gzip(path: Path, text: str) -> None:
     """Write it as gzip does with ``-9n``."""
     path.write_bytes(gzip.compress(text.encode(), 9, mtime=0))
 
 
-def _licences(lib: Path) -> Iterator[str]:
-    told: set[str] = set()
+def _license_lines(lib: Path) -> Iterator[str]:
+    listed: set[str] = set()
     for file in lib.rglob("*.dist-info/METADATA"):
-        about = email.message_from_string(file.read_text("utf-8"))
-        if about["Name"] not in told | {"hasys"}:
-            told.add(about["Name"])
-            said = about["License-Expression"] or (about["License"] or "").strip().partition("\n")[0]
-            named = [c.rpartition(":: ")[2] for c in about.get_all("Classifier") or [] if c.startswith("License")]
-            yield f"{about['Name']} {about['Version']}: {said or ', '.join(named) or 'see there'}\n"
+        metadata = email.message_from_string(file.read_text("utf-8"))
+        if metadata["Name"] not in listed | {"hasys"}:
+            listed.add(metadata["Name"])
+            declared = metadata["License-Expression"] or (metadata["License"] or "").strip().partition("\n")[0]
+            classifiers = [
+                c.rpartition(":: ")[2] for c in metadata.get_all("Classifier") or [] if c.startswith("License")
+            ]
+            yield f"{metadata['Name']} {metadata['Version']}: {declared or ', '.join(classifiers) or 'see there'}\n"
 
 
 def _unpack(wheel: Path, site: Path, share: Path) -> None:
@@ -110,9 +119,9 @@ def _unpack(wheel: Path, site: Path, share: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         for member in archive.infolist():
             top, _, rest = member.filename.partition(".data/")
-            kind, _, place = rest.partition("/")
+            kind, _, relative_path = rest.partition("/")
             if member.is_dir() or (top and kind in ("scripts", "headers")):
                 continue
-            target = share / place if kind == "data" else site / (place if rest else member.filename)
+            target = share / relative_path if kind == "data" else site / (relative_path if rest else member.filename)
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(archive.read(member))

@@ -14,14 +14,14 @@ from typing import Self
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.client.behalf import ON_BEHALF, person
-from hasys.api.client.calling import Servers
+from hasys.api.client.behalf import ON_BEHALF_KEY, validated_user
+from hasys.api.client.calling import ServerPool
 from hasys.api.client.context import TIMEOUT, Context, from_node_config, load_context
 from hasys.api.client.managers import join_manager, keep_servers
-from hasys.api.client.statuses import Whole
-from hasys.api.client.watching import Merger
+from hasys.api.client.statuses import StatusMerger
+from hasys.api.client.watching import WatchMerger
 from hasys.api.schema.convert import duration
-from hasys.api.schema.eventfilter import wanted
+from hasys.api.schema.eventfilter import compile_filter
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -35,13 +35,13 @@ MEMBERS_TIMEOUT = 20.0
 INVENTORY_TIMEOUT = 20.0
 """Seconds until a busy machine has said what it has, or what a monitor sees there."""
 
-QUIET = 10.0
+STATUS_IDLE_SECONDS = 10.0
 """Seconds without a status after which its watch is begun anew: one is due each second."""
-_SESSION = secrets.token_hex(8)
+_SESSION_ID = secrets.token_hex(8)
 """Of this process, whose monotonic clock dates its reports."""
 
 
-class Client(Servers):
+class Client(ServerPool):
     """``async with Client(context) as client: await client.list("Group")``. Every call takes ``timeout`` in seconds."""
 
     async def __aenter__(self) -> Self:
@@ -53,7 +53,7 @@ class Client(Servers):
     def on_behalf(self, name: str, groups: Iterable[str] = ()) -> Client:
         """A client over the same connections that asks for a person, who is in these groups of a directory: with a
         manager's certificate. Costs nothing: make one per request. Raises ``Invalid`` for a name of several lines."""
-        return self.with_metadata(((ON_BEHALF, person(name, groups).encode()),))
+        return self.with_metadata(((ON_BEHALF_KEY, validated_user(name, groups).encode()),))
 
     # ------------------------------------------------------------ Resources
     async def apply(
@@ -123,7 +123,7 @@ class Client(Servers):
         """What a node sees; the answer names the refused items."""
         request = api_pb2.ReportRequest(
             node=node, statuses=statuses, events=events, monitors=results, figures=figures, runs=runs, copies=copies,
-            patience=duration(timeout), sent=duration(time.monotonic()), session=_SESSION,
+            patience=duration(timeout), sent=duration(time.monotonic()), session=_SESSION_ID,
             certificate_ends=certificate_ends, drills=drills,
         )  # fmt: skip
         return await self.call("/hasys.v1.Resources/Report", request, api_pb2.ReportResponse, timeout, changes=True)
@@ -168,24 +168,26 @@ class Client(Servers):
         With ``events.after`` it begins with the events after that one; ``missed_events`` of an answer says how many of
         them are not kept any more, also after a lost connection. With ``labels`` only objects that have all of them;
         one that loses any is DELETED. ``node``: whose agent asks; a large cluster tells it only what concerns it."""
-        asked = api_pb2.EventFilter()
+        event_filter = api_pb2.EventFilter()
         if events is not None:
-            asked.CopyFrom(events)
-        merger = Merger(wanted(asked), labels)  # once more here: a leader of an older version knows no filter
+            event_filter.CopyFrom(events)
+        merger = WatchMerger(
+            compile_filter(event_filter), labels
+        )  # once more here: a leader of an older version knows no filter
 
         def request() -> api_pb2.WatchRequest:
             if merger.version == 0:
-                merger.begin_again()
-                asked.after = merger.cursor or asked.after  # what is known already need not come again
-            which = asked if asked.ListFields() else None
+                merger.relist()
+                event_filter.after = merger.cursor or event_filter.after  # what is known already need not come again
+            request_filter = event_filter if event_filter.ListFields() else None
             return api_pb2.WatchRequest(
-                kinds=kinds, group=group, events=which, labels=labels, node=node, **{"from": merger.version}
+                kinds=kinds, group=group, events=request_filter, labels=labels, node=node, **{"from": merger.version}
             )
 
-        answers = self.follow("/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, relist=merger.begin_again)
-        async with aclosing(answers):
-            async for answer in answers:
-                merged = merger.merge(answer)
+        responses = self.follow("/hasys.v1.Resources/Watch", request, api_pb2.WatchResponse, relist=merger.relist)
+        async with aclosing(responses):
+            async for response in responses:
+                merged = merger.merge(response)
                 if merged.changes or merged.missed_events:
                     yield merged
 
@@ -211,7 +213,7 @@ class Client(Servers):
         request = api_pb2.StatusRequest(group=group)
         return await self.call(
             "/hasys.v1.Status/Get", request, api_pb2.StatusResponse, timeout,
-            best=lambda answer: bool(answer.cluster.quorum),
+            best=lambda response: bool(response.cluster.quorum),
         )  # fmt: skip
 
     # ------------------------------------------------------------ Nodes
@@ -311,14 +313,14 @@ class Client(Servers):
         request = api_pb2.StatusRequest(
             group=group, groups=groups, changes_only=changes_only or differences, figures=figures
         )  # fmt: skip
-        whole = Whole() if changes_only and not differences else None
-        answers = self.follow(
+        merger = StatusMerger() if changes_only and not differences else None
+        responses = self.follow(
             "/hasys.v1.Status/Watch", lambda: request, api_pb2.StatusResponse, relist=lambda: None,
-            best=lambda answer: answer.cluster.quorum or not answer.HasField("cluster"), quiet=QUIET,
+            best=lambda response: response.cluster.quorum or not response.HasField("cluster"), quiet=STATUS_IDLE_SECONDS,
         )  # fmt: skip
-        async with aclosing(answers):
-            async for answer in answers:
-                yield answer if whole is None else whole.merge(answer)
+        async with aclosing(responses):
+            async for response in responses:
+                yield response if merger is None else merger.merge(response)
 
 
 def _consistency(stale: bool) -> api_pb2.Consistency.ValueType:

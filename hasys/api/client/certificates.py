@@ -13,16 +13,16 @@ from hasys.model import events
 from hasys.v1 import objects_pb2 as pb
 
 
-async def tell(config: NodeConfig, ends: datetime.datetime, days: int, *, renewed: bool) -> None:
-    """``days``: until it ends. Raises ``HasysError``."""
+async def report_certificate(config: NodeConfig, expires: datetime.datetime, days_left: int, *, renewed: bool) -> None:
+    """``days_left``: until it ends. Raises ``HasysError``."""
     reason = "CertificateRenewed" if renewed else "CertificateEnds"
-    cause = f"{ends:%Y-%m-%d}" if renewed else f"on {ends:%Y-%m-%d}, in {days} days"
+    cause = f"{expires:%Y-%m-%d}" if renewed else f"on {expires:%Y-%m-%d}, in {days_left} days"
     stamp = Timestamp()
-    stamp.FromDatetime(ends)
+    stamp.FromDatetime(expires)
     event = pb.Event(
-        type=events.reason(reason).grade.value,
+        type=events.get_reason(reason).severity.value,
         reason=reason,
-        message=events.text(reason, node=config.name, cause=cause),
+        message=events.format_message(reason, node=config.name, cause=cause),
         actor=f"node/{config.name}",
         node=config.name,
         regarding=Ref("Node", "", config.name).key(),

@@ -11,7 +11,7 @@ import yaml
 
 from hasys.config import Member, NodeConfig
 from hasys.config.reading import read_yaml
-from hasys.files import read_text, refuse_exposed
+from hasys.files import check_private, read_text
 from hasys.model.errors import ConfigRefused
 
 TIMEOUT = 5.0
@@ -47,7 +47,7 @@ def load_context(path: Path | str) -> Context:
         raise ConfigRefused(f"{path}: not YAML: give the client.yaml that 'hasys init' wrote") from None
     servers = raw.get("servers") if isinstance(raw, dict) else None
     tls = raw.get("tls", {}) if isinstance(raw, dict) else None
-    if not isinstance(servers, list) or not servers or not all(isinstance(one, str) for one in servers):
+    if not isinstance(servers, list) or not servers or not all(isinstance(server, str) for server in servers):
         raise ConfigRefused(f"{path}: servers: expected a list of IP:PORT")
     if not isinstance(tls, dict):
         raise ConfigRefused(f"{path}: tls: expected a mapping with ca, certificate, key")
@@ -59,7 +59,7 @@ def load_context(path: Path | str) -> Context:
             raise ConfigRefused(f"{path}: tls.{name}: expected the name of a file")
         files[name] = base / value
     with contextlib.suppress(OSError):  # a missing one is named where it is read
-        refuse_exposed(files["key"])
+        check_private(files["key"])
     return Context(
         cluster=str(raw.get("cluster", "")),
         servers=tuple(servers),
@@ -73,11 +73,11 @@ def from_node_config(config: NodeConfig) -> Context:
     """The context of a node's own processes: its own server first, then every other that votes. A node without a
     store goes to the leader."""
     others = (member for member in config.voters if member.name != config.name)
-    servers = targets_of((*([config.me] if config.me.keeps_log else []), *others))
+    servers = targets_of((*([config.me] if config.me.has_store else []), *others))
     files = config.ca, config.certificate, config.key
-    return Context(config.cluster, servers, *files, follow_leader=not config.me.keeps_log, patience=None)
+    return Context(config.cluster, servers, *files, follow_leader=not config.me.has_store, patience=None)
 
 
 def targets_of(members: Iterable[Member]) -> tuple[str, ...]:
     """Where the API of these members is."""
-    return tuple(place for member in members for place in member.api)
+    return tuple(target for member in members for target in member.api_endpoints)

@@ -16,17 +16,17 @@ import yaml
 from hasys.api.client.context import targets_of
 from hasys.config.members import member_from
 from hasys.config.reading import read_yaml
-from hasys.files import PUBLIC, read_text, replace_file, sync_names, write_new
-from hasys.joining.ask import Introduction, Visitor, ask
-from hasys.joining.token import parse
+from hasys.files import PUBLIC_MODE, read_text, replace_file, sync_directory, write_new
+from hasys.joining.ask import JoinHandler, JoinOffer, fetch_files
+from hasys.joining.token import parse_token
 from hasys.model.errors import Refused, TimedOut, Unreached
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-ATTEMPTS = 3
+MAX_ATTEMPTS = 3
 """The last word may be lost: then the same is asked again."""
-FILES = frozenset({"client/client.yaml", "client/ca.crt", "client/client.crt", "client/client.key"})
+EXPECTED_FILES = frozenset({"client/client.yaml", "client/ca.crt", "client/client.crt", "client/client.key"})
 
 
 async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path:
@@ -34,79 +34,83 @@ async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path
 
     ``folder`` may be chosen by the cluster's name. Raises ``HasysError`` in one line; nothing is left then, and the
     token stays good unless the line says otherwise."""
-    guest = _Guest(folder)
-    wanted, visitor = parse(token), Visitor(secrets.token_hex(16), guest.check, guest.save)
-    for attempt in range(1, ATTEMPTS + 1):
+    enrollment = _Enrollment(folder)
+    join_token, handler = parse_token(token), JoinHandler(secrets.token_hex(16), enrollment.check, enrollment.save)
+    for attempt in range(1, MAX_ATTEMPTS + 1):
         try:
-            await ask(wanted, visitor)
+            await fetch_files(join_token, handler)
             break
         except (TimedOut, Unreached):
-            if guest.folder is None or attempt == ATTEMPTS:
-                guest.forget()
+            if enrollment.directory is None or attempt == MAX_ATTEMPTS:
+                enrollment.discard()
                 raise
         except BaseException:
-            guest.forget()
+            enrollment.discard()
             raise
-    assert guest.folder is not None, "the door knows a new number only from us"
-    return guest.folder
+    assert enrollment.directory is not None, "the door knows a new number only from us"
+    return enrollment.directory
 
 
 async def keep_servers(client: Client, folder: Path) -> None:
     """Its servers may all be replaced over the years: the settings in this folder name those of today, and at the end
     those of another site, which alone answers on the day on which the first one is lost. Raises ``HasysError``,
     ``OSError``."""
-    members = [member_from(one.name, one) for one in (await client.members()).members]
-    now = targets_of(sorted((member for member in members if member.keeps_log), key=lambda one: not one.votes))
-    if not now or set(now) == set(client.context.servers):
+    members = [member_from(member.name, member) for member in (await client.members()).members]
+    targets = targets_of(
+        sorted((member for member in members if member.has_store), key=lambda member: not member.is_voter)
+    )
+    if not targets or set(targets) == set(client.context.servers):
         return
-    client.set_servers(now)
-    await asyncio.to_thread(_rewrite, folder, now)
+    client.set_servers(targets)
+    await asyncio.to_thread(_write_servers, folder, targets)
 
 
-def _rewrite(folder: Path, servers: Sequence[str]) -> None:
-    settings = read_yaml(read_text(folder / "client.yaml"))
+def _write_servers(directory: Path, servers: Sequence[str]) -> None:
+    settings = read_yaml(read_text(directory / "client.yaml"))
     text = yaml.safe_dump({**settings, "servers": list(servers)}, sort_keys=False, default_flow_style=None)
-    replace_file(folder / "client.yaml", f"# Client settings; any of the servers serves.\n{text}".encode(), PUBLIC)
+    replace_file(
+        directory / "client.yaml", f"# Client settings; any of the servers serves.\n{text}".encode(), PUBLIC_MODE
+    )
 
 
-class _Guest:
+class _Enrollment:
     """One attempt to join."""
 
-    def __init__(self, wanted: Path | Callable[[str], Path]) -> None:
-        self._wanted = wanted
-        self.folder: Path | None = None
+    def __init__(self, destination: Path | Callable[[str], Path]) -> None:
+        self._destination = destination
+        self.directory: Path | None = None
 
-    def check(self, met: Introduction) -> None:
-        if not met.manager:
-            raise Refused(f"this token is for the server {met.member}: type 'hasys join TOKEN' there")
+    def check(self, offer: JoinOffer) -> None:
+        if not offer.manager:
+            raise Refused(f"this token is for the server {offer.member}: type 'hasys join TOKEN' there")
 
-    def save(self, met: Introduction, files: dict[str, str]) -> None:
+    def save(self, offer: JoinOffer, files: dict[str, str]) -> None:
         """On disk when this returns, or nothing of it is here."""
-        if files.keys() != FILES:
+        if files.keys() != EXPECTED_FILES:
             raise Refused("what came is no folder for a manager: is something between that reads along?")
-        if self.folder is not None:  # the same once more
+        if self.directory is not None:  # the same once more
             return
-        folder = self._wanted if isinstance(self._wanted, Path) else self._wanted(met.cluster)
-        if folder.exists():
-            raise Refused(f"{folder} exists: nothing is overwritten, choose another folder")
-        folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        draft = Path(tempfile.mkdtemp(prefix=".join-", dir=folder.parent))
+        directory = self._destination if isinstance(self._destination, Path) else self._destination(offer.cluster)
+        if directory.exists():
+            raise Refused(f"{directory} exists: nothing is overwritten, choose another folder")
+        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        staging = Path(tempfile.mkdtemp(prefix=".join-", dir=directory.parent))
         try:
             for name, text in files.items():
-                file = draft / name.removeprefix("client/")
-                write_new(file, text, 0o600 if file.suffix == ".key" else PUBLIC)
-            owner = folder.parent.stat()  # root may type it for a manager that is another user
-            for path in (draft, *draft.iterdir()):
+                file = staging / name.removeprefix("client/")
+                write_new(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
+            owner = directory.parent.stat()  # root may type it for a manager that is another user
+            for path in (staging, *staging.iterdir()):
                 os.chown(path, owner.st_uid, owner.st_gid)
-            sync_names(draft)
-            draft.rename(folder)
-            sync_names(folder.parent)
+            sync_directory(staging)
+            staging.rename(directory)
+            sync_directory(directory.parent)
         except OSError as e:
-            raise Refused(f"{folder}: {e.strerror}: nothing was kept, the token stays good") from None
+            raise Refused(f"{directory}: {e.strerror}: nothing was kept, the token stays good") from None
         finally:
-            shutil.rmtree(draft, ignore_errors=True)
-        self.folder = folder
+            shutil.rmtree(staging, ignore_errors=True)
+        self.directory = directory
 
-    def forget(self) -> None:
-        if self.folder is not None:
-            shutil.rmtree(self.folder, ignore_errors=True)
+    def discard(self) -> None:
+        if self.directory is not None:
+            shutil.rmtree(self.directory, ignore_errors=True)

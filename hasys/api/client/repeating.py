@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from hasys.model.errors import HasysError, Unreached
 
-PAUSE, LONGEST_PAUSE = 0.02, 0.2
+INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.02, 0.2
 """Seconds between attempts: the first and the longest; each pause is a random part of a growing one."""
-NOBODY = 1.0
+UNREACHABLE_TIMEOUT = 1.0
 """Seconds after which a caller in front of a terminal is told that no server can be connected."""
 
 
@@ -20,30 +20,32 @@ class Backoff:
 
     def __init__(self, spread: Callable[[], float] = lambda: 0.0) -> None:
         """``spread``: seconds over which the attempts of many clients are to be spread now."""
-        self._next, self._spread = PAUSE, spread
+        self._next, self._spread = INITIAL_BACKOFF_SECONDS, spread
 
     def reset(self) -> None:
-        self._next = PAUSE
+        self._next = INITIAL_BACKOFF_SECONDS
 
-    async def pause(self, at_most: float = math.inf) -> None:
-        length = random.uniform(self._next / 2, max(self._next, self._spread()))  # noqa: S311  (no secret)
-        self._next = min(2 * self._next, LONGEST_PAUSE)
-        await asyncio.sleep(max(0.0, min(length, at_most)))
+    async def sleep(self, at_most: float = math.inf) -> None:
+        delay = random.uniform(self._next / 2, max(self._next, self._spread()))  # noqa: S311  (no secret)
+        self._next = min(2 * self._next, MAX_BACKOFF_SECONDS)
+        await asyncio.sleep(max(0.0, min(delay, at_most)))
 
 
-class Patience:
+class FirstResponseDeadline:
     """How long a watch waits for its first answer; once there was one, it is resumed for ever."""
 
     def __init__(self, seconds: float | None) -> None:
         now = asyncio.get_running_loop().time()
-        self._until = None if seconds is None else now + seconds
-        self._nobody = now + min(seconds or NOBODY, NOBODY)
+        self._deadline = None if seconds is None else now + seconds
+        self._unreachable_deadline = now + min(seconds or UNREACHABLE_TIMEOUT, UNREACHABLE_TIMEOUT)
 
-    def answered(self) -> None:
-        self._until = None
+    def on_response(self) -> None:
+        self._deadline = None
 
-    def check(self, error: HasysError) -> None:
+    def raise_if_expired(self, error: HasysError) -> None:
         """Raises the error when the time is over."""
-        nobody = isinstance(error, Unreached)
-        if self._until is not None and asyncio.get_running_loop().time() >= (self._nobody if nobody else self._until):
+        unreachable = isinstance(error, Unreached)
+        if self._deadline is not None and asyncio.get_running_loop().time() >= (
+            self._unreachable_deadline if unreachable else self._deadline
+        ):
             raise error

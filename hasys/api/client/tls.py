@@ -14,18 +14,18 @@ from hasys.model.errors import ConfigRefused
 
 log = logging.getLogger(__name__)
 
-MESSAGE_BYTES = 4 * 1024 * 1024
+MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 """Largest message either way; checked by gRPC before parsing."""
-METADATA_BYTES = 32 * 1024
-CALLS_OF_CONNECTION = 512
+MAX_METADATA_BYTES = 32 * 1024
+MAX_CALLS_PER_CONNECTION = 512
 """Most at once; the next one waits until one of them ends."""
-CONNECTION_AGE_MS = 20 * 60 * 1000
+MAX_CONNECTION_AGE_MS = 20 * 60 * 1000
 """After this long (gRPC spreads it by 10 %) a server takes no new calls on a connection. Those that are open on it go
 on, and clients dial anew for the next one without noticing. What a connection costs ends with it: gRPC's memory of
 streams that were cancelled, and the trust in a certificate that has expired or was replaced since it was shown."""
 
 
-class Identity:
+class TlsIdentity:
     """The certificate of this process as its files say now: a renewed one is used from the next connection on.
 
     gRPC asks for it in a thread of its own, so looking is guarded by a lock.
@@ -35,35 +35,35 @@ class Identity:
         """Raises ``ConfigRefused`` for files that are missing or do not belong together."""
         self._files = (("tls.ca", ca), ("tls.certificate", certificate), ("tls.key", key))
         self._lock = threading.Lock()
-        self._seen = self._signature()
+        self._last_signature = self._signature()
         self._pems = self._read()
-        self.number = 1
+        self.version = 1
         """Grows with every renewal."""
 
-    def look(self) -> bool:
+    def reload(self) -> bool:
         """Read the files anew when they changed; True when they were renewed. What cannot be used yet (a renewal that
         is half done) leaves everything as it was."""
         with self._lock:
-            seen = self._signature()
-            if seen == self._seen:
+            current = self._signature()
+            if current == self._last_signature:
                 return False
             try:
                 pems = self._read()
             except ConfigRefused as e:
                 log.warning("the certificate stays the earlier one: %s", e)
-                self._seen = seen
+                self._last_signature = current
                 return False
-            if seen != self._signature():  # replaced while it was read: looked at again next time
+            if current != self._signature():  # replaced while it was read: looked at again next time
                 return False
-            self._seen, self._pems = seen, pems
-            self.number += 1
+            self._last_signature, self._pems = current, pems
+            self.version += 1
             return True
 
-    def server(self) -> grpc.ServerCredentials:
+    def server_credentials(self) -> grpc.ServerCredentials:
         """Credentials that ask every client for a certificate of the cluster, and follow renewals."""
 
         def fetch() -> grpc.ServerCertificateConfiguration | None:
-            return self._configuration() if self.look() else None
+            return self._configuration() if self.reload() else None
 
         return grpc.dynamic_ssl_server_credentials(
             self._configuration(),
@@ -71,7 +71,7 @@ class Identity:
             require_client_authentication=True,
         )
 
-    def client(self) -> grpc.ChannelCredentials:
+    def client_credentials(self) -> grpc.ChannelCredentials:
         """Credentials that show our certificate and check the server's; of the files as last looked at."""
         ca, certificate, key = self._pems
         return grpc.ssl_channel_credentials(root_certificates=ca, private_key=key, certificate_chain=certificate)
@@ -109,11 +109,11 @@ def read_pem(field: str, path: Path) -> bytes:
 
 SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.so_reuseport", 0),  # a second process on the port must fail, not share it
-    ("grpc.max_receive_message_length", MESSAGE_BYTES),
-    ("grpc.max_send_message_length", 4 * MESSAGE_BYTES),
-    ("grpc.max_metadata_size", METADATA_BYTES),
-    ("grpc.max_concurrent_streams", CALLS_OF_CONNECTION),
-    ("grpc.max_connection_age_ms", CONNECTION_AGE_MS),
+    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
+    ("grpc.max_send_message_length", 4 * MAX_MESSAGE_BYTES),
+    ("grpc.max_metadata_size", MAX_METADATA_BYTES),
+    ("grpc.max_concurrent_streams", MAX_CALLS_PER_CONNECTION),
+    ("grpc.max_connection_age_ms", MAX_CONNECTION_AGE_MS),
     ("grpc.server_handshake_timeout_ms", 5_000),  # who connects and says nothing is cut soon
     ("grpc.http2.min_ping_interval_without_data_ms", 100),  # clients look after their server several times a second
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 100),
@@ -125,9 +125,9 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
 )
 
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
-    ("grpc.max_receive_message_length", 4 * MESSAGE_BYTES),  # a list may be larger than a request
-    ("grpc.max_send_message_length", MESSAGE_BYTES),
-    ("grpc.max_metadata_size", METADATA_BYTES),
+    ("grpc.max_receive_message_length", 4 * MAX_MESSAGE_BYTES),  # a list may be larger than a request
+    ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+    ("grpc.max_metadata_size", MAX_METADATA_BYTES),
     ("grpc.keepalive_time_ms", 500),  # with the timeout: a frozen server is noticed in 1.1 s (1.6 s right after a ping:
     ("grpc.http2.ping_timeout_ms", 600),  # gRPC sends no two within a second; keepalive_timeout_ms has no effect here)
     ("grpc.http2.bdp_probe", 0),

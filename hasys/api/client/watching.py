@@ -9,15 +9,15 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
 
 
-class Merger:
-    """Remembers what its consumer knows. After ``begin_again`` the next answers are a fresh list: only what differs is
+class WatchMerger:
+    """Remembers what its consumer knows. After ``relist`` the next answers are a fresh list: only what differs is
     let through, and what is missing from it is DELETED before SYNCED."""
 
     def __init__(
-        self, passes: Callable[[pb.Object], bool] = lambda _: True, labels: Mapping[str, str] | None = None
+        self, event_filter: Callable[[pb.Object], bool] = lambda _: True, labels: Mapping[str, str] | None = None
     ) -> None:
-        """``passes``: which events the consumer wants; ``labels``: which other objects."""
-        self._passes = passes
+        """``event_filter``: which events the consumer wants; ``labels``: which other objects."""
+        self._event_filter = event_filter
         self._labels = labels or {}
         self._known: dict[Ref, pb.Object] = {}
         self._unseen: set[Ref] = set()
@@ -34,35 +34,35 @@ class Merger:
         version, number = self._last_event
         return f"e{number}@{version}" if number else ""
 
-    def begin_again(self) -> None:
+    def relist(self) -> None:
         """The next answers list everything anew."""
         self._listing = True
         self._unseen = set(self._known)
         self.version = 0
 
-    def merge(self, answer: WatchResponse) -> WatchResponse:
+    def merge(self, response: WatchResponse) -> WatchResponse:
         """What is new for the consumer."""
-        merged = WatchResponse(resource_version=answer.resource_version, missed_events=answer.missed_events)
-        for change in answer.changes:
+        merged = WatchResponse(resource_version=response.resource_version, missed_events=response.missed_events)
+        for change in response.changes:
             if change.type == WatchResponse.SYNCED:
-                self._forget_unseen(merged)
+                self._delete_unseen(merged)
                 self._listing = False
                 merged.changes.append(change)
             elif change.type == WatchResponse.PROGRESS:
                 self._listing = False
             else:
-                self._merge_one(change, merged)
+                self._merge_change(change, merged)
         if not self._listing:
-            self.version = answer.resource_version
+            self.version = response.resource_version
         return merged
 
-    def _merge_one(self, change: Change, merged: WatchResponse) -> None:
+    def _merge_change(self, change: Change, merged: WatchResponse) -> None:
         ref = ref_of(change.object)
         if ref.kind == "Event":
-            place = event_place(change.object.event)
-            if place > self._last_event:
-                self._last_event = place
-                if self._passes(change.object):
+            position = event_position(change.object.event)
+            if position > self._last_event:
+                self._last_event = position
+                if self._event_filter(change.object):
                     merged.changes.append(change)
             return
         self._unseen.discard(ref)
@@ -72,24 +72,24 @@ class Merger:
                 del self._known[ref]
                 merged.changes.add(type=WatchResponse.DELETED, object=change.object)
             return
-        fresh = metadata(change.object)
+        new = metadata(change.object)
         if known is not None:
             old = metadata(known)
-            if old.uid != fresh.uid:  # deleted and created again while we were away
+            if old.uid != new.uid:  # deleted and created again while we were away
                 merged.changes.add(type=WatchResponse.DELETED, object=known)
                 known = None
-            elif old.resource_version >= fresh.resource_version:
+            elif old.resource_version >= new.resource_version:
                 return
         self._known[ref] = change.object
-        kind = WatchResponse.ADDED if known is None else WatchResponse.MODIFIED
-        merged.changes.add(type=kind, object=change.object)
+        change_type = WatchResponse.ADDED if known is None else WatchResponse.MODIFIED
+        merged.changes.add(type=change_type, object=change.object)
 
-    def _forget_unseen(self, merged: WatchResponse) -> None:
+    def _delete_unseen(self, merged: WatchResponse) -> None:
         for ref in sorted(self._unseen):
             merged.changes.add(type=WatchResponse.DELETED, object=self._known.pop(ref))
         self._unseen.clear()
 
 
-def event_place(event: pb.Event) -> tuple[int, int]:
+def event_position(event: pb.Event) -> tuple[int, int]:
     """Grows from event to event of one cluster, after a restore from a backup too."""
     return event.metadata.resource_version, int(event.metadata.name[1:])

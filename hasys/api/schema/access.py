@@ -27,43 +27,45 @@ class Role(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class Permissions:
     """Of one person."""
 
-    everywhere: Role = Role.NOBODY
+    global_role: Role = Role.NOBODY
     """In all groups, and in what belongs to none."""
-    groups: Mapping[str, Role] = field(default_factory=dict)
+    group_roles: Mapping[str, Role] = field(default_factory=dict)
     """More than that, in these."""
 
-    def in_group(self, name: str) -> Role:
+    def role_in(self, name: str) -> Role:
         """Of a group, there or not; empty: of what belongs to none."""
-        return max(self.everywhere, self.groups.get(farm_of(name), Role.NOBODY))
+        return max(self.global_role, self.group_roles.get(farm_of(name), Role.NOBODY))
 
-    def sees(self, group: str) -> bool:
-        return self.in_group(group) >= Role.VIEWER
+    def can_view(self, group: str) -> bool:
+        return self.role_in(group) >= Role.VIEWER
 
     @property
-    def anywhere(self) -> Role:
-        return max(self.everywhere, *self.groups.values(), Role.NOBODY)
+    def highest_role(self) -> Role:
+        return max(self.global_role, *self.group_roles.values(), Role.NOBODY)
 
 
-def names(access: pb.Access, person: str, directory_groups: Collection[str] = ()) -> bool:
+def applies_to(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
     """Is it for him, who is in these groups of a directory? Hangul may be written in two ways that look alike."""
-    wanted = normalize("NFC", access.spec.person or access.spec.directory_group)
-    return any(normalize("NFC", one) == wanted for one in ((person,) if access.spec.person else directory_groups))
+    subject = normalize("NFC", access.spec.person or access.spec.directory_group)
+    return any(normalize("NFC", name) == subject for name in ((user,) if access.spec.person else directory_groups))
 
 
-def rights(accesses: Iterable[pb.Access], groups: Iterable[pb.Group], ceiling: Role = Role.ADMINISTRATOR) -> Rights:
+def compute_permissions(
+    accesses: Iterable[pb.Access], groups: Iterable[pb.Group], ceiling: Role = Role.ADMINISTRATOR
+) -> Permissions:
     """Of who is named by these. ``groups``: all that there are. ``ceiling``: of the manager that asks for him."""
-    everywhere, known, found = Role.NOBODY, [group.metadata for group in groups], dict[str, Role]()
+    global_role, group_metadata, group_roles = Role.NOBODY, [group.metadata for group in groups], dict[str, Role]()
     for access in accesses:
         spec, role = access.spec, min(Role(access.spec.role), ceiling)
         if not spec.groups and not spec.labels:
-            everywhere = max(everywhere, role)
-        labelled = [one.name for one in known if spec.labels and spec.labels.items() <= one.labels.items()]
+            global_role = max(global_role, role)
+        labelled = [meta.name for meta in group_metadata if spec.labels and spec.labels.items() <= meta.labels.items()]
         for name in (*spec.groups, *labelled):
-            found[name] = max(found.get(name, role), role)
-    return Rights(everywhere, found)
+            group_roles[name] = max(group_roles.get(name, role), role)
+    return Permissions(global_role, group_roles)
 
 
 def check(message: pb.Access | pb.Manager) -> Iterator[Problem]:

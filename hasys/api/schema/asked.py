@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal
 
 from hasys.api.schema import formats, rules
-from hasys.api.schema.claims import View
+from hasys.api.schema.claims import StateReader
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.v1 import objects_pb2 as pb
 
-LONGEST_COMMAND = 8 * 1024
+MAX_COMMAND_BYTES = 8 * 1024
 """Bytes of a command of ``hasys run``: it is kept in the history."""
-_NEEDS: Mapping[int, tuple[str, ...]] = {
+_REQUIRED_FIELDS: Mapping[int, tuple[str, ...]] = {
     pb.OperationSpec.Switchover: ("group",),
     pb.OperationSpec.Failover: ("group", "node"),
     pb.OperationSpec.Resolve: ("group", "node", "role"),
@@ -30,45 +30,51 @@ _NEEDS: Mapping[int, tuple[str, ...]] = {
     pb.OperationSpec.RestartProcess: ("node", "role"),
     pb.OperationSpec.Cancel: ("group", "cancels"),
 }
-_OF_SOME_TYPES: Mapping[Literal["at", "until", "lasts", "cancels"], Sequence[pb.OperationSpec.Type.ValueType]] = {
+_TYPE_SPECIFIC_FIELDS: Mapping[
+    Literal["at", "until", "lasts", "cancels"], Sequence[pb.OperationSpec.Type.ValueType]
+] = {
     "at": (pb.OperationSpec.Switchover,),
     "until": (pb.OperationSpec.Pause, pb.OperationSpec.Stop),
     "lasts": (pb.OperationSpec.Pause, pb.OperationSpec.Stop),
     "cancels": (pb.OperationSpec.Cancel,),
 }
-_DRILL = ("hasys", "drill")
+_DRILL_COMMAND = ("hasys", "drill")
 _PROCESSES = ("store", "guard", "agent")
 
 
-def drilled(spec: pb.OperationSpec) -> tuple[str, ...]:
+def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
     """The groups that a command drills, which the agent does itself; none: it is any other command."""
-    groups, plain = spec.command[2:], spec.type == pb.OperationSpec.Run and not spec.user
-    drills = plain and tuple(spec.command[:2]) == _DRILL and not any(formats.label(name) for name in groups)
-    return tuple(groups) if drills else ()
+    groups, is_default_run = spec.command[2:], spec.type == pb.OperationSpec.Run and not spec.user
+    is_drill = (
+        is_default_run
+        and tuple(spec.command[:2]) == _DRILL_COMMAND
+        and not any(formats.check_label(name) for name in groups)
+    )
+    return tuple(groups) if is_drill else ()
 
 
-def check_operation(ref: Ref, spec: pb.OperationSpec, view: View) -> list[Fault]:
-    faults = [Fault(ref, field, why) for field, why in rules.check(spec, "spec")]
+def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list[Fault]:
+    faults = [Fault(ref, field, message) for field, message in rules.check(spec, "spec")]
     faults.extend(
         Fault(ref, f"spec.{field}", f"is missing: {pb.OperationSpec.Type.Name(spec.type)} needs it")
-        for field in _NEEDS.get(spec.type, ())
+        for field in _REQUIRED_FIELDS.get(spec.type, ())
         if not getattr(spec, field)
     )
     if spec.type == pb.OperationSpec.Fence or spec.by or spec.HasField("fencing"):
         return [Fault(ref, "spec.type", "Fence is asked for by the leader alone: kind Fencing says how and when")]
     if spec.type != pb.OperationSpec.Run and (spec.command or spec.user or spec.HasField("timeout")):
         faults.append(Fault(ref, "spec.command", "belongs to the type Run alone"))
-    for field, kinds in _OF_SOME_TYPES.items():
-        if (spec.HasField(field) if field != "cancels" else spec.cancels) and spec.type not in kinds:
-            types = " and ".join(pb.OperationSpec.Type.Name(kind) for kind in kinds)
-            word = "types" if len(kinds) > 1 else "type"
+    for field, allowed_types in _TYPE_SPECIFIC_FIELDS.items():
+        if (spec.HasField(field) if field != "cancels" else spec.cancels) and spec.type not in allowed_types:
+            types = " and ".join(pb.OperationSpec.Type.Name(allowed) for allowed in allowed_types)
+            word = "types" if len(allowed_types) > 1 else "type"
             faults.append(Fault(ref, f"spec.{field}", f"belongs to the {word} {types} alone"))
     if spec.type == pb.OperationSpec.Run and spec.group:
         faults.append(Fault(ref, "spec.group", "a command runs on a node: leave the group out"))
     if spec.type == pb.OperationSpec.RestartProcess:
         faults.extend(_restart_faults(ref, spec))
-    if sum(len(word.encode()) for word in spec.command) > LONGEST_COMMAND:
-        faults.append(Fault(ref, "spec.command", f"is longer than {LONGEST_COMMAND} bytes: put it into a script"))
+    if sum(len(word.encode()) for word in spec.command) > MAX_COMMAND_BYTES:
+        faults.append(Fault(ref, "spec.command", f"is longer than {MAX_COMMAND_BYTES} bytes: put it into a script"))
     if faults:
         return faults
     group = view.group(spec.group) if spec.group else None
@@ -76,8 +82,8 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: View) -> list[Fault]
         faults.append(Fault(ref, "spec.group", f"group {spec.group!r} does not exist"))
     if spec.node and view.node(spec.node) is None:
         faults.append(Fault(ref, "spec.node", f"node {spec.node!r} does not exist"))
-    elif spec.node and group is not None and spec.node not in [one.name for one in group.spec.nodes]:
-        candidates = ", ".join(one.name for one in group.spec.nodes)
+    elif spec.node and group is not None and spec.node not in [candidate.name for candidate in group.spec.nodes]:
+        candidates = ", ".join(candidate.name for candidate in group.spec.nodes)
         faults.append(
             Fault(ref, "spec.node", f"group {spec.group!r} cannot run on {spec.node!r}: only on {candidates}")
         )

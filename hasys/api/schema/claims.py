@@ -10,19 +10,29 @@ import ipaddress
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Protocol
 
-from hasys.api.schema.kinds import KINDS, MEMBER_KINDS, RESOURCE_KINDS, Ref, Resource, copy, metadata, ref_of, resource
-from hasys.model.farms import farm_of, is_seat
+from hasys.api.schema.kinds import (
+    KINDS,
+    MEMBER_KINDS,
+    RESOURCE_KINDS,
+    Ref,
+    Resource,
+    copy_object,
+    metadata,
+    ref_of,
+    resource_in,
+)
+from hasys.model.farms import farm_of, is_instance
 from hasys.v1 import objects_pb2 as pb
 
 Disk = pb.SharedDisk | pb.ReplicatedVolume | pb.ReplicatedDirectory
 """What is mounted."""
 
-_CLAIMING = (
+_CLAIMING_KINDS = (
     "VirtualIP", "SharedDisk", "ReplicatedVolume", "SystemdUnit", "PostgreSQL", "ReplicatedDirectory", "ConfigFile",
 )  # fmt: skip
 
 
-class View(Protocol):
+class StateReader(Protocol):
     """What is read of the stored state."""
 
     def get(self, ref: Ref) -> pb.Object | None: ...
@@ -38,39 +48,39 @@ class View(Protocol):
     def holders_of_address(self, address: str) -> tuple[Ref, ...]: ...
 
 
-def both_farms(group: pb.Group, other: pb.Group | None) -> bool:
+def are_both_farms(group: pb.Group, other: pb.Group | None) -> bool:
     """Every node serves them both, so they may have the same address. (Also for old log entries: it stays as it is.)"""
     return other is not None and group.spec.mode == other.spec.mode == pb.GroupSpec.Farm
 
 
-def claims(part: Resource) -> dict[str, str]:
+def claims_of(member: Resource) -> dict[str, str]:
     """What nobody else may have at the same time: field and value."""
-    if isinstance(part, pb.VirtualIP):
-        return {"address": str(ipaddress.ip_interface(part.spec.address).ip)}
-    if isinstance(part, pb.ReplicatedVolume):
-        return {"device": part.spec.device, "drbdResource": part.spec.drbd_resource}
-    if isinstance(part, pb.SharedDisk):
-        return {"device": part.spec.device}
-    if isinstance(part, pb.PostgreSQL):
-        return {"cluster": part.spec.cluster}
-    if isinstance(part, pb.ConfigFile):
-        return {"path": part.spec.path}
-    if isinstance(part, pb.LoadBalancer):
-        protocol = pb.LoadBalancerSpec.Protocol.Name(part.spec.protocol)
-        return {"port": f"{protocol} {part.spec.port} of {ipaddress.ip_address(part.spec.address)}"}
-    if isinstance(part, pb.DnsName):
-        return {"name": part.spec.name.rstrip(".").lower()}
-    if isinstance(part, pb.SystemdUnit):
-        return {"unit": part.spec.unit}
+    if isinstance(member, pb.VirtualIP):
+        return {"address": str(ipaddress.ip_interface(member.spec.address).ip)}
+    if isinstance(member, pb.ReplicatedVolume):
+        return {"device": member.spec.device, "drbdResource": member.spec.drbd_resource}
+    if isinstance(member, pb.SharedDisk):
+        return {"device": member.spec.device}
+    if isinstance(member, pb.PostgreSQL):
+        return {"cluster": member.spec.cluster}
+    if isinstance(member, pb.ConfigFile):
+        return {"path": member.spec.path}
+    if isinstance(member, pb.LoadBalancer):
+        protocol = pb.LoadBalancerSpec.Protocol.Name(member.spec.protocol)
+        return {"port": f"{protocol} {member.spec.port} of {ipaddress.ip_address(member.spec.address)}"}
+    if isinstance(member, pb.DnsName):
+        return {"name": member.spec.name.rstrip(".").lower()}
+    if isinstance(member, pb.SystemdUnit):
+        return {"unit": member.spec.unit}
     return {}
 
 
-def point_of(disk: Disk) -> str:
+def mount_point_of(disk: Disk) -> str:
     """Where it is mounted."""
     return disk.spec.path if isinstance(disk, pb.ReplicatedDirectory) else disk.spec.mount_point
 
 
-def is_address(address: str, other: str) -> bool:
+def is_same_address(address: str, other: str) -> bool:
     """The same one, however the other is spelled."""
     try:
         return str(ipaddress.ip_address(other)) == address
@@ -78,18 +88,18 @@ def is_address(address: str, other: str) -> bool:
         return False
 
 
-def share_a_node(one: pb.Group, other: pb.Group | None) -> bool:
+def share_a_node(group: pb.Group, other: pb.Group | None) -> bool:
     """May both run on the same node?"""
-    return other is None or bool({n.name for n in one.spec.nodes} & {n.name for n in other.spec.nodes})
+    return other is None or bool({node.name for node in group.spec.nodes} & {node.name for node in other.spec.nodes})
 
 
-def in_each_others_way(one: Disk, other: Disk) -> bool:
+def mount_points_overlap(disk: Disk, other: Disk) -> bool:
     """One mount point is the other, or lies below it."""
-    ours, theirs = f"{point_of(one)}/", f"{point_of(other)}/"
+    ours, theirs = f"{mount_point_of(disk)}/", f"{mount_point_of(other)}/"
     return ours.startswith(theirs) or theirs.startswith(ours)
 
 
-def goes(ref: Ref, view: View, removed: Collection[Ref]) -> bool:
+def is_going_away(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool:
     """It is being deleted, or will be by this input."""
     if ref in removed:
         return True
@@ -97,85 +107,87 @@ def goes(ref: Ref, view: View, removed: Collection[Ref]) -> bool:
     return obj is not None and metadata(obj).HasField("deleting")
 
 
-def replaced(objects: Sequence[pb.Object], view: View, removed: Collection[Ref]) -> list[Ref]:
+def find_replaced(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> list[Ref]:
     """What goes and leaves its name or its address to something new of the same group."""
-    found: dict[Ref, None] = {}
+    replaced: dict[Ref, None] = {}
     for obj in objects:
         ref = ref_of(obj)
         if not KINDS[ref.kind].grouped or view.get(ref) is not None:
             continue
-        part = resource(obj)
+        member = resource_in(obj)
         others = [Ref(kind, ref.group, ref.name) for kind in MEMBER_KINDS if kind != ref.kind]
-        if isinstance(part, pb.VirtualIP):
-            holders = view.holders_of_address(claims(part)["address"])
+        if isinstance(member, pb.VirtualIP):
+            holders = view.holders_of_address(claims_of(member)["address"])
             others += [other for other in holders if other.group == ref.group]
-        found |= {other: None for other in others if goes(other, view, removed)}
-    return list(found)
+        replaced |= {other: None for other in others if is_going_away(other, view, removed)}
+    return list(replaced)
 
 
-def held(objects: Sequence[pb.Object], view: View, removed: Collection[Ref]) -> dict[Ref, Ref]:
+def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> dict[Ref, Ref]:
     """Resources of the input -> what another group must let go of before they may be stored. Also where the groups have
     no node in common: the same path may be the same disk."""
-    if not any(ref_of(obj).kind in _CLAIMING for obj in objects):
+    if not any(ref_of(obj).kind in _CLAIMING_KINDS for obj in objects):
         return {}
-    going: dict[tuple[str, str], list[Ref]] = {}
+    outgoing: dict[tuple[str, str], list[Ref]] = {}
     disks: dict[Ref, Disk] = {}
-    for kind in _CLAIMING:
+    for kind in _CLAIMING_KINDS:
         for obj in view.list(kind):
-            ref, part = ref_of(obj), resource(obj)
-            if part is not None and (ref in removed or part.metadata.HasField("deleting") or _left(ref, view, removed)):
-                for claim in claims(part).items():
-                    going.setdefault(claim, []).append(ref)
-                if isinstance(part, Disk):
-                    disks[ref] = part
-    found: dict[Ref, Ref] = {}
-    for obj in objects if going else ():
-        ref, part = ref_of(obj), resource(obj)
-        if part is None:
+            ref, member = ref_of(obj), resource_in(obj)
+            if member is not None and (
+                ref in removed or member.metadata.HasField("deleting") or _is_dropped_from_farm(ref, view, removed)
+            ):
+                for claim in claims_of(member).items():
+                    outgoing.setdefault(claim, []).append(ref)
+                if isinstance(member, Disk):
+                    disks[ref] = member
+    blockers: dict[Ref, Ref] = {}
+    for obj in objects if outgoing else ():
+        ref, member = ref_of(obj), resource_in(obj)
+        if member is None:
             continue
-        others = [other for claim in claims(part).items() for other in going.get(claim, ())]
-        if isinstance(part, Disk):
-            others += [other for other, disk in disks.items() if in_each_others_way(part, disk)]
-        if elsewhere := [other for other in others if farm_of(other.group) != ref.group]:
-            found[ref] = elsewhere[0]
-    return found
+        others = [other for claim in claims_of(member).items() for other in outgoing.get(claim, ())]
+        if isinstance(member, Disk):
+            others += [other for other, disk in disks.items() if mount_points_overlap(member, disk)]
+        if foreign := [other for other in others if farm_of(other.group) != ref.group]:
+            blockers[ref] = foreign[0]
+    return blockers
 
 
-def _left(ref: Ref, view: View, removed: Collection[Ref]) -> bool:
+def _is_dropped_from_farm(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool:
     """Of a seat whose farm has it no more."""
-    of = Ref(ref.kind, farm_of(ref.group), ref.name)
-    return is_seat(ref.group) and (of in removed or view.get(of) is None)
+    farm_ref = Ref(ref.kind, farm_of(ref.group), ref.name)
+    return is_instance(ref.group) and (farm_ref in removed or view.get(farm_ref) is None)
 
 
-def first_step(objects: Sequence[pb.Object], waiting: Collection[Ref], view: View) -> list[pb.Object]:
+def without_waiting(objects: Sequence[pb.Object], waiting: Collection[Ref], view: StateReader) -> list[pb.Object]:
     """The input without the resources that must wait, and without what cannot be stored before them."""
-    late = set(waiting)
-    new = dict(_new(objects, view))
-    while more := {ref for ref, part in new.items() if ref not in late and _after(ref, part) & late}:
-        late |= more
-    groups = {ref.group for ref in late}
-    left = []
+    deferred = set(waiting)
+    new = dict(_new_resources(objects, view))
+    while more := {ref for ref, member in new.items() if ref not in deferred and _after_refs(ref, member) & deferred}:
+        deferred |= more
+    groups = {ref.group for ref in deferred}
+    remaining = []
     for obj in objects:
-        ref, part = ref_of(obj), resource(obj)
-        if ref in late or (ref.kind == "Monitor" and ref.group in groups):
+        ref, member = ref_of(obj), resource_in(obj)
+        if ref in deferred or (ref.kind == "Monitor" and ref.group in groups):
             continue
-        if part is not None and _after(ref, part) & late:
-            obj = copy(obj)
-            part = resource(obj)
-            assert part is not None
-            names = {other.name for other in late if other.group == ref.group}
-            part.spec.after[:] = [name for name in part.spec.after if name not in names]
-        left.append(obj)
-    return left
+        if member is not None and _after_refs(ref, member) & deferred:
+            obj = copy_object(obj)
+            member = resource_in(obj)
+            assert member is not None
+            names = {other.name for other in deferred if other.group == ref.group}
+            member.spec.after[:] = [name for name in member.spec.after if name not in names]
+        remaining.append(obj)
+    return remaining
 
 
-def _new(objects: Sequence[pb.Object], view: View) -> Iterator[tuple[Ref, Resource]]:
+def _new_resources(objects: Sequence[pb.Object], view: StateReader) -> Iterator[tuple[Ref, Resource]]:
     for obj in objects:
-        part = resource(obj)
-        if part is not None and view.get(ref_of(obj)) is None:
-            yield ref_of(obj), part
+        member = resource_in(obj)
+        if member is not None and view.get(ref_of(obj)) is None:
+            yield ref_of(obj), member
 
 
-def _after(ref: Ref, part: Resource) -> set[Ref]:
+def _after_refs(ref: Ref, member: Resource) -> set[Ref]:
     """Whatever could be meant by the names that it comes after."""
-    return {Ref(kind, ref.group, name) for name in part.spec.after for kind in RESOURCE_KINDS}
+    return {Ref(kind, ref.group, name) for name in member.spec.after for kind in RESOURCE_KINDS}

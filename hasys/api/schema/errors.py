@@ -21,9 +21,9 @@ NOTHING_CHANGED = "hasys-nothing-changed"
 NO_MAJORITY = "hasys-no-majority"
 """Trailing metadata of UNAVAILABLE: there has been no leader for a while, trying again soon will not help."""
 
-_DETAILS = 4_000
+_MAX_DETAILS_BYTES = 4_000
 """Longest status text in bytes: it travels in HTTP/2 trailers, which others limit to 8 KiB."""
-_FAULT_BYTES = 2_500
+_MAX_FAULTS_BYTES = 2_500
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class Relist(Refused):
     """The watch cannot go on from that version: list again."""
 
 
-_CODES: tuple[tuple[type[HasysError], grpc.StatusCode], ...] = (
+_STATUS_CODES: tuple[tuple[type[HasysError], grpc.StatusCode], ...] = (
     (Invalid, grpc.StatusCode.INVALID_ARGUMENT),
     (Denied, grpc.StatusCode.PERMISSION_DENIED),
     (TooLarge, grpc.StatusCode.RESOURCE_EXHAUSTED),
@@ -79,7 +79,7 @@ Trailing = tuple[tuple[str, str | bytes], ...]
 
 def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
     """Code, text and trailing metadata that tell a client of this error."""
-    code = next((code for kind, code in _CODES if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
+    code = next((code for kind, code in _STATUS_CODES if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
     trailing: list[tuple[str, str | bytes]] = []
     if isinstance(error, Unavailable):
         trailing.append((NOTHING_CHANGED, "1"))
@@ -87,7 +87,7 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((NO_MAJORITY, "1"))
     if isinstance(error, Invalid) and error.faults:
         trailing.append((FAULTS, _encode_faults(error.faults)))
-    return code, _shorten(str(error)), tuple(trailing)
+    return code, _truncate(str(error)), tuple(trailing)
 
 
 NO_ROLE = "the client certificate names no role of hasys"
@@ -117,17 +117,19 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
             return Refused("this server runs a version that does not know it: finish the upgrade first")
         case grpc.StatusCode.ALREADY_EXISTS:
             return Refused(text)
-    kind = next((kind for kind, known in _CODES if known is code), Unknown)
+    kind = next((kind for kind, mapped in _STATUS_CODES if mapped is code), Unknown)
     return kind(text)
 
 
-def _shorten(text: str) -> str:
+def _truncate(text: str) -> str:
     data = text.encode("utf-8", "replace")
-    if len(data) <= _DETAILS:
+    if len(data) <= _MAX_DETAILS_BYTES:
         return data.decode("utf-8")
-    kept = data[:_DETAILS].decode("utf-8", "ignore").rpartition("\n")[0] or data[:_DETAILS].decode("utf-8", "ignore")
-    left = text.count("\n") - kept.count("\n")
-    return f"{kept}\n... and {left} more" if left else f"{kept} ..."
+    head = data[:_MAX_DETAILS_BYTES].decode("utf-8", "ignore").rpartition("\n")[0] or data[:_MAX_DETAILS_BYTES].decode(
+        "utf-8", "ignore"
+    )
+    omitted = text.count("\n") - head.count("\n")
+    return f"{head}\n... and {omitted} more" if omitted else f"{head} ..."
 
 
 def _encode_faults(faults: Sequence[Fault]) -> bytes:
@@ -135,7 +137,7 @@ def _encode_faults(faults: Sequence[Fault]) -> bytes:
     for fault in faults:
         entry = api_pb2.Fault(key=fault.ref.key(), field=fault.field, message=fault.message)
         size += entry.ByteSize() + 4
-        if size > _FAULT_BYTES:
+        if size > _MAX_FAULTS_BYTES:
             break
         message.faults.append(entry)
     return message.SerializeToString()

@@ -6,14 +6,14 @@ import ipaddress
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
-from hasys.api.schema.kinds import Ref, Resource, copy, inner, kind_name, ref_of, resource
+from hasys.api.schema.kinds import Ref, Resource, copy_object, kind_name, ref_of, resource_in, unwrap
 from hasys.api.schema.rules import Problem, fields_of
-from hasys.model.farms import MOST_SEATS, farm_of, is_seat, seat
-from hasys.model.level import STICKY
+from hasys.model.farms import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
+from hasys.model.level import FARM_STICKY_CHANGES
 from hasys.model.records import Phase
 from hasys.v1 import objects_pb2 as pb
 
-_ONE = {
+_SINGLE_NODE_KINDS = {
     "SharedDisk": "every node would mount it", "ReplicatedVolume": "every node would mount it",
     "ReplicatedDirectory": "every node would write into it", "PostgreSQL": "a database has one primary",
     "Database": "every node would start it on data of its own", "ConfigFile": "each node may have another one",
@@ -22,10 +22,10 @@ _ONE = {
 """Kinds for groups that run on one node, and why."""
 
 
-def written_by_hasys(ref: Ref, meta: pb.Metadata) -> str:
+def owning_farm(ref: Ref, meta: pb.Metadata) -> str:
     """The farm that this belongs to, which is what somebody changes; empty: to none."""
     group = ref.group or (ref.name if ref.kind == "Group" else "")
-    return farm_of(group) if is_seat(group) else meta.owner
+    return farm_of(group) if is_instance(group) else meta.owner
 
 
 def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
@@ -47,84 +47,94 @@ def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
         yield "spec.farm.sticky", f"cannot change while clients are served: type 'hasys stop {name}' first"
 
 
-def check_room(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator[Problem]:
+def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator[Problem]:
     """Each node tells the leader of all its farms several times a second."""
-    served = Counter(node.name for other in others if other.spec.mode == pb.GroupSpec.Farm for node in other.spec.nodes)
-    for number, node in enumerate(farm.spec.nodes):
-        if served[node.name] >= MOST_SEATS:
-            yield f"spec.nodes[{number}].name", f"node {node.name!r} serves {MOST_SEATS} farms already: use another one"
+    farm_counts = Counter(
+        node.name for other in others if other.spec.mode == pb.GroupSpec.Farm for node in other.spec.nodes
+    )
+    for index, node in enumerate(farm.spec.nodes):
+        if farm_counts[node.name] >= MAX_INSTANCES_PER_NODE:
+            yield (
+                f"spec.nodes[{index}].name",
+                f"node {node.name!r} serves {MAX_INSTANCES_PER_NODE} farms already: use another one",
+            )
 
 
-def check_member(part: Resource, group: pb.Group) -> Iterator[Problem]:
+def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
     """What does not fit into a group of its mode."""
-    kind, name = kind_name(part), group.metadata.name
+    kind, name = kind_name(member), group.metadata.name
     if group.spec.mode != pb.GroupSpec.Farm:
-        if isinstance(part, pb.VirtualIP) and part.spec.HasField("way_in"):
+        if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
             yield "spec.wayIn", f"group {name!r} is no Farm: take it out"
-    elif kind in _ONE:
-        yield "kind", f"group {name!r} is a Farm: {_ONE[kind]}; put it into a group of mode Mirror"
-    elif isinstance(part, pb.VirtualIP):
-        network = ipaddress.ip_interface(part.spec.address).network
-        if network.num_addresses == 1 and part.spec.way_in != pb.Balancer:
-            like = f"{network.network_address}/{24 if network.version == 4 else 64}"
-            yield "spec.address", f"the nodes of a farm share the address in its network: write that too, as in {like}"
+    elif kind in _SINGLE_NODE_KINDS:
+        yield "kind", f"group {name!r} is a Farm: {_SINGLE_NODE_KINDS[kind]}; put it into a group of mode Mirror"
+    elif isinstance(member, pb.VirtualIP):
+        network = ipaddress.ip_interface(member.spec.address).network
+        if network.num_addresses == 1 and member.spec.way_in != pb.Balancer:
+            example = f"{network.network_address}/{24 if network.version == 4 else 64}"
+            yield (
+                "spec.address",
+                f"the nodes of a farm share the address in its network: write that too, as in {example}",
+            )
 
 
 def _is_stopped(group: pb.Group) -> bool:
     """No node serves it, nor will before a later command. A seat follows its farm."""
-    by_order = group.status.assignment.stopped and group.status.phase == Phase.STOPPED.value
-    return by_order or bool(group.metadata.owner)
+    stopped_by_operator = group.status.assignment.stopped and group.status.phase == Phase.STOPPED.value
+    return stopped_by_operator or bool(group.metadata.owner)
 
 
-def lasting(old: pb.Object, new: pb.Object, level: int) -> str:
+def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
     """The field that differs though it may not change now; empty: none. ``level``: of the cluster."""
     if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
         return "spec.address"
     if old.group.spec.mode != new.group.spec.mode:
         return "spec.mode"
-    resorted = old.group.spec.farm.sticky != new.group.spec.farm.sticky
-    return "spec.farm.sticky" if resorted and not (level >= STICKY and _is_stopped(old.group)) else ""
+    sticky_changed = old.group.spec.farm.sticky != new.group.spec.farm.sticky
+    return (
+        "spec.farm.sticky" if sticky_changed and not (level >= FARM_STICKY_CHANGES and _is_stopped(old.group)) else ""
+    )
 
 
-def runs_itself(group: pb.Group | None, member: pb.Object | Resource) -> bool:
+def runs_directly(group: pb.Group | None, member: pb.Object | Resource) -> bool:
     """Does the group run this member on its one node? A farm runs nothing but the relay of its addresses: all else is
     on its seats."""
     if group is None or group.spec.mode != pb.GroupSpec.Farm:
         return True
-    part = resource(member) if isinstance(member, pb.Object) else member
-    return isinstance(part, pb.VirtualIP) and part.spec.way_in != pb.Balancer
+    candidate = resource_in(member) if isinstance(member, pb.Object) else member
+    return isinstance(candidate, pb.VirtualIP) and candidate.spec.way_in != pb.Balancer
 
 
-def seat_of(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str) -> dict[Ref, pb.Object]:
+def instance_objects(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str) -> dict[Ref, pb.Object]:
     """The seat on this node with all that it runs and watches, the group first."""
-    name, own = seat(farm.metadata.name, node), farm.spec
+    name, farm_spec = instance_name(farm.metadata.name, node), farm.spec
     group = pb.Object()
     group.group.metadata.CopyFrom(pb.Metadata(name=name, owner=farm.metadata.name, labels=farm.metadata.labels))
     group.group.spec.CopyFrom(
         pb.GroupSpec(
             nodes=[pb.GroupNode(name=node)],
-            failover=pb.Failover(stop_timeout=own.failover.stop_timeout),
-            network=own.network,
-            farm=own.farm,
-            needs=own.needs,
+            failover=pb.Failover(stop_timeout=farm_spec.failover.stop_timeout),
+            network=farm_spec.network,
+            farm=farm_spec.farm,
+            needs=farm_spec.needs,
         )
     )
-    found = {ref_of(group): group}
+    objects = {ref_of(group): group}
     for ref, obj in sorted(members.items()):
-        if inner(obj).metadata.HasField("deleting"):
+        if unwrap(obj).metadata.HasField("deleting"):
             continue
-        new = copy(obj)
-        before = inner(new).metadata
-        meta = pb.Metadata(name=ref.name, group=name, owner=farm.metadata.name, labels=before.labels)
-        before.CopyFrom(meta)
-        inner(new).ClearField("status")  # type: ignore[arg-type]  # no event is a member of a group
-        found[Ref(ref.kind, name, ref.name)] = new
-    return found
+        new = copy_object(obj)
+        copied_meta = unwrap(new).metadata
+        meta = pb.Metadata(name=ref.name, group=name, owner=farm.metadata.name, labels=copied_meta.labels)
+        copied_meta.CopyFrom(meta)
+        unwrap(new).ClearField("status")  # type: ignore[arg-type]  # no event is a member of a group
+        objects[Ref(ref.kind, name, ref.name)] = new
+    return objects
 
 
-def interrupts(old: pb.Object, new: pb.Object | None) -> bool:
+def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
     """Does the change end what runs, for which clients may be connected? ``new``: None when it goes."""
-    before, after = resource(old), resource(new) if new is not None else None
+    before, after = resource_in(old), resource_in(new) if new is not None else None
     if before is None or after is None:
         return before is not None
     return any(
@@ -133,9 +143,9 @@ def interrupts(old: pb.Object, new: pb.Object | None) -> bool:
     )
 
 
-def same(old: pb.Object, new: pb.Object) -> bool:
+def has_same_config(old: pb.Object, new: pb.Object) -> bool:
     """Nothing that the farm says of it differs."""
-    before, after = inner(old), inner(new)
+    before, after = unwrap(old), unwrap(new)
     assert not isinstance(before, pb.Event)
     assert not isinstance(after, pb.Event)
     return before.spec == after.spec and before.metadata.labels == after.metadata.labels

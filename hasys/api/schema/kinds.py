@@ -31,7 +31,7 @@ Resource: TypeAlias = (
 )
 """What a group runs."""
 
-Inner: TypeAlias = (
+ObjectMessage: TypeAlias = (
     pb.Group
     | pb.Node
     | Resource
@@ -74,29 +74,51 @@ class Kind:
     field: str
     """Its field in the envelope ``Object``."""
     plural: str
-    short: tuple[str, ...]
+    aliases: tuple[str, ...]
     message: type[Message]
     grouped: bool = False
     """It belongs to a group, which its key names."""
-    observes: bool = False
+    is_monitor: bool = False
     """It belongs to a group and is none of its resources: nothing of it is started, stopped or waited for."""
-    applied: bool = False
+    user_writable: bool = False
     """Users write it with ``apply``; the others are written by hasys itself."""
 
 
 KINDS: dict[str, Kind] = {
     kind.name: kind
     for kind in (
-        Kind("Group", "group", "groups", ("grp",), pb.Group, applied=True),
+        Kind("Group", "group", "groups", ("grp",), pb.Group, user_writable=True),
         Kind("Node", "node", "nodes", ("no",), pb.Node),
-        Kind("VirtualIP", "virtual_ip", "virtualips", ("vip", "vips"), pb.VirtualIP, grouped=True, applied=True),
-        Kind("Application", "application", "applications", ("app", "apps"), pb.Application, grouped=True, applied=True),
-        Kind("Delay", "delay", "delays", (), pb.Delay, grouped=True, applied=True),
-        Kind("SharedDisk", "shared_disk", "shareddisks", ("disk", "disks"), pb.SharedDisk, grouped=True, applied=True),
-        Kind("Database", "database", "databases", ("db", "dbs"), pb.Database, grouped=True, applied=True),
-        Kind("Command", "command", "commands", ("cmd", "cmds"), pb.CommandStep, grouped=True, applied=True),
+        Kind("VirtualIP", "virtual_ip", "virtualips", ("vip", "vips"), pb.VirtualIP, grouped=True, user_writable=True),
         Kind(
-            "SystemdUnit", "systemd_unit", "systemdunits", ("unit", "units"), pb.SystemdUnit, grouped=True, applied=True
+            "Application",
+            "application",
+            "applications",
+            ("app", "apps"),
+            pb.Application,
+            grouped=True,
+            user_writable=True,
+        ),
+        Kind("Delay", "delay", "delays", (), pb.Delay, grouped=True, user_writable=True),
+        Kind(
+            "SharedDisk",
+            "shared_disk",
+            "shareddisks",
+            ("disk", "disks"),
+            pb.SharedDisk,
+            grouped=True,
+            user_writable=True,
+        ),
+        Kind("Database", "database", "databases", ("db", "dbs"), pb.Database, grouped=True, user_writable=True),
+        Kind("Command", "command", "commands", ("cmd", "cmds"), pb.CommandStep, grouped=True, user_writable=True),
+        Kind(
+            "SystemdUnit",
+            "systemd_unit",
+            "systemdunits",
+            ("unit", "units"),
+            pb.SystemdUnit,
+            grouped=True,
+            user_writable=True,
         ),
         Kind(
             "ReplicatedVolume",
@@ -105,9 +127,17 @@ KINDS: dict[str, Kind] = {
             ("volume", "volumes", "drbd"),
             pb.ReplicatedVolume,
             grouped=True,
-            applied=True,
+            user_writable=True,
         ),
-        Kind("PostgreSQL", "postgresql", "postgresqls", ("pg", "postgres"), pb.PostgreSQL, grouped=True, applied=True),
+        Kind(
+            "PostgreSQL",
+            "postgresql",
+            "postgresqls",
+            ("pg", "postgres"),
+            pb.PostgreSQL,
+            grouped=True,
+            user_writable=True,
+        ),
         Kind(
             "ReplicatedDirectory",
             "replicated_directory",
@@ -115,7 +145,7 @@ KINDS: dict[str, Kind] = {
             ("directory", "directories", "dir", "dirs"),
             pb.ReplicatedDirectory,
             grouped=True,
-            applied=True,
+            user_writable=True,
         ),
         Kind(
             "ConfigFile",
@@ -124,9 +154,9 @@ KINDS: dict[str, Kind] = {
             ("file", "files", "config"),
             pb.ConfigFile,
             grouped=True,
-            applied=True,
+            user_writable=True,
         ),
-        Kind("Share", "share", "shares", (), pb.Share, grouped=True, applied=True),
+        Kind("Share", "share", "shares", (), pb.Share, grouped=True, user_writable=True),
         Kind(
             "LoadBalancer",
             "load_balancer",
@@ -134,23 +164,23 @@ KINDS: dict[str, Kind] = {
             ("lb", "lbs", "balancer"),
             pb.LoadBalancer,
             grouped=True,
-            applied=True,
+            user_writable=True,
         ),
-        Kind("DnsName", "dns_name", "dnsnames", ("dns",), pb.DnsName, grouped=True, applied=True),
-        Kind("Monitor", "monitor", "monitors", ("mon",), pb.Monitor, grouped=True, observes=True, applied=True),
-        Kind("Fencing", "fencing", "fencings", ("fence", "fences"), pb.Fencing, applied=True),
-        Kind("Access", "access", "accesses", (), pb.Access, applied=True),
-        Kind("Manager", "manager", "managers", (), pb.Manager, applied=True),
+        Kind("DnsName", "dns_name", "dnsnames", ("dns",), pb.DnsName, grouped=True, user_writable=True),
+        Kind("Monitor", "monitor", "monitors", ("mon",), pb.Monitor, grouped=True, is_monitor=True, user_writable=True),
+        Kind("Fencing", "fencing", "fencings", ("fence", "fences"), pb.Fencing, user_writable=True),
+        Kind("Access", "access", "accesses", (), pb.Access, user_writable=True),
+        Kind("Manager", "manager", "managers", (), pb.Manager, user_writable=True),
         Kind("Operation", "operation", "operations", ("op", "ops"), pb.Operation),
         Kind("Event", "event", "events", ("ev",), pb.Event),
-        Kind("Cluster", "cluster", "clusters", (), pb.Cluster, applied=True),
+        Kind("Cluster", "cluster", "clusters", (), pb.Cluster, user_writable=True),
     )
 }
 
 MEMBER_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped)
 """What belongs to a group."""
 
-RESOURCE_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped and not kind.observes)
+RESOURCE_KINDS: tuple[str, ...] = tuple(kind.name for kind in KINDS.values() if kind.grouped and not kind.is_monitor)
 """What a group runs."""
 
 _RESOURCES = frozenset(RESOURCE_KINDS)
@@ -159,7 +189,7 @@ _BY_MESSAGE: dict[type[Message], str] = {kind.message: kind.name for kind in KIN
 _BY_SPELLING = {
     spelling: kind
     for kind in KINDS.values()
-    for spelling in (kind.name.lower(), kind.plural, *kind.short)
+    for spelling in (kind.name.lower(), kind.plural, *kind.aliases)
 }  # fmt: skip
 
 
@@ -173,28 +203,28 @@ def kind_of(obj: pb.Object) -> Kind | None:
     return _BY_FIELD[field] if field else None
 
 
-def inner(obj: pb.Object) -> Inner:
+def unwrap(obj: pb.Object) -> ObjectMessage:
     """The message inside the envelope. Raises ValueError when it is empty."""
     field = obj.WhichOneof("kind")
     if field is None:
         raise ValueError("empty envelope")
-    found: Inner = getattr(obj, field)
-    return found
+    message: ObjectMessage = getattr(obj, field)
+    return message
 
 
 def metadata(obj: pb.Object) -> pb.Metadata:
     """The metadata of an object. Raises ValueError when the envelope is empty."""
-    return inner(obj).metadata
+    return unwrap(obj).metadata
 
 
-def has_labels(obj: pb.Object, wanted: Mapping[str, str]) -> bool:
+def has_labels(obj: pb.Object, labels: Mapping[str, str]) -> bool:
     """All of them, with these values."""
-    return not wanted or wanted.items() <= metadata(obj).labels.items()
+    return not labels or labels.items() <= metadata(obj).labels.items()
 
 
-def same_labels(one: Inner, other: Inner) -> bool:
+def has_same_labels(message: ObjectMessage, other: ObjectMessage) -> bool:
     """Most have none, and protobuf compares maps slowly."""
-    ours, theirs = one.metadata.labels, other.metadata.labels
+    ours, theirs = message.metadata.labels, other.metadata.labels
     return not (ours or theirs) or ours == theirs
 
 
@@ -207,36 +237,36 @@ def ref_of(obj: pb.Object) -> Ref:
     return Ref(_BY_FIELD[field].name, meta.group, meta.name)
 
 
-def kind_name(message: Inner) -> str:
+def kind_name(message: ObjectMessage) -> str:
     return _BY_MESSAGE[type(message)]
 
 
-def wrap(message: Inner) -> pb.Object:
+def wrap(message: ObjectMessage) -> pb.Object:
     """An envelope around a copy of the message."""
     obj = pb.Object()
     getattr(obj, KINDS[kind_name(message)].field).CopyFrom(message)
     return obj
 
 
-def runner_of(spec: pb.OperationSpec) -> str:
+def executor_of(spec: pb.OperationSpec) -> str:
     """The node whose agent carries the operation out; empty: the controllers do."""
-    by_node = (pb.OperationSpec.Run, pb.OperationSpec.RestartProcess)
-    return spec.node if spec.type in by_node else spec.by if spec.type == pb.OperationSpec.Fence else ""
+    node_types = (pb.OperationSpec.Run, pb.OperationSpec.RestartProcess)
+    return spec.node if spec.type in node_types else spec.by if spec.type == pb.OperationSpec.Fence else ""
 
 
-def copy(obj: pb.Object) -> pb.Object:
+def copy_object(obj: pb.Object) -> pb.Object:
     new = pb.Object()
     new.CopyFrom(obj)
     return new
 
 
-def resource(obj: pb.Object) -> Resource | None:
+def resource_in(obj: pb.Object) -> Resource | None:
     """The resource in the envelope; None when it holds something else."""
     field = obj.WhichOneof("kind")
     if field is None or _BY_FIELD[field].name not in _RESOURCES:
         return None
-    found: Resource = getattr(obj, field)
-    return found
+    message: Resource = getattr(obj, field)
+    return message
 
 
 def group_of(obj: pb.Object) -> str:
@@ -252,4 +282,4 @@ def group_of(obj: pb.Object) -> str:
         case None:
             return ""
         case _:
-            return inner(obj).metadata.group
+            return unwrap(obj).metadata.group

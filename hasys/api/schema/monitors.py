@@ -9,24 +9,24 @@ from hasys.api.schema.rules import Problem, fields_of
 from hasys.model.records import Phase
 from hasys.v1 import monitors_pb2 as mpb
 
-_COMMON = 30
+_FIRST_SETTING_FIELD = 30
 """Fields from this number on are settings; those below say what is watched."""
-WATCHES = {
-    field.name: field.spelling
+MONITOR_TYPES = {
+    field.name: field.json_name
     for field in fields_of(mpb.MonitorSpec.DESCRIPTOR)
-    if field.descriptor.number < _COMMON
+    if field.descriptor.number < _FIRST_SETTING_FIELD
 }  # fmt: skip
 """What a monitor can watch: field name and spelling in manifests."""
-PATTERN = 1_000
+MAX_PATTERN_CHARS = 1_000
 """Most characters of a pattern of command lines."""
 
 
-def watched(spec: mpb.MonitorSpec) -> str:
+def monitor_type(spec: mpb.MonitorSpec) -> str:
     """What a monitor watches, in manifest spelling; empty when it does not say."""
-    return next((spelling for name, spelling in WATCHES.items() if spec.HasField(name)), "")  # type: ignore[arg-type]
+    return next((spelling for name, spelling in MONITOR_TYPES.items() if spec.HasField(name)), "")  # type: ignore[arg-type]
 
 
-def looks_on(spec: mpb.MonitorSpec, nodes: Sequence[str], active: str) -> list[str]:
+def monitored_nodes(spec: mpb.MonitorSpec, nodes: Sequence[str], active: str) -> list[str]:
     """Which of the group's nodes it looks on while ``active`` has the group; on all of them when nobody has it."""
     if spec.on == mpb.MonitorSpec.All or active not in nodes:
         return list(nodes)
@@ -35,32 +35,34 @@ def looks_on(spec: mpb.MonitorSpec, nodes: Sequence[str], active: str) -> list[s
 
 def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     """What is wrong with a spec of which every single field is right."""
-    yield from _actions(spec)
-    kind = watched(spec)
+    yield from _check_action(spec)
+    kind = monitor_type(spec)
     path = f"spec.{kind}"
     match kind:
         case "process":
-            yield from _some(path, "names or patterns", spec.process.names, spec.process.patterns)
-            yield from _texts(f"{path}.names", spec.process.names)
-            yield from _texts(f"{path}.patterns", spec.process.patterns)
+            yield from _check_not_empty(path, "names or patterns", spec.process.names, spec.process.patterns)
+            yield from _check_lengths(f"{path}.names", spec.process.names)
+            yield from _check_lengths(f"{path}.patterns", spec.process.patterns)
         case "processCount":
-            yield from _bounds(path, spec.process_count)
+            yield from _check_bounds(path, spec.process_count)
         case "network":
-            yield from _some(path, "interfaces or addresses", spec.network.interfaces, spec.network.addresses)
+            yield from _check_not_empty(
+                path, "interfaces or addresses", spec.network.interfaces, spec.network.addresses
+            )
         case "ping":
             if not spec.ping.addresses and not spec.ping.gateway:
                 yield path, "names nothing to ask: give addresses, or gateway: true"
         case "traffic":
-            yield from _bounds(path, spec.traffic)
+            yield from _check_bounds(path, spec.traffic)
         case "tcp":
             if spec.tcp.send and not spec.tcp.expect:
                 yield f"{path}.send", "nothing is expected in return: give expect too"
         case "http":
-            yield from _http(spec.http)
+            yield from _check_http(spec.http)
         case "script":
-            part = spec.script
-            if part.HasField("minimum") and part.HasField("maximum") and part.minimum > part.maximum:
-                yield f"{path}.minimum", f"{part.minimum} is more than the maximum, {part.maximum}"
+            script = spec.script
+            if script.HasField("minimum") and script.HasField("maximum") and script.minimum > script.maximum:
+                yield f"{path}.minimum", f"{script.minimum} is more than the maximum, {script.maximum}"
         case "mount":
             if spec.mount.unmounted and spec.mount.read_only_allowed:
                 yield f"{path}.unmounted", "what is not mounted is not read-only either: take out one of the two"
@@ -69,30 +71,30 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
                 yield f"{path}.device", "a device has no files: usedLimit and write need path"
         case "group":
             known = [phase.value for phase in Phase]
-            for number, phase in enumerate(spec.group.phases):
+            for index, phase in enumerate(spec.group.phases):
                 if phase not in known:
-                    yield f"{path}.phases[{number}]", f"{phase[:40]!r} is unknown: use {', '.join(known)}"
+                    yield f"{path}.phases[{index}]", f"{phase[:40]!r} is unknown: use {', '.join(known)}"
 
 
-def check_names(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Iterator[Problem]:
+def check_references(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Iterator[Problem]:
     """Names of resources (name -> kind) that the group does not have."""
     restarted = spec.restart.resource
     if restarted and restarted not in resources:
-        yield "spec.restart.resource", _unknown(restarted, sorted(resources))
+        yield "spec.restart.resource", _unknown_resource(restarted, sorted(resources))
     addresses = sorted(name for name, kind in resources.items() if kind == "VirtualIP")
-    for number, name in enumerate(spec.virtual_ip.resources):
+    for index, name in enumerate(spec.virtual_ip.resources):
         if name not in addresses:
-            yield f"spec.virtualIP.resources[{number}]", _unknown(name, addresses)
+            yield f"spec.virtualIP.resources[{index}]", _unknown_resource(name, addresses)
     volumes = sorted(name for name, kind in resources.items() if kind == "ReplicatedVolume")
     if spec.HasField("replication") and spec.replication.volume not in volumes:
-        yield "spec.replication.volume", _unknown(spec.replication.volume, volumes)
+        yield "spec.replication.volume", _unknown_resource(spec.replication.volume, volumes)
 
 
-def _unknown(name: str, known: Sequence[str]) -> str:
+def _unknown_resource(name: str, known: Sequence[str]) -> str:
     return f"the group has no {name!r}: it has {', '.join(known) or 'none'}"
 
 
-def _actions(spec: mpb.MonitorSpec) -> Iterator[Problem]:
+def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     restarts = spec.action == mpb.MonitorSpec.Restart or mpb.ServiceMonitor.Restart in (
         spec.service.not_started, spec.service.crashed, spec.service.hung, spec.service.restarting,
     )  # fmt: skip
@@ -111,38 +113,38 @@ def _actions(spec: mpb.MonitorSpec) -> Iterator[Problem]:
         yield "spec.action", "the group does not run on a Standby: there is nothing to stop"
 
 
-def _some(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
+def _check_not_empty(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
     if not any(lists):
         yield path, f"names nothing to watch: give {names}"
 
 
-def _texts(path: str, texts: Sequence[str]) -> Iterator[Problem]:
-    for number, text in enumerate(texts):
-        if not text or len(text) > PATTERN:
-            yield f"{path}[{number}]", f"must have 1 to {PATTERN} characters"
+def _check_lengths(path: str, texts: Sequence[str]) -> Iterator[Problem]:
+    for index, text in enumerate(texts):
+        if not text or len(text) > MAX_PATTERN_CHARS:
+            yield f"{path}[{index}]", f"must have 1 to {MAX_PATTERN_CHARS} characters"
 
 
-def _bounds(path: str, part: mpb.ProcessCountMonitor | mpb.TrafficMonitor) -> Iterator[Problem]:
-    if not part.HasField("minimum") and not part.HasField("maximum"):
+def _check_bounds(path: str, monitor: mpb.ProcessCountMonitor | mpb.TrafficMonitor) -> Iterator[Problem]:
+    if not monitor.HasField("minimum") and not monitor.HasField("maximum"):
         yield path, "has no limit: give minimum, maximum or both"
-    elif part.HasField("minimum") and part.HasField("maximum") and part.minimum > part.maximum:
-        yield f"{path}.minimum", f"{part.minimum} is more than the maximum, {part.maximum}"
+    elif monitor.HasField("minimum") and monitor.HasField("maximum") and monitor.minimum > monitor.maximum:
+        yield f"{path}.minimum", f"{monitor.minimum} is more than the maximum, {monitor.maximum}"
 
 
-def _http(part: mpb.HttpMonitor) -> Iterator[Problem]:
+def _check_http(monitor: mpb.HttpMonitor) -> Iterator[Problem]:
     path = "spec.http.url"
     try:
-        url = urlsplit(part.url)
+        url = urlsplit(monitor.url)
         port = url.port
     except ValueError as e:
         yield path, f"is no URL: {e}"
         return
     if url.scheme not in ("http", "https") or not url.hostname:
         yield path, "is no URL of a web server: write it like http://127.0.0.1:8080/health"
-    elif port == 0 or any(ord(letter) <= 32 or ord(letter) == 127 for letter in part.url):
+    elif port == 0 or any(ord(char) <= 32 or ord(char) == 127 for char in monitor.url):
         yield path, "has port 0, white space or control characters in it"
     elif url.username or url.password:
         yield path, "must not hold a password: everybody who may read the group could read it"
-    for number, status in enumerate(part.statuses):
+    for index, status in enumerate(monitor.statuses):
         if not 100 <= status <= 599:
-            yield f"spec.http.statuses[{number}]", f"{status} is no HTTP status: 100 to 599"
+            yield f"spec.http.statuses[{index}]", f"{status} is no HTTP status: 100 to 599"

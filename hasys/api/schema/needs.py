@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from hasys.api.schema.claims import View
+from hasys.api.schema.claims import StateReader
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.flow import find_cycle
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import objects_pb2 as pb
 
 
-def faults(ref: Ref, group: pb.Group, view: View, given: Mapping[Ref, pb.Object]) -> Iterator[Fault]:
+def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[Ref, pb.Object]) -> Iterator[Fault]:
     """What is wrong with the groups that this one needs, beside those that are applied with it."""
     if not group.spec.needs:
         return
     groups = {obj.group.metadata.name: obj.group for obj in view.list("Group")}
-    groups |= {one.name: obj.group for one, obj in given.items() if one.kind == "Group"}
-    for number, name in enumerate(group.spec.needs):
-        field = f"spec.needs[{number}]"
-        if name in group.spec.needs[:number]:
+    groups |= {entry.name: obj.group for entry, obj in applied.items() if entry.kind == "Group"}
+    for index, name in enumerate(group.spec.needs):
+        field = f"spec.needs[{index}]"
+        if name in group.spec.needs[:index]:
             yield Fault(ref, field, f"group {name!r} is named twice")
         elif name == ref.name:
             yield Fault(ref, field, "is the group itself: take it out")
@@ -27,19 +27,19 @@ def faults(ref: Ref, group: pb.Group, view: View, given: Mapping[Ref, pb.Object]
             yield Fault(ref, field, f"group {name!r} does not exist: apply it before or together")
         elif groups[name].metadata.HasField("deleting"):
             yield Fault(ref, field, f"group {name!r} is being deleted")
-    circle = find_cycle({name: [other for other in one.spec.needs if other != name] for name, one in groups.items()})
-    first = next((name for name in circle if Ref("Group", "", name) in given), "")
+    cycle = find_cycle({name: [other for other in entry.spec.needs if other != name] for name, entry in groups.items()})
+    first = next((name for name in cycle if Ref("Group", "", name) in applied), "")
     if first == ref.name:
-        round_ = " -> ".join(circle)
-        yield Fault(ref, "spec.needs", f"goes round in a circle: {round_}: none of them could start: take one out")
+        cycle_text = " -> ".join(cycle)
+        yield Fault(ref, "spec.needs", f"goes round in a circle: {cycle_text}: none of them could start: take one out")
 
 
-def of_deletion(ref: Ref, view: View) -> list[Fault]:
+def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
     """A group that others need stays until they need it no more."""
-    names = [
+    dependents = [
         obj.group.metadata.name
         for obj in view.list("Group")
         if ref.name in obj.group.spec.needs and not obj.group.metadata.HasField("deleting")
     ]
-    why = f"{', '.join(sorted(names))} cannot start without it: take it out of spec.needs there, or delete that first"
-    return [Fault(ref, "", why)] if names else []
+    message = f"{', '.join(sorted(dependents))} cannot start without it: take it out of spec.needs there, or delete that first"
+    return [Fault(ref, "", message)] if dependents else []

@@ -5,21 +5,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hasys.api.schema.kinds import Inner
+from hasys.api.schema.kinds import ObjectMessage
 from hasys.api.schema.rules import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 WATCHDOG_MARGIN = 0.5
 """Seconds that a watchdog may take beyond its timeout to stop a machine."""
 
-LAST_RESORT_MARGIN = 1.0
+EMERGENCY_RESET_MARGIN = 1.0
 """Seconds that a machine may take beyond an ``unmount_timeout`` to end itself (hasys/guard/lastresort.py)."""
 
 TIMED_KINDS = ("SharedDisk", "ReplicatedVolume", "Monitor")
 """Members whose spec counts in what follows; of all others only that they are there."""
 
 
-def lives_on(members: Iterable[Inner]) -> bool:
+def can_outlive_lease(members: Iterable[ObjectMessage]) -> bool:
     """May these resources and monitors of a group leave more than addresses, which the kernel mutes in time, the rules
     of balancers, which do nothing without them, and names, which nobody overwrites who wrote earlier?"""
     return any(
@@ -30,18 +30,18 @@ def lives_on(members: Iterable[Inner]) -> bool:
     )
 
 
-def stopped_after(watchdog: float) -> float:
+def watchdog_deadline(watchdog: float) -> float:
     """Seconds within which a machine is stopped by a watchdog of this timeout; 0: it has none."""
     return watchdog + WATCHDOG_MARGIN if watchdog else 0.0
 
 
-def unmount_time(members: Iterable[Inner]) -> float | None:
+def max_unmount_timeout(members: Iterable[ObjectMessage]) -> float | None:
     """Seconds after its lease that a node may take for the longest unmount of a group; None: it mounts nothing."""
     disks = [member.spec for member in members if isinstance(member, pb.SharedDisk | pb.ReplicatedVolume)]
     return max((seconds_of(disk, "unmount_timeout") for disk in disks), default=None)
 
 
-def unmounted_after(members: Iterable[Inner]) -> float | None:
+def unmount_deadline(members: Iterable[ObjectMessage]) -> float | None:
     """Seconds after its lease within which a silent node has unmounted, or ended itself; None: it mounts nothing."""
-    time = unmount_time(members)
-    return None if time is None else time + LAST_RESORT_MARGIN
+    timeout = max_unmount_timeout(members)
+    return None if timeout is None else timeout + EMERGENCY_RESET_MARGIN

@@ -12,13 +12,13 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from hasys.api.schema.convert import nanoseconds, parse_duration, seconds, show_duration
-from hasys.api.schema.formats import CHECKS
+from hasys.api.schema.convert import format_duration, nanoseconds, parse_duration, seconds
+from hasys.api.schema.formats import FORMAT_CHECKS
 from hasys.v1 import rules_pb2
 
-LONGEST_TEXT = 16 * 1024
+DEFAULT_MAX_CHARS = 16 * 1024
 """Most characters of a string without a rule of its own."""
-MOST_ITEMS = 1_000
+DEFAULT_MAX_ITEMS = 1_000
 """Most items of a list or map without a rule of its own."""
 
 Problem = tuple[str, str]
@@ -30,12 +30,12 @@ _INTEGERS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class FieldInfo:
     """One field of a message, with what its rule says."""
 
     name: str
     """Name in Python and in the schema."""
-    spelling: str
+    json_name: str
     """Name in manifests: lowerCamelCase."""
     descriptor: FieldDescriptor
     rule: rules_pb2.Rule
@@ -44,28 +44,28 @@ class Field:
     duration: bool
     message: Descriptor | None
     """Of a nested message that has fields of ours; for maps of the value."""
-    shortest: int
-    longest: int
-    """Of a duration, in nanoseconds; ``longest`` 0: no limit."""
-    form: Callable[[str], str] | None
-    """Checks the text form of a value; ``key_form`` that of a map's key."""
-    key_form: Callable[[str], str] | None
+    min_duration_ns: int
+    max_duration_ns: int
+    """Of a duration, in nanoseconds; ``max_duration_ns`` 0: no limit."""
+    check_format: Callable[[str], str] | None
+    """Checks the text form of a value; ``check_key_format`` that of a map's key."""
+    check_key_format: Callable[[str], str] | None
     required: bool
-    most: int
+    max_length: int
     """Characters or items; 0: the rule says nothing."""
-    needed: bool
+    check_when_unset: bool
     """Its absence may be a fault: it is looked at although it is not set."""
 
 
 @cache
-def fields_of(descriptor: Descriptor) -> tuple[Field, ...]:
-    return tuple(_field(one) for one in descriptor.fields)
+def fields_of(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
+    return tuple(_field_info(descriptor_field) for descriptor_field in descriptor.fields)
 
 
 @cache
 def unions_of(descriptor: Descriptor) -> tuple[tuple[tuple[str, ...], bool], ...]:
     """Groups of fields of which one at most may be set, and whether one must."""
-    return tuple((tuple(one.fields), one.required) for one in descriptor.GetOptions().Extensions[rules_pb2.union])
+    return tuple((tuple(union.fields), union.required) for union in descriptor.GetOptions().Extensions[rules_pb2.union])
 
 
 @cache
@@ -75,30 +75,32 @@ def shorthand_of(descriptor: Descriptor) -> tuple[str, str]:
     return option.scalar, option.mapping
 
 
-def _field(one: FieldDescriptor) -> Field:
-    rule = one.GetOptions().Extensions[rules_pb2.rule]
-    nested = one.message_type
+def _field_info(descriptor: FieldDescriptor) -> FieldInfo:
+    rule = descriptor.GetOptions().Extensions[rules_pb2.rule]
+    nested = descriptor.message_type
     is_map = nested is not None and nested.GetOptions().map_entry
     if nested is not None and is_map:
         nested = nested.fields_by_name["value"].message_type
     is_duration = nested is not None and nested.full_name == "google.protobuf.Duration"
-    ours = nested is not None and not nested.full_name.startswith("google.protobuf.")
-    return Field(
-        name=one.name,
-        spelling=str(one.json_name),
-        descriptor=one,
+    is_hasys_message = nested is not None and not nested.full_name.startswith("google.protobuf.")
+    return FieldInfo(
+        name=descriptor.name,
+        json_name=str(descriptor.json_name),
+        descriptor=descriptor,
         rule=rule,
-        repeated=bool(one.is_repeated),
+        repeated=bool(descriptor.is_repeated),
         map=bool(is_map),
         duration=is_duration,
-        message=nested if ours else None,
-        shortest=nanoseconds(parse_duration(rule.min_duration)) if rule.min_duration else 0,
-        longest=nanoseconds(parse_duration(rule.max_duration)) if rule.max_duration else 0,
-        form=CHECKS.get(rule.format),
-        key_form=CHECKS.get(rule.key_format),
+        message=nested if is_hasys_message else None,
+        min_duration_ns=nanoseconds(parse_duration(rule.min_duration)) if rule.min_duration else 0,
+        max_duration_ns=nanoseconds(parse_duration(rule.max_duration)) if rule.max_duration else 0,
+        check_format=FORMAT_CHECKS.get(rule.format),
+        check_key_format=FORMAT_CHECKS.get(rule.key_format),
         required=rule.required,
-        most=rule.max_length,
-        needed=rule.required or rule.min_items > 0 or (rule.has_minimum and rule.minimum > 0 and not one.has_presence),
+        max_length=rule.max_length,
+        check_when_unset=rule.required
+        or rule.min_items > 0
+        or (rule.has_minimum and rule.minimum > 0 and not descriptor.has_presence),
     )
 
 
@@ -106,44 +108,44 @@ def _field(one: FieldDescriptor) -> Field:
 
 
 @cache
-def _defaulted(descriptor: Descriptor) -> tuple[Field, ...]:
+def _fields_with_defaults(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
     """The fields that have a default, or hold messages with such fields."""
     return tuple(
         field
         for field in fields_of(descriptor)
-        if field.rule.default_value or (field.message is not None and _defaulted(field.message))
+        if field.rule.default_value or (field.message is not None and _fields_with_defaults(field.message))
     )
 
 
 def fill_defaults(message: Message) -> None:
     """Write every absent field that has a default, in this message and in those it holds."""
-    given = dict(message.ListFields())
+    present = dict(message.ListFields())
     for descriptor, field, fill in _fillers(message.DESCRIPTOR):
-        value = given.get(descriptor)
+        value = present.get(descriptor)
         if value is None or (isinstance(value, str) and not value):
             if fill is not None:
                 fill(message)
         elif field.message is not None:
-            for one in value.values() if field.map else value if field.repeated else (value,):
-                fill_defaults(one)
+            for nested in value.values() if field.map else value if field.repeated else (value,):
+                fill_defaults(nested)
 
 
 @cache
-def _fillers(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, Field, Callable[[Message], None] | None], ...]:
-    return tuple((field.descriptor, field, _filler(field)) for field in _defaulted(descriptor))
+def _fillers(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, FieldInfo, Callable[[Message], None] | None], ...]:
+    return tuple((field.descriptor, field, _filler(field)) for field in _fields_with_defaults(descriptor))
 
 
-def _filler(field: Field) -> Callable[[Message], None] | None:
+def _filler(field: FieldInfo) -> Callable[[Message], None] | None:
     """None: it has no default, or that is what it is without a value, as the first one of an enum."""
     name, default = field.name, field.rule.default_value
     if not default:
         return None
     if field.duration:
-        return lambda message: getattr(message, name).CopyFrom(_duration(default))
+        return lambda message: getattr(message, name).CopyFrom(_cached_duration(default))
     if field.message is not None:
-        whole = GetMessageClass(field.message)()
-        fill_defaults(whole)
-        return lambda message: getattr(message, name).CopyFrom(whole)
+        template = GetMessageClass(field.message)()
+        fill_defaults(template)
+        return lambda message: getattr(message, name).CopyFrom(template)
     if field.descriptor.type == FieldDescriptor.TYPE_STRING:
         return lambda message: setattr(message, name, default)
     if field.descriptor.type in _INTEGERS and field.descriptor.has_presence:
@@ -152,19 +154,19 @@ def _filler(field: Field) -> Callable[[Message], None] | None:
 
 
 @cache
-def _duration(default: str) -> Duration:
+def _cached_duration(default: str) -> Duration:
     """Only to be copied."""
     return parse_duration(default)
 
 
 def seconds_of(message: Message, name: str) -> float:
     """A duration of the message in seconds; its default when an older store or client left it out."""
-    return seconds(getattr(message, name) if message.HasField(name) else _default(message.DESCRIPTOR, name))
+    return seconds(getattr(message, name) if message.HasField(name) else _default_duration(message.DESCRIPTOR, name))
 
 
 @cache
-def _default(descriptor: Descriptor, name: str) -> Duration:
-    return next(_duration(field.rule.default_value) for field in fields_of(descriptor) if field.name == name)
+def _default_duration(descriptor: Descriptor, name: str) -> Duration:
+    return next(_cached_duration(field.rule.default_value) for field in fields_of(descriptor) if field.name == name)
 
 
 # ---------------------------------------------------------------- checks
@@ -172,155 +174,172 @@ def _default(descriptor: Descriptor, name: str) -> Duration:
 
 def check(message: Message, path: str) -> list[Problem]:
     """Everything that the rules find wrong in a message at this path. Never raises."""
-    return [(f"{path}{below}" if path else below.removeprefix("."), why) for below, why in _problems(message)]
+    return [(f"{path}{subpath}" if path else subpath.removeprefix("."), error) for subpath, error in _problems(message)]
 
 
 def _problems(message: Message) -> list[Problem]:
     """Paths are those below the message, and are made for what is wrong alone: nearly everything is right."""
-    found: list[Problem] = []
-    given = dict(message.ListFields())
-    checks, unions = _checks(message.DESCRIPTOR)
-    for descriptor, field, step, look in checks:
-        value = given.get(descriptor)
+    problems: list[Problem] = []
+    present = dict(message.ListFields())
+    checks, unions = _compiled_checks(message.DESCRIPTOR)
+    for descriptor, field, segment, checker in checks:
+        value = present.get(descriptor)
         if value is None:
-            if not field.needed:
+            if not field.check_when_unset:
                 continue
             absent = descriptor.message_type is not None and not field.repeated
             value = None if absent else getattr(message, field.name)
-        if wrong := look(value, field):
-            found += [(step + below, why) for below, why in wrong]
-    for among, required in unions:
-        found += _check_union([name for one, name in among.items() if one in given], among.values(), required)
-    return found
+        if errors := checker(value, field):
+            problems += [(segment + subpath, error) for subpath, error in errors]
+    for members, required in unions:
+        problems += _check_union(
+            [name for member, name in members.items() if member in present], members.values(), required
+        )
+    return problems
 
 
-_Look = Callable[[Any, Field], Sequence[Problem]]
+_Checker = Callable[[Any, FieldInfo], Sequence[Problem]]
 _Union = tuple[dict[FieldDescriptor, str], bool]
 
 
 @cache
-def _checks(descriptor: Descriptor) -> tuple[list[tuple[FieldDescriptor, Field, str, _Look]], list[_Union]]:
+def _compiled_checks(
+    descriptor: Descriptor,
+) -> tuple[list[tuple[FieldDescriptor, FieldInfo, str, _Checker]], list[_Union]]:
     """Each field with its part of a path and what checks it; each union with the spellings of its fields."""
-    unnamed = shorthand_of(descriptor)  # in a manifest their values stand where the message would
+    shorthand_fields = shorthand_of(descriptor)  # in a manifest their values stand where the message would
     fields = {field.name: field for field in fields_of(descriptor)}
-    checks = [(f.descriptor, f, "" if f.name in unnamed else f".{f.spelling}", _look(f)) for f in fields.values()]
+    checks = [
+        (f.descriptor, f, "" if f.name in shorthand_fields else f".{f.json_name}", _checker_for(f))
+        for f in fields.values()
+    ]
     unions = [
-        ({fields[name].descriptor: fields[name].spelling for name in names}, required)
+        ({fields[name].descriptor: fields[name].json_name for name in names}, required)
         for names, required in unions_of(descriptor)
     ]
     return checks, unions
 
 
-def _look(field: Field) -> _Look:
+def _checker_for(field: FieldInfo) -> _Checker:
     if field.repeated:
         return _check_map if field.map else _check_list
     return _check_message if field.descriptor.message_type is not None else _check_scalar
 
 
-def _check_map(value: Any, field: Field) -> list[Problem]:
-    found = _check_count(len(value), field)
+def _check_map(value: Any, field: FieldInfo) -> list[Problem]:
+    problems = _check_count(len(value), field)
     for key in sorted(value):
-        problem = field.key_form(key) if field.key_form else _check_text(key, 256)
-        for below, why in (*_here(problem), *_check_item(value[key], field)):
-            found.append((f".{key[:60]}{below}", why))
-    return found
+        problem = field.check_key_format(key) if field.check_key_format else _check_text(key, 256)
+        for subpath, error in (*_as_problems(problem), *_check_item(value[key], field)):
+            problems.append((f".{key[:60]}{subpath}", error))
+    return problems
 
 
-def _check_list(value: Any, field: Field) -> list[Problem]:
-    found = _check_count(len(value), field)
-    for number, item in enumerate(value[: MOST_ITEMS + 1]):
-        for below, why in _check_item(item, field):
-            found.append((f"[{number}]{below}", why))
-    return found
+def _check_list(value: Any, field: FieldInfo) -> list[Problem]:
+    problems = _check_count(len(value), field)
+    for index, item in enumerate(value[: DEFAULT_MAX_ITEMS + 1]):
+        for subpath, error in _check_item(item, field):
+            problems.append((f"[{index}]{subpath}", error))
+    return problems
 
 
-def _check_item(item: Any, field: Field) -> list[Problem]:
+def _check_item(item: Any, field: FieldInfo) -> list[Problem]:
     if field.message is not None:
         return _problems(item)
-    return _here(_check_text(item, LONGEST_TEXT) or _form(field.form, item)) if isinstance(item, str) else []
+    return (
+        _as_problems(_check_text(item, DEFAULT_MAX_CHARS) or _check_format(field.check_format, item))
+        if isinstance(item, str)
+        else []
+    )
 
 
-def _here(why: str) -> list[Problem]:
-    return [("", why)] if why else []
+def _as_problems(error: str) -> list[Problem]:
+    return [("", error)] if error else []
 
 
-def _check_count(count: int, field: Field) -> list[Problem]:
-    most, least = field.most or MOST_ITEMS, max(field.rule.min_items, field.required)
-    if count > most:
-        return _here(f"{count} items: at most {most}")
-    return _here(f"must have at least {least} item{'s' if least > 1 else ''}") if count < least else []
+def _check_count(count: int, field: FieldInfo) -> list[Problem]:
+    maximum, minimum = field.max_length or DEFAULT_MAX_ITEMS, max(field.rule.min_items, field.required)
+    if count > maximum:
+        return _as_problems(f"{count} items: at most {maximum}")
+    return _as_problems(f"must have at least {minimum} item{'s' if minimum > 1 else ''}") if count < minimum else []
 
 
-def _check_message(value: Any, field: Field) -> list[Problem]:
+def _check_message(value: Any, field: FieldInfo) -> list[Problem]:
     if value is None:
-        return _here("is missing") if field.required else []
+        return _as_problems("is missing") if field.required else []
     if field.duration:
         return _check_duration(value, field)
     return _problems(value) if field.message is not None else []
 
 
-def _check_duration(value: Duration, field: Field) -> list[Problem]:
-    whole, nanos = value.seconds, value.nanos
-    total = whole * 1_000_000_000 + nanos
-    if total < field.shortest or (whole > 0 > nanos) or not -1e9 < nanos < 1e9:
-        return _here(f"{show_duration(value)} is too short: at least {field.rule.min_duration or '0s'}")
-    if field.longest and total > field.longest:
-        return _here(f"{show_duration(value)} is too long: at most {field.rule.max_duration}")
+def _check_duration(value: Duration, field: FieldInfo) -> list[Problem]:
+    secs, nanos = value.seconds, value.nanos
+    total = secs * 1_000_000_000 + nanos
+    if total < field.min_duration_ns or (secs > 0 > nanos) or not -1e9 < nanos < 1e9:
+        return _as_problems(f"{format_duration(value)} is too short: at least {field.rule.min_duration or '0s'}")
+    if field.max_duration_ns and total > field.max_duration_ns:
+        return _as_problems(f"{format_duration(value)} is too long: at most {field.rule.max_duration}")
     return []
 
 
-def _check_scalar(value: Any, field: Field) -> list[Problem]:
+def _check_scalar(value: Any, field: FieldInfo) -> list[Problem]:
     rule = field.rule
     if field.required and not value:
-        return _here("is missing")
+        return _as_problems("is missing")
     if isinstance(value, str):
-        return _here(_check_text(value, field.most or LONGEST_TEXT) or (value and _form(field.form, value)))
+        return _as_problems(
+            _check_text(value, field.max_length or DEFAULT_MAX_CHARS)
+            or (value and _check_format(field.check_format, value))
+        )
     if (enum := field.descriptor.enum_type) is not None:
         if value not in enum.values_by_number:
-            return _here(f"{value} is unknown: use one of {', '.join(one.name for one in enum.values)}")
+            return _as_problems(
+                f"{value} is unknown: use one of {', '.join(enum_value.name for enum_value in enum.values)}"
+            )
     elif isinstance(value, int):
         if rule.has_minimum and value < rule.minimum:
-            return _here(f"{value} is too small: at least {rule.minimum}")
+            return _as_problems(f"{value} is too small: at least {rule.minimum}")
         if rule.has_maximum and value > rule.maximum:
-            return _here(f"{value} is too large: at most {rule.maximum}")
+            return _as_problems(f"{value} is too large: at most {rule.maximum}")
     return []
 
 
-def _check_text(text: str, longest: int) -> str:
-    if len(text) > longest:
-        return f"{len(text)} characters: at most {longest}"
+def _check_text(text: str, max_chars: int) -> str:
+    if len(text) > max_chars:
+        return f"{len(text)} characters: at most {max_chars}"
     return "contains a NUL character" if "\0" in text else ""
 
 
-def _form(check_form: Callable[[str], str] | None, text: str) -> str:
-    return check_form(text) if check_form is not None else ""
+def _check_format(check_format: Callable[[str], str] | None, text: str) -> str:
+    return check_format(text) if check_format is not None else ""
 
 
-def _check_union(given: Sequence[str], among: Iterable[str], required: bool) -> list[Problem]:
-    if len(given) > 1:
-        return _here(f"has both {' and '.join(given)}: give one of them")
-    return _here(f"must have one of {' or '.join(among)}") if required and not given else []
+def _check_union(present: Sequence[str], members: Iterable[str], required: bool) -> list[Problem]:
+    if len(present) > 1:
+        return _as_problems(f"has both {' and '.join(present)}: give one of them")
+    return _as_problems(f"must have one of {' or '.join(members)}") if required and not present else []
 
 
 # ---------------------------------------------------------------- immutable fields
 
 
 @cache
-def _guarded(descriptor: Descriptor) -> tuple[Field, ...]:
+def _immutable_fields(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
     """The fields that are immutable, or hold one message with such fields."""
     return tuple(
         field
         for field in fields_of(descriptor)
-        if field.rule.immutable or (field.message is not None and not field.repeated and _guarded(field.message))
+        if field.rule.immutable
+        or (field.message is not None and not field.repeated and _immutable_fields(field.message))
     )
 
 
 def immutable_changes(old: Message, new: Message, path: str) -> Iterator[Problem]:
     """The immutable fields that differ between two messages of one type."""
-    for field in _guarded(old.DESCRIPTOR):
-        here = f"{path}.{field.spelling}"
+    for field in _immutable_fields(old.DESCRIPTOR):
+        field_path = f"{path}.{field.json_name}"
         if field.rule.immutable:
             if getattr(old, field.name) != getattr(new, field.name):
-                yield here, "cannot change: delete the object, wait until it is gone, and create it again"
+                yield field_path, "cannot change: delete the object, wait until it is gone, and create it again"
         elif field.message is not None and not field.repeated:
-            yield from immutable_changes(getattr(old, field.name), getattr(new, field.name), here)
+            yield from immutable_changes(getattr(old, field.name), getattr(new, field.name), field_path)

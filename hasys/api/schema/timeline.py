@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from hasys.api.schema.convert import nanoseconds
 from hasys.v1 import objects_pb2 as pb
 
-BEGINS = {
+START_REASONS = {
     "FailoverStarted": "failover",
     "MoveStarted": "move",
     "RestartOnNode": "restart",
@@ -22,13 +22,13 @@ BEGINS = {
     "OathAdopted": "adoption",
 }
 """Reasons that begin an epoch, and what to call what follows."""
-ENDS = ("GroupRunning", "GroupDegraded", "GroupFailed", "GroupBlocked")
+END_REASONS = ("GroupRunning", "GroupDegraded", "GroupFailed", "GroupBlocked")
 """Reasons that end a timeline: the first one of the epoch."""
-WELL = ("GroupRunning", "GroupDegraded")
-BEFORE, AFTER = 10.0, 60.0
+SERVING_REASONS = ("GroupRunning", "GroupDegraded")
+LEAD_SECONDS, TRAIL_SECONDS = 10.0, 60.0
 """Seconds before the decision, and after the end, in which something still belongs to it."""
 
-_WORDS = {
+_LABELS = {
     "ResourceFailed": "{name} fails",
     "MonitorFailed": "monitor {name} fails",
     "ResourceStopped": "{name} stops",
@@ -45,30 +45,30 @@ _WORDS = {
     "GroupFailed": "failed",
     "GroupBlocked": "blocked",
 }
-_TROUBLE = ("ResourceFailed", "MonitorFailed")
-_OF_THE_OLD = (*_TROUBLE, "ResourceStopped", "StopFailed", "Fenced")
-_OF_THE_NEW = (
+_FAILURE_REASONS = ("ResourceFailed", "MonitorFailed")
+_OLD_EPOCH_REASONS = (*_FAILURE_REASONS, "ResourceStopped", "StopFailed", "Fenced")
+_NEW_EPOCH_REASONS = (
     "StopOverdue", "GroupGranted", "GroupPermitted", "ResourceStarted", "ResourceAdopted", "ResourceFailed",
-    "FirstAnswer", *ENDS,
+    "FirstAnswer", *END_REASONS,
 )  # fmt: skip
-_WHY = ("GroupGranted", "ResourceFailed", "MonitorFailed", "StopFailed", "StopOverdue", *ENDS)
+_REASONS_WITH_CAUSE = ("GroupGranted", "ResourceFailed", "MonitorFailed", "StopFailed", "StopOverdue", *END_REASONS)
 """Reasons whose cause says more than their name."""
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class TimelineMark:
     """One thing that happened. Seconds after the timeline's beginning."""
 
     begin: float
     end: float
     """Later than ``begin`` for what took time."""
     node: str
-    what: str
+    label: str
     reason: str
     """Of the event that it comes from; ``Detected`` for the time until the decision."""
 
     @property
-    def lasted(self) -> float:
+    def duration(self) -> float:
         return self.end - self.begin
 
 
@@ -78,118 +78,122 @@ class Timeline:
 
     group: str
     epoch: int
-    what: str
+    kind: str
     """failover | move | restart | start | adoption."""
     previous: str
     node: str
     cause: str
     actor: str
-    begun: int
+    start_ns: int
     """Nanoseconds since 1970, by the leader's clock: where the marks count from."""
     decided: float
     """Seconds after the beginning."""
-    marks: tuple[Mark, ...]
+    marks: tuple[TimelineMark, ...]
     clocks: tuple[str, ...]
     """Members whose clocks the marks are of; empty name: of the node itself."""
 
     @property
     def ended(self) -> float | None:
         """When it was known to run, or not to; None: it is under way."""
-        return next((mark.end for mark in self.marks if mark.reason in ENDS), None)
+        return next((mark.end for mark in self.marks if mark.reason in END_REASONS), None)
 
     @property
-    def well(self) -> bool:
+    def succeeded(self) -> bool:
         """It ended with a group that serves."""
-        return any(mark.reason in WELL for mark in self.marks if mark.reason in ENDS)
+        return any(mark.reason in SERVING_REASONS for mark in self.marks if mark.reason in END_REASONS)
 
-    def first(self, reason: str) -> float | None:
+    def first_end(self, reason: str) -> float | None:
         """When the first mark of this reason ended."""
         return next((mark.end for mark in self.marks if mark.reason == reason), None)
 
 
-def timelines(events: Iterable[pb.Event]) -> list[Timeline]:
+def build_timelines(events: Iterable[pb.Event]) -> list[Timeline]:
     """Every assignment whose beginning is among the events, oldest first."""
     groups: dict[str, list[pb.Event]] = {}
     for event in events:
-        groups.setdefault(_group(event), []).append(event)
-    found = [
-        timeline(begin, own)
-        for own in groups.values()
-        for begin in own
-        if begin.reason in BEGINS and begin.regarding.kind == "Group"
+        groups.setdefault(_group_name(event), []).append(event)
+    result = [
+        build_timeline(begin, group_events)
+        for group_events in groups.values()
+        for begin in group_events
+        if begin.reason in START_REASONS and begin.regarding.kind == "Group"
     ]
-    return sorted(found, key=lambda line: line.begun)
+    return sorted(result, key=lambda entry: entry.start_ns)
 
 
-def _group(event: pb.Event) -> str:
+def _group_name(event: pb.Event) -> str:
     return event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
 
 
-def timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
+def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     """What followed this beginning; ``events``: those of its group around it."""
-    decided = _at(begin)
-    old, _ = _before(begin, events)
-    belonging = parts(begin, events)
-    noticed = decided - nanoseconds(begin.duration)
-    begun = min(noticed, *(_at(event) - _length(event) for event in belonging), decided)
-    offset, leader = (decided - begun) / 1e9, begin.clock or begin.actor
-    marks = [_mark(event, begun) for event in belonging]
-    if noticed < decided:
-        marks.insert(0, Mark((noticed - begun) / 1e9, offset, leader, f"detected: {begin.cause}", "Detected"))
-    route = f"from {old} to {begin.node}" if old and old != begin.node else f"on {begin.node}"
-    decision = f"decided: {BEGINS[begin.reason]} {route}" + ("" if noticed < decided else f": {begin.cause}")
-    marks.insert(int(noticed < decided), Mark(offset, offset, leader, decision, begin.reason))
+    decided = _time_ns(begin)
+    old_node, _ = _previous_holder(begin, events)
+    related = related_events(begin, events)
+    detected = decided - nanoseconds(begin.duration)
+    start_ns = min(detected, *(_time_ns(event) - _step_duration_ns(event) for event in related), decided)
+    offset, leader = (decided - start_ns) / 1e9, begin.clock or begin.actor
+    marks = [_to_mark(event, start_ns) for event in related]
+    if detected < decided:
+        marks.insert(
+            0, TimelineMark((detected - start_ns) / 1e9, offset, leader, f"detected: {begin.cause}", "Detected")
+        )
+    route = f"from {old_node} to {begin.node}" if old_node and old_node != begin.node else f"on {begin.node}"
+    decision = f"decided: {START_REASONS[begin.reason]} {route}" + ("" if detected < decided else f": {begin.cause}")
+    marks.insert(int(detected < decided), TimelineMark(offset, offset, leader, decision, begin.reason))
     marks.sort(key=lambda mark: (mark.begin, mark.end))
-    clocks = dict.fromkeys(event.clock for event in (begin, *belonging))
+    clocks = dict.fromkeys(event.clock for event in (begin, *related))
     return Timeline(
-        _group(begin), begin.epoch, BEGINS[begin.reason], old, begin.node, begin.cause, begin.actor, begun, offset,
+        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, begin.cause, begin.actor, start_ns, offset,
         tuple(marks), tuple(clocks),
     )  # fmt: skip
 
 
-def parts(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
+def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
     """Those of the group's events that tell how it went on from this beginning, and what had led to it."""
-    old, old_epoch = _before(begin, events)
-    belonging = [event for event in events if _belongs(event, begin, old, old_epoch)]
-    ended = min((_at(event) for event in belonging if event.reason in ENDS), default=None)
+    old_node, old_epoch = _previous_holder(begin, events)
+    related = [event for event in events if _is_related(event, begin, old_node, old_epoch)]
+    ended = min((_time_ns(event) for event in related if event.reason in END_REASONS), default=None)
     if ended is None:
-        return belonging
-    latest = ended + round(AFTER * 1e9)
-    return [e for e in belonging if _at(e) <= (ended if e.reason in ENDS else latest)]
+        return related
+    latest = ended + round(TRAIL_SECONDS * 1e9)
+    return [e for e in related if _time_ns(e) <= (ended if e.reason in END_REASONS else latest)]
 
 
-def _before(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
+def _previous_holder(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
     """The node that had the group before, and its epoch: the newest earlier one that somebody speaks of."""
-    earlier = [e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*BEGINS, *_OF_THE_NEW)]
+    earlier = [
+        e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*START_REASONS, *_NEW_EPOCH_REASONS)
+    ]
     if begin.reason == "GroupAssigned" or not earlier:
         return "", 0
-    last = max(earlier, key=lambda e: (e.epoch, _at(e)))
+    last = max(earlier, key=lambda e: (e.epoch, _time_ns(e)))
     return last.node, last.epoch
 
 
-def _belongs(event: pb.Event, begin: pb.Event, old: str, old_epoch: int) -> bool:
+def _is_related(event: pb.Event, begin: pb.Event, old_node: str, old_epoch: int) -> bool:
     if event.epoch == begin.epoch:
-        return event.reason in _OF_THE_NEW
-    if event.epoch != old_epoch or event.node != old or event.reason not in _OF_THE_OLD:
+        return event.reason in _NEW_EPOCH_REASONS
+    if event.epoch != old_epoch or event.node != old_node or event.reason not in _OLD_EPOCH_REASONS:
         return False
-    if event.reason in _TROUBLE:
-        return _at(begin) - round(BEFORE * 1e9) <= _at(event) <= _at(begin)
-    return _at(event) >= _at(begin)
+    if event.reason in _FAILURE_REASONS:
+        return _time_ns(begin) - round(LEAD_SECONDS * 1e9) <= _time_ns(event) <= _time_ns(begin)
+    return _time_ns(event) >= _time_ns(begin)
 
 
-def _length(event: pb.Event) -> int:
+def _step_duration_ns(event: pb.Event) -> int:
     """Nanoseconds of what is a step on the way, and is drawn as long as it took; 0 for an instant."""
     return nanoseconds(event.duration) if event.reason in ("ResourceStarted", "ResourceStopped") else 0
 
 
-def _mark(event: pb.Event, begun: int) -> Mark:
-    end = _at(event) - begun
-    what = _WORDS[event.reason].format(name=event.regarding.name)
-    if event.reason in _WHY and event.cause:
-        what = f"{what}: {event.cause}"
+def _to_mark(event: pb.Event, start_ns: int) -> TimelineMark:
+    end = _time_ns(event) - start_ns
+    label = _LABELS[event.reason].format(name=event.regarding.name)
+    if event.reason in _REASONS_WITH_CAUSE and event.cause:
+        label = f"{label}: {event.cause}"
     node = event.clock if event.actor == "controller" and event.clock else event.node
-    return Mark((end - _length(event)) / 1e9, end / 1e9, node, what, event.reason)
+    return TimelineMark((end - _step_duration_ns(event)) / 1e9, end / 1e9, node, label, event.reason)
 
 
-def _at(event: pb.Event) -> int:
+def _time_ns(event: pb.Event) -> int:
     return int(event.time.ToNanoseconds())

@@ -9,35 +9,35 @@ from typing import TypeAlias
 
 import yaml
 
-DEPTH = 24
+MAX_DEPTH = 24
 """Deepest nesting: more than any object of ours has."""
-NODES = 200_000
+MAX_NODES = 200_000
 """Most values in one text."""
-LONGEST = 4 * 1024 * 1024
+MAX_CHARS = 4 * 1024 * 1024
 """Most characters of one text."""
 
 _NUMBER = re.compile(r"[-+]?(\d[\d_]*(\.\d*)?|\.\d+)([eE][-+]?\d+)?|0x[0-9a-fA-F]+|0o[0-7]+", re.ASCII)
-_NOTHING = ("", "~", "null", "Null", "NULL")
-_TRUTH = ("true", "True", "TRUE", "false", "False", "FALSE")
+_NULLS = ("", "~", "null", "Null", "NULL")
+_BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
 
-_UNSEEN = {"\u00a0": "a no-break space", "\u3000": "a full-width space", "\t": "a tab"}
+_INVISIBLE_CHARS = {"\u00a0": "a no-break space", "\u3000": "a full-width space", "\t": "a tab"}
 """Characters that look like spaces and are none to YAML."""
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TEXT_TAG = "tag:yaml.org,2002:str"
 
 
-def means(text: str) -> str:
+def scalar_type(text: str) -> str:
     """What a value without quotes is: ``nothing``, a ``truth`` value, a ``number`` or ``text``. Stricter than YAML 1.1
     and 1.2 together: what either might take for a number is none of our text."""
-    if text in _NOTHING:
+    if text in _NULLS:
         return "nothing"
-    if text in _TRUTH:
+    if text in _BOOLEANS:
         return "truth"
     return "number" if _NUMBER.fullmatch(text) else "text"
 
 
-class YamlFault(Exception):
+class YamlSyntaxError(Exception):
     """The text is no YAML of ours; ``line`` counts from 1."""
 
     def __init__(self, line: int, message: str) -> None:
@@ -56,75 +56,77 @@ class Scalar:
 
 
 @dataclass(frozen=True, slots=True)
-class Mapping:
-    """Keys with values, in order; ``repeated`` keys are listed apart."""
+class YamlMapping:
+    """Keys with values, in order; ``duplicates`` keys are listed apart."""
 
     line: int
-    entries: dict[str, Value] = field(default_factory=dict)
+    entries: dict[str, YamlValue] = field(default_factory=dict)
     lines: dict[str, int] = field(default_factory=dict)
     """Line of each key."""
-    repeated: list[tuple[str, int]] = field(default_factory=list)
+    duplicates: list[tuple[str, int]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
-class Items:
+class YamlList:
     """A list."""
 
     line: int
-    items: list[Value] = field(default_factory=list)
+    items: list[YamlValue] = field(default_factory=list)
 
 
-Value: TypeAlias = Scalar | Mapping | Items
+YamlValue: TypeAlias = Scalar | YamlMapping | YamlList
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenCollection:
     """A list or mapping that is being read; ``key`` is the mapping's key that waits for its value."""
 
-    node: Mapping | Items
+    node: YamlMapping | YamlList
     key: Scalar | None = None
 
 
-def parse(text: str) -> Iterator[Value]:
-    """The documents of a text. Raises :class:`YamlFault` where it cannot go on."""
-    if len(text) > LONGEST:
-        raise YamlFault(1, f"more than {LONGEST >> 20} MiB: split it")
+def parse(text: str) -> Iterator[YamlValue]:
+    """The documents of a text. Raises :class:`YamlSyntaxError` where it cannot go on."""
+    if len(text) > MAX_CHARS:
+        raise YamlSyntaxError(1, f"more than {MAX_CHARS >> 20} MiB: split it")
     try:
         yield from _documents(text)
     except yaml.YAMLError as e:
         mark = getattr(e, "problem_mark", None) or getattr(e, "context_mark", None)
         problem = getattr(e, "problem", None) or getattr(e, "reason", None) or str(e).partition("\n")[0]
         line = mark.line if mark else 0
-        raise YamlFault(line + 1, f"no YAML: {problem}{_unseen(text, line)}") from None
+        raise YamlSyntaxError(line + 1, f"no YAML: {problem}{_invisible_hint(text, line)}") from None
     except UnicodeError:
-        raise YamlFault(1, "no YAML: it contains what is no text") from None
+        raise YamlSyntaxError(1, "no YAML: it contains what is no text") from None
 
 
-def _unseen(text: str, line: int) -> str:
+def _invisible_hint(text: str, line: int) -> str:
     """What nobody sees in the faulty line or the one before, and how to mend it; "" when there is nothing of it."""
-    near = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
-    if near and near[-1].startswith("```"):
+    nearby_lines = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
+    if nearby_lines and nearby_lines[-1].startswith("```"):
         return ": take out the line with ```"
-    found = next((name for seen in reversed(near) for sign, name in _UNSEEN.items() if sign in seen), "")
-    return f": there is {found} in the text: type plain spaces instead" if found else ""
+    description = next(
+        (name for nearby in reversed(nearby_lines) for char, name in _INVISIBLE_CHARS.items() if char in nearby), ""
+    )
+    return f": there is {description} in the text: type plain spaces instead" if description else ""
 
 
-def _documents(text: str) -> Iterator[Value]:
-    stack: list[_Open] = []
+def _documents(text: str) -> Iterator[YamlValue]:
+    stack: list[_OpenCollection] = []
     count = 0
     for event in yaml.parse(text, Loader=_LOADER):
         line = event.start_mark.line + 1 if event.start_mark else 1
         if isinstance(event, yaml.AliasEvent):
-            raise YamlFault(line, "aliases (*name) are not supported: write the value out")
+            raise YamlSyntaxError(line, "aliases (*name) are not supported: write the value out")
         if isinstance(event, yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent):
             count += 1
-            if count > NODES:
-                raise YamlFault(line, f"more than {NODES} values: split it")
-            node = _node(event, line)
+            if count > MAX_NODES:
+                raise YamlSyntaxError(line, f"more than {MAX_NODES} values: split it")
+            node = _new_node(event, line)
             if not isinstance(node, Scalar):
-                if len(stack) >= DEPTH:
-                    raise YamlFault(line, f"nested deeper than {DEPTH} levels")
-                stack.append(_Open(node))
+                if len(stack) >= MAX_DEPTH:
+                    raise YamlSyntaxError(line, f"nested deeper than {MAX_DEPTH} levels")
+                stack.append(_OpenCollection(node))
                 continue
         elif isinstance(event, yaml.MappingEndEvent | yaml.SequenceEndEvent):
             node = stack.pop().node
@@ -133,30 +135,30 @@ def _documents(text: str) -> Iterator[Value]:
         if not stack:
             yield node
         else:
-            _put(stack[-1], node)
+            _attach(stack[-1], node)
 
 
-def _node(event: yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent, line: int) -> Value:
+def _new_node(event: yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent, line: int) -> YamlValue:
     if event.tag not in (None, "!", _TEXT_TAG):
-        raise YamlFault(line, f"the tag {event.tag[:60]} is not supported: take it out")
+        raise YamlSyntaxError(line, f"the tag {event.tag[:60]} is not supported: take it out")
     if isinstance(event, yaml.MappingStartEvent):
-        return Mapping(line)
+        return YamlMapping(line)
     if isinstance(event, yaml.SequenceStartEvent):
-        return Items(line)
+        return YamlList(line)
     return Scalar(line, event.value, plain=event.tag is None and not event.style)
 
 
-def _put(parent: _Open, node: Value) -> None:
-    if isinstance(parent.node, Items):
+def _attach(parent: _OpenCollection, node: YamlValue) -> None:
+    if isinstance(parent.node, YamlList):
         parent.node.items.append(node)
     elif parent.key is None:
         if not isinstance(node, Scalar):
-            raise YamlFault(node.line, "a key must be plain text")
+            raise YamlSyntaxError(node.line, "a key must be plain text")
         parent.key = node
     else:
         key, parent.key = parent.key, None
         if key.text in parent.node.entries:
-            parent.node.repeated.append((key.text, key.line))
+            parent.node.duplicates.append((key.text, key.line))
         else:
             parent.node.entries[key.text] = node
             parent.node.lines[key.text] = key.line

@@ -13,81 +13,81 @@ from collections.abc import Awaitable, Callable
 from math import inf
 from typing import TypeVar
 
-FEW = 3
+MAX_UNBATCHED_CALLS = 3
 """Calls at once that never wait."""
-LULL, LULLS = 0.001, 3
+POLL_SECONDS, MAX_IDLE_POLLS = 0.001, 3
 """No more are expected after so many looks in a row, so many seconds apart, that found no new one."""
-LONGEST = 0.05
+MAX_WAIT_SECONDS = 0.05
 """Seconds that the first call of a batch waits at most."""
-MOST = 32
+MAX_BATCH_CALLS = 32
 """Calls of one batch: while it is on its way to the disks, the next one gathers."""
-SLICE = 0.02
+SLICE_SECONDS = 0.02
 """Seconds for which calls are begun at a stretch: the same process sends heartbeats."""
 
-_Answer = TypeVar("_Answer")
+_ResponseT = TypeVar("_ResponseT")
 
 
-class Batching:
+class WriteBatcher:
     """Of one server."""
 
     def __init__(self) -> None:
         self._calls = 0
         """That wait here or are being served."""
         self._waiting: deque[asyncio.Future[None]] = deque()
-        self._gathering: asyncio.TimerHandle | None = None
-        self._crowded = False
+        self._poll_timer: asyncio.TimerHandle | None = None
+        self._is_busy = False
         """The last batch was of many, who will be back."""
-        self._until = -inf
+        self._slice_end = -inf
         """The end of this turn's slice."""
-        self._slice_asked = False
+        self._slice_scheduled = False
 
-    async def served(self, serve: Callable[[], Awaitable[_Answer]]) -> _Answer:
+    async def run(self, serve: Callable[[], Awaitable[_ResponseT]]) -> _ResponseT:
         """Its answer; it is begun now or with the next batch."""
         self._calls += 1
         try:
-            if self._calls > FEW or self._crowded or self._waiting:
-                await self._batch()
+            if self._calls > MAX_UNBATCHED_CALLS or self._is_busy or self._waiting:
+                await self._wait_for_batch()
             return await serve()
         finally:
             self._calls -= 1
 
-    async def _batch(self) -> None:
+    async def _wait_for_batch(self) -> None:
         loop = asyncio.get_running_loop()
-        begins = loop.create_future()
-        self._waiting.append(begins)
-        if len(self._waiting) >= MOST:
-            self._begin()
+        started = loop.create_future()
+        self._waiting.append(started)
+        if len(self._waiting) >= MAX_BATCH_CALLS:
+            self._release_batch()
             await asyncio.sleep(0)  # behind the others
-        elif self._gathering is None:
-            self._gathering = loop.call_later(LULL, self._look, loop.time() + LONGEST, 1, 0)
-        await begins
-        while loop.time() > self._until:
-            self._ask_for_slice()
+        elif self._poll_timer is None:
+            self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, loop.time() + MAX_WAIT_SECONDS, 1, 0)
+        await started
+        while loop.time() > self._slice_end:
+            self._schedule_slice()
             await asyncio.sleep(0)
 
-    def _look(self, latest: float, known: int, lulls: int) -> None:
+    def _poll(self, deadline: float, last_count: int, idle_polls: int) -> None:
         loop, waiting = asyncio.get_running_loop(), len(self._waiting)
-        lulls = lulls + 1 if waiting == known else 0
-        if lulls >= LULLS or loop.time() >= latest:
-            self._begin()
+        idle_polls = idle_polls + 1 if waiting == last_count else 0
+        if idle_polls >= MAX_IDLE_POLLS or loop.time() >= deadline:
+            self._release_batch()
         else:
-            self._gathering = loop.call_later(LULL, self._look, latest, waiting, lulls)
+            self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, deadline, waiting, idle_polls)
 
-    def _begin(self) -> None:
-        if self._gathering is not None:
-            self._gathering.cancel()
-        waiting, self._waiting, self._gathering = self._waiting, deque(), None
-        self._crowded = len(waiting) > FEW
-        self._ask_for_slice()
-        for begins in waiting:
-            if not begins.done():
-                begins.set_result(None)
+    def _release_batch(self) -> None:
+        if self._poll_timer is not None:
+            self._poll_timer.cancel()
+        waiting, self._waiting, self._poll_timer = self._waiting, deque(), None
+        self._is_busy = len(waiting) > MAX_UNBATCHED_CALLS
+        self._schedule_slice()
+        for started in waiting:
+            if not started.done():
+                started.set_result(None)
 
-    def _ask_for_slice(self) -> None:
+    def _schedule_slice(self) -> None:
         """One for all who go on in the next turn."""
-        if not self._slice_asked:
-            self._slice_asked = True
-            asyncio.get_running_loop().call_soon(self._next_slice)
+        if not self._slice_scheduled:
+            self._slice_scheduled = True
+            asyncio.get_running_loop().call_soon(self._start_slice)
 
-    def _next_slice(self) -> None:
-        self._slice_asked, self._until = False, asyncio.get_running_loop().time() + SLICE
+    def _start_slice(self) -> None:
+        self._slice_scheduled, self._slice_end = False, asyncio.get_running_loop().time() + SLICE_SECONDS

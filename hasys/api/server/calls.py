@@ -15,17 +15,17 @@ from hasys.api.client.auth import Caller
 from hasys.api.schema.convert import now
 from hasys.api.schema.errors import Invalid, TooLarge
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
-from hasys.store.port import Engine
+from hasys.store.port import ConsensusEngine
 from hasys.v1 import api_pb2, store_pb2
 
-LONGEST_WRITE = 10.0
+MAX_WRITE_SECONDS = 10.0
 """Seconds that a write may wait for a majority when the client sets no deadline or a later one."""
-COMMAND_BYTES = 4 * 1024 * 1024
+MAX_LOG_COMMAND_BYTES = 4 * 1024 * 1024
 """Largest command in the log."""
 
 
 @dataclass(slots=True)
-class Call:
+class CallContext:
     """Circumstances of one RPC."""
 
     caller: Caller
@@ -33,73 +33,73 @@ class Call:
     """Seconds until the client's deadline; None when it has none."""
     committed: bool = False
     """The answer comes from the log: what it says was decided by a majority."""
-    request: str = ""
+    request_id: str = ""
     """The number that the client gave this request, whichever server it is sent to; empty: none."""
 
     @property
-    def id(self) -> str:
+    def command_id(self) -> str:
         """The same for every sending of this request, and for no other one; empty when its client gave none."""
-        return f"{self.caller.actor}/{self.request}" if self.request else ""
+        return f"{self.caller.actor}/{self.request_id}" if self.request_id else ""
 
 
 @dataclass(frozen=True, slots=True)
-class Method:
+class RpcMethod:
     """One RPC: its path, messages, and the function that serves it on the leader."""
 
     path: str
     request: type[Message]
     response: type[Message]
-    serve: Callable[[Any, Call], Awaitable[Message]] | None = None
-    stream: Callable[[Any, Call], AsyncIterator[Message]] | None = None
+    serve: Callable[[Any, CallContext], Awaitable[Message]] | None = None
+    stream: Callable[[Any, CallContext], AsyncIterator[Message]] | None = None
     """Exactly one of ``serve`` and ``stream`` is set."""
 
 
-def methods(service: object, name: str) -> Iterator[Method]:
+def service_methods(service: object, name: str) -> Iterator[RpcMethod]:
     """The RPCs of that service of the schema; its methods serve those that are called as they are."""
-    described = api_pb2.DESCRIPTOR.services_by_name[name]
-    for rpc in described.methods:
+    descriptor = api_pb2.DESCRIPTOR.services_by_name[name]
+    for rpc in descriptor.methods:
         serve = getattr(service, re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower())
         messages = GetMessageClass(rpc.input_type), GetMessageClass(rpc.output_type)
-        streams = {"stream" if rpc.server_streaming else "serve": serve}
-        yield Method(f"/{described.full_name}/{rpc.name}", *messages, **streams)
+        handler = {"stream" if rpc.server_streaming else "serve": serve}
+        yield RpcMethod(f"/{descriptor.full_name}/{rpc.name}", *messages, **handler)
 
 
-class Writer:
+class CommandWriter:
     """Proposes commands and turns their outcomes into errors."""
 
-    def __init__(self, engine: Engine, name: str) -> None:
+    def __init__(self, engine: ConsensusEngine, name: str) -> None:
         self._engine = engine
         self.name = name
         """Of this member."""
         self._prefix = f"{name}-{secrets.token_hex(6)}"
         self._serial = 0
 
-    async def write(self, call: Call, mutations: Sequence[store_pb2.Mutation], *, part: int = 0) -> int:
+    async def write(self, call: CallContext, mutations: Sequence[store_pb2.Mutation], *, part: int = 0) -> int:
         """Commit the mutations as one command; returns its resource version. Raises what the outcome says. ``part``:
         of a request that may need several commands. A request that is sent again gets the outcome of its first
         command, if that was applied: nothing is done twice."""
         self._serial += 1
-        name = f"{call.id}/{part}" if call.id and part else call.id
+        command_id = f"{call.command_id}/{part}" if call.command_id and part else call.command_id
         command = store_pb2.Command(
-            id=name or f"{self._prefix}-{self._serial}", actor=call.caller.actor, time=now(), mutations=mutations
+            id=command_id or f"{self._prefix}-{self._serial}", actor=call.caller.actor, time=now(), mutations=mutations
         ).SerializeToString()
-        if len(command) > COMMAND_BYTES:
-            raise TooLarge(f"the change is larger than {COMMAND_BYTES >> 20} MiB: split it")
-        timeout = LONGEST_WRITE if call.time_left is None else min(call.time_left, LONGEST_WRITE)
+        if len(command) > MAX_LOG_COMMAND_BYTES:
+            raise TooLarge(f"the change is larger than {MAX_LOG_COMMAND_BYTES >> 20} MiB: split it")
+        timeout = MAX_WRITE_SECONDS if call.time_left is None else min(call.time_left, MAX_WRITE_SECONDS)
         applied = await self._engine.propose(command, timeout=timeout)
         call.committed = True
-        return told(applied.answer)
+        return check_outcome(applied.response)
 
 
-def told(answer: bytes) -> int:
+def check_outcome(encoded: bytes) -> int:
     """The resource version of a command that was done. Raises what it was refused with."""
-    outcome = store_pb2.Outcome.FromString(answer)
+    outcome = store_pb2.Outcome.FromString(encoded)
     if outcome.done:
         return outcome.resource_version
-    raise refusal(outcome)
+    raise outcome_error(outcome)
 
 
-def refusal(outcome: store_pb2.Outcome) -> HasysError:
+def outcome_error(outcome: store_pb2.Outcome) -> HasysError:
     match outcome.code:
         case "Conflict" | "Exists":
             return Conflict(outcome.message)

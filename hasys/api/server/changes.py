@@ -7,59 +7,59 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from hasys.api.schema.convert import stamp
-from hasys.api.schema.kinds import Ref, inner, ref_of, same_labels
+from hasys.api.schema.convert import event_time
+from hasys.api.schema.kinds import Ref, has_same_labels, ref_of, unwrap
 from hasys.api.schema.render import manifest_of
 from hasys.model import events
 from hasys.model.lines import one_line
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
-TOLD = 50
+MAX_EVENTS = 50
 """Most objects of one request with an event of their own: the newest 5,000 stay, and each costs a millisecond."""
-SLICE, SLICE_TOLD = 50, 5
+MUTATIONS_PER_YIELD, EVENTS_PER_YIELD = 50, 5
 """Objects that are compared at a stretch, and that get their event."""
-KEPT = 4 * 1024
+MAX_EVENT_BYTES = 4 * 1024
 """Bytes of an event from which on it does without the manifest."""
-VALUE, DIFFERENCE = 80, 800
+MAX_VALUE_CHARS, MAX_DIFF_CHARS = 80, 800
 """Most characters of a value, and of a whole difference."""
 _Change = tuple[Ref, pb.Object | None, pb.Object | None]
 """An object as it was and as it will be."""
-_HIDDEN = ".env."
+_SECRET_PATH = ".env."
 """Where passwords stand at times; an event may be mailed."""
-_NONE = object()
+_ABSENT = object()
 """No value at all."""
-_COMPACT = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
+_COMPACT_JSON = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
 
 
-async def events_of(
-    mutations: Sequence[store_pb2.Mutation], machine: Machine, actor: str, clock: str
+async def change_events(
+    mutations: Sequence[store_pb2.Mutation], machine: ClusterStateMachine, actor: str, clock: str
 ) -> list[store_pb2.Mutation]:
     """What records these changes. Gives way to others often: the same process sends heartbeats."""
     changes: list[_Change] = []
-    found: list[pb.Event] = []
-    for number, mutation in enumerate(mutations, 1):
-        changes += _changes(mutation, machine)
-        if number % SLICE == 0:
+    recorded: list[pb.Event] = []
+    for count, mutation in enumerate(mutations, 1):
+        changes += _changes_of(mutation, machine)
+        if count % MUTATIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
-    for number, (ref, old, new) in enumerate(changes[:TOLD], 1):
-        found.append(_event(ref, old, new, actor))
-        if number % SLICE_TOLD == 0:
+    for count, (ref, old, new) in enumerate(changes[:MAX_EVENTS], 1):
+        recorded.append(_change_event(ref, old, new, actor))
+        if count % EVENTS_PER_YIELD == 0:
             await asyncio.sleep(0)
-    if len(changes) > TOLD:
-        found.append(_of("MoreChanged", actor, count=len(changes) - TOLD))
-    for event in found:
+    if len(changes) > MAX_EVENTS:
+        recorded.append(_new_event("MoreChanged", actor, count=len(changes) - MAX_EVENTS))
+    for event in recorded:
         event.clock = clock
-    return [store_pb2.Mutation(record=event) for event in found]
+    return [store_pb2.Mutation(record=event) for event in recorded]
 
 
-def _changes(mutation: store_pb2.Mutation, machine: Machine) -> Iterator[_Change]:
+def _changes_of(mutation: store_pb2.Mutation, machine: ClusterStateMachine) -> Iterator[_Change]:
     """Each object that the mutation changes, as it was and as it will be; a group takes its members along."""
     if mutation.HasField("put_spec"):
         ref, new = ref_of(mutation.put_spec), mutation.put_spec
         old = machine.get(ref)
-        if old is None or not same_intent(old, new):
+        if old is None or not has_same_spec(old, new):
             yield ref, old, new
     elif mutation.HasField("delete"):
         ref = Ref.of_key(mutation.delete)
@@ -69,77 +69,81 @@ def _changes(mutation: store_pb2.Mutation, machine: Machine) -> Iterator[_Change
             yield from ((member, obj, None) for member, obj in sorted(machine.members_of(ref.name).items()))
 
 
-def same_intent(old: pb.Object, new: pb.Object) -> bool:
+def has_same_spec(old: pb.Object, new: pb.Object) -> bool:
     """Nothing that users write differs: spec and labels."""
-    before, after = inner(old), inner(new)
+    before, after = unwrap(old), unwrap(new)
     if isinstance(before, pb.Event) or isinstance(after, pb.Event):
         return False
-    return before.spec == after.spec and same_labels(before, after)
+    return before.spec == after.spec and has_same_labels(before, after)
 
 
-def _event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor: str) -> pb.Event:
+def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor: str) -> pb.Event:
     before = manifest_of(old) if old is not None else {}
     if new is None:
-        event = _of("ObjectDeleted", actor, object=ref)
+        event = _new_event("ObjectDeleted", actor, object=ref)
     elif old is None:
-        event = _of("ObjectCreated", actor, object=ref)
+        event = _new_event("ObjectCreated", actor, object=ref)
     else:
-        cause = difference(before, manifest_of(new))
-        event = _of("ObjectChanged", actor, object=ref, cause=cause)
+        cause = describe_diff(before, manifest_of(new))
+        event = _new_event("ObjectChanged", actor, object=ref, cause=cause)
         event.cause = cause
     regarding = event.regarding
     regarding.kind, regarding.group, regarding.name = ref
-    event.before = _COMPACT.encode(before) if before else ""
-    if event.ByteSize() > KEPT:
+    event.before = _COMPACT_JSON.encode(before) if before else ""
+    if event.ByteSize() > MAX_EVENT_BYTES:
         event.ClearField("before")
     return event
 
 
-def _of(reason: str, actor: str, **parts: object) -> pb.Event:
-    message = events.text(reason, actor=actor, **parts)
-    return pb.Event(type=events.reason(reason).grade.value, reason=reason, message=message, actor=actor, time=stamp())
+def _new_event(reason: str, actor: str, **values: object) -> pb.Event:
+    message = events.format_message(reason, actor=actor, **values)
+    return pb.Event(
+        type=events.get_reason(reason).severity.value, reason=reason, message=message, actor=actor, time=event_time()
+    )
 
 
-def difference(before: dict[str, Any], after: dict[str, Any]) -> str:
+def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
     """``spec.failover.mode: Auto -> Manual; spec.nodes[1].priority: 50 -> 60``"""
     parts = []
-    for field, old, new in _differing(before, after, ""):
-        parts.append(f"{field} changed" if _HIDDEN in field else f"{field}: {_shown(old)} -> {_shown(new)}")
-    whole = "; ".join(parts)
-    return whole if len(whole) <= DIFFERENCE else f"{whole[:DIFFERENCE]}..."
+    for field, old, new in _diff(before, after, ""):
+        parts.append(
+            f"{field} changed" if _SECRET_PATH in field else f"{field}: {_format_value(old)} -> {_format_value(new)}"
+        )
+    text = "; ".join(parts)
+    return text if len(text) <= MAX_DIFF_CHARS else f"{text[:MAX_DIFF_CHARS]}..."
 
 
-def _differing(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
-    """Path and both values, :data:`_NONE` where there is none."""
+def _diff(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:
+    """Path and both values, :data:`_ABSENT` where there is none."""
     if isinstance(old, dict) and isinstance(new, dict):
         for key in dict.fromkeys((*old, *new)):
-            before, after = old.get(key, _NONE), new.get(key, _NONE)
+            before, after = old.get(key, _ABSENT), new.get(key, _ABSENT)
             if before != after:
-                yield from _differing(before, after, f"{path}.{key}" if path else key)
+                yield from _diff(before, after, f"{path}.{key}" if path else key)
         return
     if not isinstance(old, dict | list) and not isinstance(new, dict | list):
         yield path, old, new
         return
-    was, will = dict(leaves(old, path)), dict(leaves(new, path))
-    for field in dict.fromkeys((*was, *will)):
-        if was.get(field) != will.get(field):
-            yield field, was.get(field, _NONE), will.get(field, _NONE)
+    old_leaves, new_leaves = dict(flatten(old, path)), dict(flatten(new, path))
+    for field in dict.fromkeys((*old_leaves, *new_leaves)):
+        if old_leaves.get(field) != new_leaves.get(field):
+            yield field, old_leaves.get(field, _ABSENT), new_leaves.get(field, _ABSENT)
 
 
-def leaves(value: Any, path: str) -> Iterator[tuple[str, Any]]:
+def flatten(value: Any, path: str) -> Iterator[tuple[str, Any]]:
     """Every value that is none of a list of values or a mapping, by its path in the manifest."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from leaves(item, f"{path}.{key}" if path else key)
+            yield from flatten(item, f"{path}.{key}" if path else key)
     elif isinstance(value, list) and any(isinstance(item, dict) for item in value):
-        for number, item in enumerate(value):
-            yield from leaves(item, f"{path}[{number}]")
-    elif value is not _NONE:
+        for index, item in enumerate(value):
+            yield from flatten(item, f"{path}[{index}]")
+    elif value is not _ABSENT:
         yield path, value
 
 
-def _shown(value: Any) -> str:
-    if value is _NONE:
+def _format_value(value: Any) -> str:
+    if value is _ABSENT:
         return "none"
     text = one_line(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
-    return text if len(text) <= VALUE else f"{text[:VALUE]}..."
+    return text if len(text) <= MAX_VALUE_CHARS else f"{text[:MAX_VALUE_CHARS]}..."

@@ -12,45 +12,45 @@ from typing import Any
 
 from grpc_health.v1 import health, health_pb2
 
-from hasys.api.client.auth import LED
+from hasys.api.client.auth import LEADER_HEALTH_SERVICE
 
-_PERIOD = 1.0
+_REFRESH_SECONDS = 1.0
 """Seconds between two looks for those who watch; who asks once is answered as of now."""
 
 
-class Checks(health.aio.HealthServicer):  # type: ignore[misc,name-defined]  # the library is untyped
-    """``serves``: is there somebody who serves calls that come here? ``always``: services that need nobody else."""
+class HealthService(health.aio.HealthServicer):  # type: ignore[misc,name-defined]  # the library is untyped
+    """``can_serve``: is there somebody who serves calls that come here? ``local_services``: services that need nobody else."""
 
     def __init__(
         self,
         services: Sequence[str],
-        serves: Callable[[], bool],
-        always: Sequence[str] = (),
-        led: Callable[[], bool] = lambda: True,
+        can_serve: Callable[[], bool],
+        local_services: Sequence[str] = (),
+        has_leader: Callable[[], bool] = lambda: True,
     ) -> None:
-        """``led``: see :data:`hasys.api.client.auth.LED`."""
+        """``has_leader``: see :data:`hasys.api.client.auth.LEADER_HEALTH_SERVICE`."""
         super().__init__()
-        self._led = led
-        self._always = always
+        self._has_leader = has_leader
+        self._local_services = local_services
         self._services = ("", *services)
-        self._serves = serves
+        self._can_serve = can_serve
 
     async def Check(self, request: Any, context: Any) -> Any:  # noqa: N802  # the name of the RPC
         """The answer as of now."""
-        if request.service == LED:
+        if request.service == LEADER_HEALTH_SERVICE:
             states = health_pb2.HealthCheckResponse
-            return states(status=states.SERVING if self._led() else states.NOT_SERVING)
-        await self._look()
+            return states(status=states.SERVING if self._has_leader() else states.NOT_SERVING)
+        await self._refresh()
         return await super().Check(request, context)
 
     async def run(self) -> None:
         while True:
-            await self._look()
-            await asyncio.sleep(_PERIOD)
+            await self._refresh()
+            await asyncio.sleep(_REFRESH_SECONDS)
 
-    async def _look(self) -> None:
-        served, states = self._serves(), health_pb2.HealthCheckResponse
+    async def _refresh(self) -> None:
+        available, states = self._can_serve(), health_pb2.HealthCheckResponse
         for service in self._services:
-            state = states.SERVING if served or service in self._always else states.NOT_SERVING
+            state = states.SERVING if available or service in self._local_services else states.NOT_SERVING
             if self._server_status.get(service) != state:
                 await self.set(service, state)

@@ -11,36 +11,36 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-WINDOW = 60.0
+WINDOW_SECONDS = 60.0
 """Seconds for which a difference counts: clocks drift, and those of a paused machine jump."""
-SLICE = 5.0
+SLICE_SECONDS = 5.0
 """Seconds of which the least difference is kept."""
-ROUNDED = 0.2
+DEADLINE_ROUNDING_SECONDS = 0.2
 """Seconds by which what is left of a deadline may be told too large: gRPC sends it in round figures, at each hop."""
 
 
-class Delays:
+class DelayEstimator:
     """One per server. ``clock`` is monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._of: dict[str, tuple[str, deque[tuple[float, float]]]] = {}
+        self._history: dict[str, tuple[str, deque[tuple[float, float]]]] = {}
         """Node -> session of its reporter, and (beginning of a slice, least difference in it)."""
 
-    def of(self, node: str, session: str, sent: float, spent: float) -> float:
+    def estimate(self, node: str, session: str, sent: float, spent: float) -> float:
         """Seconds that a report of the node was under way. ``sent``: its sender's clock; ``spent``: what is missing of
         its deadline, which bounds the answer when a machine was paused."""
         now = self._clock()
-        known, slices = self._of.get(node, ("", deque()))
-        if known != session:
+        last_session, slices = self._history.get(node, ("", deque()))
+        if last_session != session:
             slices = deque()
-        self._of[node] = session, slices
-        while slices and slices[0][0] < now - WINDOW:
+        self._history[node] = session, slices
+        while slices and slices[0][0] < now - WINDOW_SECONDS:
             slices.popleft()
         difference = now - sent
-        if slices and now < slices[-1][0] + SLICE:
+        if slices and now < slices[-1][0] + SLICE_SECONDS:
             slices[-1] = slices[-1][0], min(slices[-1][1], difference)
         else:
             slices.append((now, difference))
-        least = min(found for _, found in slices)
-        return min(difference - least, max(0.0, spent) + ROUNDED)
+        offset = min(minimum for _, minimum in slices)
+        return min(difference - offset, max(0.0, spent) + DEADLINE_ROUNDING_SECONDS)

@@ -11,35 +11,39 @@ from dataclasses import replace
 from hasys.api.schema.convert import now
 from hasys.api.schema.kinds import Ref
 from hasys.model import level
-from hasys.model.copies import Begin, Change, Copies, Lead, Pair, changed
+from hasys.model.copies import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import NotFound, Refused
-from hasys.store.machine import Machine
-from hasys.store.records import group_record, to_object
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.records import group_record, write_record
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-def change_copies(request: api_pb2.ChangeCopiesRequest, machine: Machine) -> tuple[store_pb2.Mutation, pb.Copies]:
+def plan_record_change(
+    request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine
+) -> tuple[store_pb2.Mutation, pb.Copies]:
     """The write, and the record after it. Raises ``Refused``."""
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
-    if stored is None or (database is None and (volume is None or machine.level < level.of_kind("PostgreSQL"))):
+    if stored is None or (database is None and (volume is None or machine.level < level.kind_level("PostgreSQL"))):
         raise NotFound(f"PostgreSQL {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
     record = group_record(stored.group.status)
-    a, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
-    if (a.node, a.epoch) != (request.node, request.epoch):
-        asked = f"{request.node} at epoch {request.epoch}"
-        raise Refused(f"{request.group} is not on {asked}: {a.node or 'nobody'} has epoch {a.epoch}")
-    copies, change = record.copies.get(request.name, Copies()), _change_of(request)
-    if not copies.primary and first not in ("", request.node):
+    assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
+    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
+        requester = f"{request.node} at epoch {request.epoch}"
+        raise Refused(
+            f"{request.group} is not on {requester}: {assignment.node or 'nobody'} has epoch {assignment.epoch}"
+        )
+    replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_of(request)
+    if not replica_record.primary and first not in ("", request.node):
         raise Refused(f"the first copy is that on {first}, not on {request.node} (spec.firstCopy)")
-    if volume is not None and copies.system not in ("", volume.replicated_volume.metadata.uid):
-        copies = replace(copies, system="", primary="", partner="")  # of an earlier volume of that name
-    after = changed(copies, change, request.node, request.epoch, request.generation)
+    if volume is not None and replica_record.system not in ("", volume.replicated_volume.metadata.uid):
+        replica_record = replace(replica_record, system="", primary="", partner="")  # of an earlier volume of that name
+    updated = apply_change(replica_record, change, request.node, request.epoch, request.generation)
     new = pb.Object()
     new.CopyFrom(stored)
-    to_object(replace(record, copies={**record.copies, request.name: after}), new, now())
+    write_record(replace(record, copies={**record.copies, request.name: updated}), new, now())
     mutation = store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version)
     return mutation, new.group.status.copies[request.name]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.errors import Conflict, NotFound, Refused
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-def keep_text(obj: pb.Object, machine: Machine) -> None:
+def keep_stored_content(obj: pb.Object, machine: ClusterStateMachine) -> None:
     """A manifest without the text leaves it as it is."""
     if obj.HasField("config_file") and not obj.config_file.spec.content:
         stored = machine.get(ref_of(obj))
@@ -18,14 +18,14 @@ def keep_text(obj: pb.Object, machine: Machine) -> None:
             obj.config_file.spec.encoding = stored.config_file.spec.encoding
 
 
-def edited(request: api_pb2.SaveFileRequest, machine: Machine) -> pb.Object:
+def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateMachine) -> pb.Object:
     """The object with the new text. Raises ``Refused``: only the node with the group may say what the file says."""
     stored = machine.get(Ref("ConfigFile", request.group, request.name))
     group = machine.get(Ref("Group", "", request.group))
     if stored is None or group is None:
         raise NotFound(f"ConfigFile {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
-    here = group.group.status.assignment
-    if (here.node, here.epoch) != (request.node, request.epoch):
+    assignment = group.group.status.assignment
+    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
         raise Refused(f"{request.group} is not on {request.node} at epoch {request.epoch}: its file does not count")
     if stored.config_file.metadata.generation != request.generation:
         raise Conflict("the text was changed in the store meanwhile")

@@ -16,167 +16,174 @@ from typing import Any
 from google.protobuf.message import Message
 
 from hasys.api.client.auth import ADMIN, MANAGER, NODE, Caller
-from hasys.api.schema.access import Rights, Role
-from hasys.api.schema.asked import drilled
+from hasys.api.schema.access import Permissions, Role
+from hasys.api.schema.asked import drilled_groups
 from hasys.api.schema.convert import now
 from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
-from hasys.api.schema.kinds import Ref, copy, inner, kind_of, ref_of
-from hasys.api.server.accesses import Accesses
-from hasys.api.server.calls import Call, Method, Writer
-from hasys.api.server.editing import faults
-from hasys.api.server.nodes import monitor_of
-from hasys.api.server.rights import DRILL, FORCED, GIVEN, Rule, Where, rule_of
-from hasys.api.server.seen import Sight
+from hasys.api.schema.kinds import Ref, copy_object, kind_of, ref_of, unwrap
+from hasys.api.server.accesses import AccessIndex
+from hasys.api.server.calls import CallContext, CommandWriter, RpcMethod
+from hasys.api.server.editing import editor_faults
+from hasys.api.server.nodes import requested_monitor
+from hasys.api.server.rights import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
+from hasys.api.server.seen import ResponseFilter
 from hasys.model import level
 from hasys.model.errors import HasysError, NotFound
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
-SEEN = 3600.0
+LAST_SEEN_INTERVAL = 3600.0
 """Seconds between two notes that a manager asked something."""
 
 
-class Gate:
+class Authorizer:
     """Of one server."""
 
-    def __init__(self, machine: Machine, writer: Writer, leads: Callable[[], bool]) -> None:
+    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter, is_leader: Callable[[], bool]) -> None:
         self._machine = machine
         self._writer = writer
-        self._leads = leads
-        self._accesses = Accesses(machine)
-        self._noting: dict[str, asyncio.Task[None]] = {}
+        self._is_leader = is_leader
+        self._accesses = AccessIndex(machine)
+        self._last_seen_writes: dict[str, asyncio.Task[None]] = {}
 
-    def guarded(self, method: Method) -> Method:
+    def wrap(self, method: RpcMethod) -> RpcMethod:
         """The same RPC for those who may make it."""
         name = method.path.removeprefix("/hasys.v1.")
         serve, stream = method.serve, method.stream
 
-        async def served(request: Any, call: Call) -> Any:
+        async def serve_authorized(request: Any, call: CallContext) -> Any:
             assert serve is not None
-            if _passes(call.caller):
+            if _bypasses_authorizer(call.caller):
                 return await serve(request, call)
             request.DiscardUnknownFields()  # a later version may know them, and run what they say
-            sight = self._admit(name, request, call.caller)
-            call.caller = replace(call.caller, allowed=True)
-            if sight.rights.everywhere >= Role.ADMINISTRATOR:
+            response_filter = self._authorize(name, request, call.caller)
+            call.caller = replace(call.caller, authorized=True)
+            if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
                 return await serve(request, call)
             try:
-                return _cut(sight.answer(await serve(_whole(request), call)), request)
+                return _apply_limit(response_filter.apply(await serve(_without_limit(request), call)), request)
             except HasysError as e:
-                raise sight.error(e) from None
+                raise response_filter.redact_error(e) from None
 
-        def streamed(request: Any, call: Call) -> AsyncIterator[Any]:
+        def stream_authorized(request: Any, call: CallContext) -> AsyncIterator[Any]:
             assert stream is not None
-            return stream(request, call) if _passes(call.caller) else self._stream(name, stream, request, call)
+            return (
+                stream(request, call)
+                if _bypasses_authorizer(call.caller)
+                else self._stream(name, stream, request, call)
+            )
 
-        return replace(method, serve=served if serve else None, stream=streamed if stream else None)
+        return replace(method, serve=serve_authorized if serve else None, stream=stream_authorized if stream else None)
 
-    async def _stream(self, name: str, stream: Any, request: Any, call: Call) -> AsyncIterator[Any]:
+    async def _stream(self, name: str, stream: Any, request: Any, call: CallContext) -> AsyncIterator[Any]:
         """Ends as soon as the rights do; a watch is listed anew when they have changed."""
-        caller, lists = call.caller, isinstance(request, api.WatchRequest)
-        builds_up = lists or getattr(request, "changes_only", False)
-        sight, changed = self._admit(name, request, caller), self._accesses.news
-        call.caller = replace(caller, allowed=True)
-        if lists and 0 < getattr(request, "from") < self._accesses.changed_at:
+        caller, is_watch = call.caller, isinstance(request, api.WatchRequest)
+        is_incremental = is_watch or getattr(request, "changes_only", False)
+        response_filter, change_event = self._authorize(name, request, caller), self._accesses.change_event
+        call.caller = replace(caller, authorized=True)
+        if is_watch and 0 < getattr(request, "from") < self._accesses.changed_at:
             raise Relist("rights have changed since that version: list again")
-        answers = stream(request, call)
-        step: asyncio.Future[Any] | None = None
+        responses = stream(request, call)
+        next_response: asyncio.Future[Any] | None = None
         try:
             while True:
-                step = step or asyncio.ensure_future(anext(answers, None))
-                news = asyncio.ensure_future(changed.wait())
+                next_response = next_response or asyncio.ensure_future(anext(responses, None))
+                change_wait = asyncio.ensure_future(change_event.wait())
                 try:
-                    await asyncio.wait((step, news), return_when=asyncio.FIRST_COMPLETED)
+                    await asyncio.wait((next_response, change_wait), return_when=asyncio.FIRST_COMPLETED)
                 finally:
-                    news.cancel()
-                before, changed = sight, self._accesses.news  # also what changes while the caller reads
-                sight = self._admit(name, request, caller)
-                if builds_up and sight.rights != before.rights:
+                    change_wait.cancel()
+                previous, change_event = (
+                    response_filter,
+                    self._accesses.change_event,
+                )  # also what changes while the caller reads
+                response_filter = self._authorize(name, request, caller)
+                if is_incremental and response_filter.permissions != previous.permissions:
                     raise Relist("your rights have changed: list again")
-                if not step.done():
+                if not next_response.done():
                     continue
-                answer, step = step.result(), None
-                if answer is None:
+                response, next_response = next_response.result(), None
+                if response is None:
                     return
-                if sight.rights.everywhere < Role.ADMINISTRATOR:
-                    answer = sight.answer(answer)
-                if not lists or answer.changes or answer.missed_events:
-                    yield answer
+                if response_filter.permissions.global_role < Role.ADMINISTRATOR:
+                    response = response_filter.apply(response)
+                if not is_watch or response.changes or response.missed_events:
+                    yield response
         except HasysError as e:
-            raise sight.error(e) from None
+            raise response_filter.redact_error(e) from None
         finally:
-            if step is not None:
-                step.cancel()
-                await asyncio.wait((step,))
-            await answers.aclose()
+            if next_response is not None:
+                next_response.cancel()
+                await asyncio.wait((next_response,))
+            await responses.aclose()
 
-    def reads_elsewhere(self, path: str, caller: Caller) -> bool:
+    def needs_own_identity(self, path: str, caller: Caller) -> bool:
         """Does a leader of an older version, which knows neither persons nor managers, get this call from this member
         itself? Raises :class:`Denied` for more than a look."""
-        if _passes(caller) or self._accesses.served:
+        if _bypasses_authorizer(caller) or self._accesses.is_supported:
             return False
         rule = rule_of(path.removeprefix("/hasys.v1."))
         if rule.role > Role.VIEWER:
-            raise self._refused(rule, caller, "")
+            raise self._denial(rule, caller, "")
         return True
 
-    def denied(self, operation: pb.Operation) -> str:
+    def denial_reason(self, operation: pb.Operation) -> str:
         """Why who asked for it may not do so any more; empty: he may."""
         try:
             request = api.CreateOperationRequest(spec=operation.spec)
-            self._admit("Operations/Create", request, Caller.again(operation.spec.author), asks=False)
+            self._authorize("Operations/Create", request, Caller.from_author(operation.spec.author), is_live_call=False)
         except HasysError as error:
             return str(error)
         return ""
 
     # ------------------------------------------------------------ rights
-    def _admit(self, name: str, request: Message, caller: Caller, *, asks: bool = True) -> Sight:
+    def _authorize(self, name: str, request: Message, caller: Caller, *, is_live_call: bool = True) -> ResponseFilter:
         """Raises :class:`Denied`, ``Invalid`` for what only administrators write, ``NotFound`` for a group that he does
         not see, there or not."""
-        rights = self._accesses.of(caller)
-        if caller.role == MANAGER and asks:
-            self._note(caller.name)
-        for subject, groups in self._asked(name, request):
+        permissions = self._accesses.permissions_of(caller)
+        if caller.role == MANAGER and is_live_call:
+            self._touch_manager(caller.name)
+        for subject, groups in self._subjects(name, request):
             rule = rule_of(name, subject)
-            if rule.where is Where.ONE:
-                groups = (max(groups, key=rights.in_group),)
+            if rule.scope is Scope.ONE:
+                groups = (max(groups, key=permissions.role_in),)
             for group in groups:
-                held = {Where.ANY: rights.anywhere, Where.ALL: rights.everywhere}.get(rule.where)
-                if (rights.in_group(group) if held is None else held) < rule.role:
-                    raise self._refused(rule, caller, group)
-            if rule.where is Where.ANY and any(group and not rights.sees(group) for group in groups):
+                held_role = {Scope.ANY: permissions.highest_role, Scope.ALL: permissions.global_role}.get(rule.scope)
+                if (permissions.role_in(group) if held_role is None else held_role) < rule.role:
+                    raise self._denial(rule, caller, group)
+            if rule.scope is Scope.ANY and any(group and not permissions.can_view(group) for group in groups):
                 raise NotFound(f"Group {groups[0][:80]!r} does not exist, or is not yours to see")
-        if rights.everywhere < Role.ADMINISTRATOR:
+        if permissions.global_role < Role.ADMINISTRATOR:
             if isinstance(request, api.ApplyRequest):
-                self._check_edit(request, rights)
+                self._check_edit(request, permissions)
             elif isinstance(request, api.TryMonitorRequest) and request.HasField("spec"):
-                monitor = monitor_of(request)
-                if found := list(faults(monitor, self._machine.get(ref_of(monitor)), rights, ())):
-                    raise Invalid(found)
-        return Sight(caller, rights, self._machine)
+                monitor = requested_monitor(request)
+                if problems := list(editor_faults(monitor, self._machine.get(ref_of(monitor)), permissions, ())):
+                    raise Invalid(problems)
+        return ResponseFilter(caller, permissions, self._machine)
 
-    def _refused(self, rule: Rule, caller: Caller, group: str) -> Denied:
-        if not self._accesses.served:
-            return Denied(level.refusal("more than a look", level.of_kind("Access")))
-        where = f"group {group}" if group and rule.where is Where.GROUP else "all groups"
-        if rule.where in (Where.NODE, Where.ONE):  # whose names are not for everybody
-            where = f"{'each' if rule.where is Where.NODE else 'a'} group that can run there"
-        return Denied(f"{caller.actor} may not {rule.does}: it takes the role {rule.role} in {where}")
+    def _denial(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
+        if not self._accesses.is_supported:
+            return Denied(level.unsupported_message("more than a look", level.kind_level("Access")))
+        scope = f"group {group}" if group and rule.scope is Scope.GROUP else "all groups"
+        if rule.scope in (Scope.NODE, Scope.ONE):  # whose names are not for everybody
+            scope = f"{'each' if rule.scope is Scope.NODE else 'a'} group that can run there"
+        return Denied(f"{caller.actor} may not {rule.action}: it takes the role {rule.role} in {scope}")
 
-    def _asked(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
+    def _subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
         """Subjects of the table, each with the groups that it is about."""
         match request:
             case api.ApplyRequest():
                 refs = [ref_of(obj) if kind_of(obj) else Ref("", "", "") for obj in request.objects]
-                yield from ((ref.kind, (_group(ref),)) for ref in refs or [Ref("", "", "")])
+                yield from ((ref.kind, (_group_name(ref),)) for ref in refs or [Ref("", "", "")])
             case api.DeleteRequest():
-                yield request.key.kind, (_group(Ref.of_key(request.key)),)
+                yield request.key.kind, (_group_name(Ref.of_key(request.key)),)
             case api.GetRequest():
-                yield "", (_group(Ref.of_key(request.key)),)
+                yield "", (_group_name(Ref.of_key(request.key)),)
             case api.CreateOperationRequest():
-                yield self._operation(request.spec)
+                yield self._operation_subject(request.spec)
                 if request.spec.force or request.spec.accept_loss or request.spec.accept_mixture:
                     yield FORCED, ("",)
             case api.WhatIfRequest():
@@ -184,85 +191,87 @@ class Gate:
             case api.InventoryRequest():
                 yield "", self._groups_on(request.node or self._writer.name)
             case api.TryMonitorRequest():
-                yield GIVEN if request.HasField("spec") else "", (request.group,)
+                yield UNSTORED_MONITOR if request.HasField("spec") else "", (request.group,)
             case _:
                 yield "", (getattr(request, "group", ""),)
 
-    def _operation(self, spec: pb.OperationSpec) -> tuple[str, tuple[str, ...]]:
-        if groups := drilled(spec):
+    def _operation_subject(self, spec: pb.OperationSpec) -> tuple[str, tuple[str, ...]]:
+        if groups := drilled_groups(spec):
             return DRILL, groups
-        known = pb.OperationSpec.Type.DESCRIPTOR.values_by_number.get(spec.type)
+        type_value = pb.OperationSpec.Type.DESCRIPTOR.values_by_number.get(spec.type)
         if spec.type not in (pb.OperationSpec.Drain, pb.OperationSpec.Undrain):
-            return known.name if known is not None else "", (spec.group,)
-        return known.name if known is not None else "", self._groups_on(spec.node)
+            return type_value.name if type_value is not None else "", (spec.group,)
+        return type_value.name if type_value is not None else "", self._groups_on(spec.node)
 
     def _groups_on(self, node: str) -> tuple[str, ...]:
         """All that can run there; an empty name, which stands for what belongs to none, when there are none."""
         groups = [obj.group for obj in self._machine.list("Group")]
-        there = [group.metadata.name for group in groups if any(one.name == node for one in group.spec.nodes)]
-        return tuple(there) or ("",)
+        names = [
+            group.metadata.name for group in groups if any(candidate.name == node for candidate in group.spec.nodes)
+        ]
+        return tuple(names) or ("",)
 
-    def _check_edit(self, request: api.ApplyRequest, rights: Rights) -> None:
+    def _check_edit(self, request: api.ApplyRequest, permissions: Permissions) -> None:
         """What is looked at here must be what is replaced, whoever else writes meanwhile."""
-        found: list[Fault] = []
-        deciding = self._accesses.deciding()
+        problems: list[Fault] = []
+        permission_labels = self._accesses.permission_labels()
         for obj in request.objects:
             if kind_of(obj) is None:
                 continue
             old = self._machine.get(ref_of(obj))
-            found += faults(obj, old, rights, deciding)
-            if old is not None and not inner(obj).metadata.resource_version:
-                inner(obj).metadata.resource_version = inner(old).metadata.resource_version
-        if found:
-            raise Invalid(found)
+            problems += editor_faults(obj, old, permissions, permission_labels)
+            if old is not None and not unwrap(obj).metadata.resource_version:
+                unwrap(obj).metadata.resource_version = unwrap(old).metadata.resource_version
+        if problems:
+            raise Invalid(problems)
 
     # ------------------------------------------------------------ managers
-    def _note(self, name: str) -> None:
+    def _touch_manager(self, name: str) -> None:
         """That the manager was here, so that its time begins anew."""
         obj = self._machine.get(Ref("Manager", "", name))
-        if obj is None or name in self._noting or not self._leads():
+        if obj is None or name in self._last_seen_writes or not self._is_leader():
             return
-        if abs(time.time() - obj.manager.status.seen.seconds) < SEEN:
+        if abs(time.time() - obj.manager.status.seen.seconds) < LAST_SEEN_INTERVAL:
             return
-        task = self._noting[name] = asyncio.ensure_future(self._write_seen(copy(obj)))
-        task.add_done_callback(lambda _: self._noting.pop(name))
+        task = self._last_seen_writes[name] = asyncio.ensure_future(self._write_last_seen(copy_object(obj)))
+        task.add_done_callback(lambda _: self._last_seen_writes.pop(name))
 
-    async def _write_seen(self, obj: pb.Object) -> None:
+    async def _write_last_seen(self, obj: pb.Object) -> None:
         obj.manager.status.seen.CopyFrom(now())
-        call = Call(Caller(MANAGER, obj.manager.metadata.name), None)
+        call = CallContext(Caller(MANAGER, obj.manager.metadata.name), None)
         with contextlib.suppress(HasysError):  # the next call tries again
             await self._writer.write(call, [store_pb2.Mutation(put_status=obj)])
 
 
-def _passes(caller: Caller) -> bool:
+def _bypasses_authorizer(caller: Caller) -> bool:
     """Rights that the certificate alone gives: the services look at them."""
-    return caller.role == NODE or (caller.role == ADMIN and caller.person is None)
+    return caller.role == NODE or (caller.role == ADMIN and caller.user is None)
 
 
-def _group(ref: Ref) -> str:
+def _group_name(ref: Ref) -> str:
     return ref.name if ref.kind == "Group" else ref.group
 
 
-def _whole(request: Any) -> Any:
+def _without_limit(request: Any) -> Any:
     """The same request without a limit, which counts what is left in the end."""
     if not getattr(request, "limit", 0):
         return request
-    whole = type(request)()
-    whole.CopyFrom(request)
-    whole.ClearField("limit")
-    return whole
+    unlimited = type(request)()
+    unlimited.CopyFrom(request)
+    unlimited.ClearField("limit")
+    return unlimited
 
 
-def _cut(answer: Any, request: Any) -> Any:
+def _apply_limit(response: Any, request: Any) -> Any:
     """To the limit of the request: the newest of events and operations, or the next after a cursor."""
     limit = getattr(request, "limit", 0)
-    if limit and isinstance(answer, api.ListOperationsResponse):
-        del answer.operations[limit:]
-    elif limit and isinstance(answer, api.ListResponse):
-        events = [obj for obj in answer.objects if obj.HasField("event")]
-        others = [obj for obj in answer.objects if not obj.HasField("event")]
+    if limit and isinstance(response, api.ListOperationsResponse):
+        del response.operations[limit:]
+    elif limit and isinstance(response, api.ListResponse):
+        events = [obj for obj in response.objects if obj.HasField("event")]
+        others = [obj for obj in response.objects if not obj.HasField("event")]
         events = events[:limit] if request.events.after else events[-limit:]
-        whole = api.ListResponse(objects=[*others[:limit], *events])
-        whole.resource_version, whole.missed_events = answer.resource_version, answer.missed_events
-        return whole
-    return answer
+        limited = api.ListResponse(objects=[*others[:limit], *events])
+        limited.resource_version, limited.missed_events = response.resource_version, response.missed_events
+        return limited
+    return response

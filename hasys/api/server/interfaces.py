@@ -11,29 +11,33 @@ from collections.abc import Iterable, Iterator, Mapping
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.records import NodeState
-from hasys.store.figures import Figures
+from hasys.store.figures import StoreMetrics
 from hasys.store.indexes import bare_address
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 
 
-def settle(objects: Iterable[pb.Object], machine: Machine, figures: Figures) -> Iterator[Fault]:
+def infer_interfaces(
+    objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
+) -> Iterator[Fault]:
     """Write it into the objects, by what the nodes told lately. What is stored already stays."""
-    for obj, nodes in _open(objects, machine):
-        yield from _choose(ref_of(obj), obj.virtual_ip, nodes, figures)
+    for obj, nodes in _without_interface(objects, machine):
+        yield from _choose_interface(ref_of(obj), obj.virtual_ip, nodes, metrics)
 
 
-def not_heard(objects: Iterable[pb.Object], machine: Machine, figures: Figures) -> set[str]:
+def unreported_nodes(objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics) -> set[str]:
     """Nodes that are well and whose interfaces are asked for, but that told a new leader nothing yet."""
-    asked = {node for _, nodes in _open(objects, machine) for node in nodes if figures.of(node) is None}
+    missing = {node for _, nodes in _without_interface(objects, machine) for node in nodes if metrics.get(node) is None}
     return {
         node.node.metadata.name
-        for node in (machine.list("Node") if asked else ())
-        if node.node.metadata.name in asked and node.node.status.state == NodeState.READY
+        for node in (machine.list("Node") if missing else ())
+        if node.node.metadata.name in missing and node.node.status.state == NodeState.READY
     }
 
 
-def _open(objects: Iterable[pb.Object], machine: Machine) -> Iterator[tuple[pb.Object, list[str]]]:
+def _without_interface(
+    objects: Iterable[pb.Object], machine: ClusterStateMachine
+) -> Iterator[tuple[pb.Object, list[str]]]:
     """Virtual addresses without an interface, and the nodes that need one. What is stored is taken over."""
     objects = list(objects)
     groups = {obj.group.metadata.name: obj.group for obj in objects if obj.HasField("group")}
@@ -51,53 +55,55 @@ def _open(objects: Iterable[pb.Object], machine: Machine) -> Iterator[tuple[pb.O
         yield obj, nodes
 
 
-def _choose(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], figures: Figures) -> Iterator[Fault]:
+def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics: StoreMetrics) -> Iterator[Fault]:
     try:
         network = ipaddress.ip_interface(vip.spec.address).network
     except ValueError:
         return  # told as what it is when the fields are checked
-    found: dict[str, str] = {}
+    chosen: dict[str, str] = {}
     for node in nodes:
-        told = figures.of(node)
-        interfaces = _within(network, told.addresses) if told is not None else set()
+        report = metrics.get(node)
+        interfaces = _interfaces_in(network, report.addresses) if report is not None else set()
         if len(interfaces) == 1:
-            found[node] = interfaces.pop()
+            chosen[node] = interfaces.pop()
         else:
-            several = " and ".join(sorted(interfaces))
-            why = (
-                f"{node} has {several} in {network}: name the interface"
-                if several
+            candidates = " and ".join(sorted(interfaces))
+            message = (
+                f"{node} has {candidates} in {network}: name the interface"
+                if candidates
                 else f"{node} has no interface that is known in {network}: use an address of its network,"
                 " or name the interface"
             )
-            yield Fault(ref, "spec.interface", why)
-    if len(set(found.values())) == 1:
-        vip.spec.interface.name = next(iter(found.values()))
-    elif found:
-        vip.spec.interface.per_node.update(found)
+            yield Fault(ref, "spec.interface", message)
+    if len(set(chosen.values())) == 1:
+        vip.spec.interface.name = next(iter(chosen.values()))
+    elif chosen:
+        vip.spec.interface.per_node.update(chosen)
 
 
-def _within(network: ipaddress.IPv4Network | ipaddress.IPv6Network, own: Mapping[str, str]) -> set[str]:
+def _interfaces_in(network: ipaddress.IPv4Network | ipaddress.IPv6Network, addresses: Mapping[str, str]) -> set[str]:
     """Interfaces with an own address of the network."""
-    return {interface for address, interface in own.items() if ipaddress.ip_address(address) in network}
+    return {interface for address, interface in addresses.items() if ipaddress.ip_address(address) in network}
 
 
-def taken(objects: Iterable[pb.Object], machine: Machine, figures: Figures) -> Iterator[Fault]:
+def check_address_conflicts(
+    objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
+) -> Iterator[Fault]:
     """As the nodes told lately; what they did not tell yet they refuse themselves."""
-    new = list(_new(objects, machine))
-    own: dict[str, tuple[str, str]] = {}
+    new = list(_new_addresses(objects, machine))
+    owners: dict[str, tuple[str, str]] = {}
     for node in machine.list("Node") if new else ():
-        told = figures.of(node.node.metadata.name)
-        for address, interface in told.addresses.items() if told is not None else ():
-            own.setdefault(address, (node.node.metadata.name, interface))
+        report = metrics.get(node.node.metadata.name)
+        for address, interface in report.addresses.items() if report is not None else ():
+            owners.setdefault(address, (node.node.metadata.name, interface))
     for ref, field, address in new:
-        if address in own:
-            node_name, interface = own[address]
-            mend = "use a free one, or take it from that server first"
-            yield Fault(ref, field, f"{address} is on {interface} of {node_name}, and not by hasys: {mend}")
+        if address in owners:
+            node_name, interface = owners[address]
+            hint = "use a free one, or take it from that server first"
+            yield Fault(ref, field, f"{address} is on {interface} of {node_name}, and not by hasys: {hint}")
 
 
-def _new(objects: Iterable[pb.Object], machine: Machine) -> Iterator[tuple[Ref, str, str]]:
+def _new_addresses(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:
     """Virtual addresses that come to a node which may not have known them."""
     for obj in objects:
         ref = ref_of(obj)

@@ -18,9 +18,9 @@ from typing import Any
 from hasys import groupstates
 from hasys.config import NodeConfig
 from hasys.guard import fields, protocol
-from hasys.model.farms import farm_of, is_seat
+from hasys.model.farms import farm_of, is_instance
 from hasys.model.records import Phase
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -43,10 +43,10 @@ class HeldGroup:
 class LocalGroups:
     """Queries the guard of this node on behalf of the status service."""
 
-    def __init__(self, config: NodeConfig, machine: Machine) -> None:
+    def __init__(self, config: NodeConfig, machine: ClusterStateMachine) -> None:
         self._config, self._machine = config, machine
         self._lock = asyncio.Lock()
-        self._queried = -math.inf
+        self._queried_at = -math.inf
         self._held: Mapping[str, HeldGroup] | None = None
 
     async def add_to(self, status: api.StatusResponse, only: str = "") -> None:
@@ -63,21 +63,21 @@ class LocalGroups:
             reason = f"{self._config.name} sees no majority; nodes keep what they hold; last recorded: nothing"
             status.groups.add(name=name, phase=Phase.BLOCKED.value, reason=reason)
         for group in status.groups:
-            if (found := held.get(group.name)) is not None:
-                group.held_by, group.forced = self._config.name, found.forced
-                if found.since is not None:
-                    group.held_for.FromMilliseconds(round((time.monotonic() - found.since) * 1000))
+            if (held_group := held.get(group.name)) is not None:
+                group.held_by, group.forced = self._config.name, held_group.forced
+                if held_group.since is not None:
+                    group.held_for.FromMilliseconds(round((time.monotonic() - held_group.since) * 1000))
 
     def _has_balancer(self, farm: str) -> bool:
         members = self._machine.members_of(farm).values()
-        return any(one.virtual_ip.spec.way_in == pb.Balancer for one in members)
+        return any(member.virtual_ip.spec.way_in == pb.Balancer for member in members)
 
     async def _held_groups(self) -> Mapping[str, HeldGroup] | None:
         if not self._config.me.runs_groups:
             return {}
         async with self._lock:
             clock = asyncio.get_running_loop().time
-            if clock() - self._queried >= CACHE_SECONDS:
+            if clock() - self._queried_at >= CACHE_SECONDS:
                 try:
                     guard_status = await _guard_status(self._config.guard_socket)
                     serving = groupstates.read(self._config.run_dir, groupstates.GroupState.SERVING)
@@ -85,17 +85,17 @@ class LocalGroups:
                 except (OSError, ValueError, KeyError, fields.BadMessage) as error:
                     log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
-                self._queried = clock()
+                self._queried_at = clock()
             return self._held
 
 
 async def _guard_status(socket: Path) -> dict[str, Any]:
     """Send one request to the guard. The agent's client is not used, because it would load anyio into the store."""
     async with asyncio.timeout(GUARD_TIMEOUT):
-        reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_ANSWER)
+        reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_REPLY_BYTES)
         try:
             writer.write(fields.encode({"id": 1, **protocol.request_to_json(protocol.Status())}))
-            return fields.parse_object(await reader.readline(), protocol.MAX_ANSWER)
+            return fields.parse_object(await reader.readline(), protocol.MAX_REPLY_BYTES)
         finally:
             writer.close()
 
@@ -108,11 +108,11 @@ def held_groups(
     A farm counts only if its instance on this node serves and clients can reach it: by a relay on this node, or by an
     external load balancer.
     """
-    forced = {farm_of(one["group"]) for one in guard_status.get("oaths", ()) if not one.get("byPolicy")}
-    permitted = [one for one in guard_status["groups"] if one["permitted"]]
-    whole = {one["group"] for one in permitted if not is_seat(one["group"])}
-    farms = {farm_of(one["group"]) for one in guard_status["groups"] if is_seat(one["group"])}
-    serving = {farm_of(one["group"]) for one in permitted if one.get("serving")}
-    reachable = {farm for farm in serving if farm in whole or has_balancer(farm)}
-    held = {name: HeldGroup(name in forced, serving_since[name]) for name in (whole - farms) & serving_since.keys()}
+    forced = {farm_of(entry["group"]) for entry in guard_status.get("oaths", ()) if not entry.get("byPolicy")}
+    permitted = [entry for entry in guard_status["groups"] if entry["permitted"]]
+    ordinary = {entry["group"] for entry in permitted if not is_instance(entry["group"])}
+    farms = {farm_of(entry["group"]) for entry in guard_status["groups"] if is_instance(entry["group"])}
+    serving = {farm_of(entry["group"]) for entry in permitted if entry.get("serving")}
+    reachable = {farm for farm in serving if farm in ordinary or has_balancer(farm)}
+    held = {name: HeldGroup(name in forced, serving_since[name]) for name in (ordinary - farms) & serving_since.keys()}
     return held | {name: HeldGroup(name in forced, None) for name in reachable}

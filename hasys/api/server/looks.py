@@ -14,102 +14,104 @@ from google.protobuf.message import Message
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
-M = TypeVar("M", bound=Message)
+MessageT = TypeVar("MessageT", bound=Message)
 
 
-class Part(NamedTuple, Generic[M]):
+class VersionedPart(NamedTuple, Generic[MessageT]):
     """A node, its figures, or a group."""
 
     since: int
-    view: M
+    view: MessageT
 
 
-class Record:
+class StatusSnapshot:
     """The newest look."""
 
     def __init__(self) -> None:
         self.number = 0
-        self.answer = api.StatusResponse()
-        self.nodes: Mapping[str, Part[api.NodeView]] = {}
-        self.figures: Mapping[str, Part[mpb.NodeFigures]] = {}
-        self.groups: Mapping[str, Part[api.GroupView]] = {}
+        self.status = api.StatusResponse()
+        self.nodes: Mapping[str, VersionedPart[api.NodeView]] = {}
+        self.metrics: Mapping[str, VersionedPart[mpb.NodeFigures]] = {}
+        self.groups: Mapping[str, VersionedPart[api.GroupView]] = {}
 
-    def take(self, answer: api.StatusResponse) -> None:
+    def update(self, status: api.StatusResponse) -> None:
         """Note a look, unless it is noted already."""
-        if answer is self.answer:
+        if status is self.status:
             return
-        self.answer = answer
+        self.status = status
         self.number += 1
-        self.nodes = self._parts(self.nodes, ((node.name, _lasting(node)) for node in answer.nodes))
-        told = ((node.name, node.figures) for node in answer.nodes if node.HasField("figures"))
-        self.figures = self._parts(self.figures, told)
-        self.groups = self._parts(self.groups, ((group.name, group) for group in answer.groups))
+        self.nodes = self._version_parts(self.nodes, ((node.name, _without_volatile(node)) for node in status.nodes))
+        metrics = ((node.name, node.figures) for node in status.nodes if node.HasField("figures"))
+        self.metrics = self._version_parts(self.metrics, metrics)
+        self.groups = self._version_parts(self.groups, ((group.name, group) for group in status.groups))
 
-    def _parts(self, before: Mapping[str, Part[M]], now: Iterable[tuple[str, M]]) -> dict[str, Part[M]]:
-        found = {}
-        for name, view in now:
-            known = before.get(name)
-            if known is None or known.view != view:
-                kept = type(view)()
-                kept.CopyFrom(view)  # a part of the answer would keep all of it in memory
-                known = Part(self.number, kept)
-            found[name] = known
-        return found
+    def _version_parts(
+        self, before: Mapping[str, VersionedPart[MessageT]], current: Iterable[tuple[str, MessageT]]
+    ) -> dict[str, VersionedPart[MessageT]]:
+        parts = {}
+        for name, view in current:
+            part = before.get(name)
+            if part is None or part.view != view:
+                copied = type(view)()
+                copied.CopyFrom(view)  # a part of the answer would keep all of it in memory
+                part = VersionedPart(self.number, copied)
+            parts[name] = part
+        return parts
 
 
-def _lasting(node: api.NodeView) -> api.NodeView:
+def _without_volatile(node: api.NodeView) -> api.NodeView:
     """Without what is different at each look."""
-    kept = api.NodeView()
-    kept.CopyFrom(node)
-    kept.ClearField("figures")
-    if kept.HasField("lease"):
-        kept.lease.ClearField("remaining")
-    if kept.HasField("guard"):
-        kept.guard.ClearField("lag")
-    return kept
+    stable = api.NodeView()
+    stable.CopyFrom(node)
+    stable.ClearField("figures")
+    if stable.HasField("lease"):
+        stable.lease.ClearField("remaining")
+    if stable.HasField("guard"):
+        stable.guard.ClearField("lag")
+    return stable
 
 
-class Told:
+class StatusDiffer:
     """What one stream that asked for changes was told."""
 
     def __init__(self, request: api.StatusRequest) -> None:
-        self._wanted = wanted(request)
-        self._figures = request.figures
+        self._requested = requested_groups(request)
+        self._with_metrics = request.figures
         self._number = 0
         self._nodes: set[str] = set()
-        self._groups = set(self._wanted)
+        self._groups = set(self._requested)
 
-    def next(self, record: Record) -> api.StatusResponse:
+    def next_response(self, snapshot: StatusSnapshot) -> api.StatusResponse:
         """What is new in the record's look; the cluster's view is always there."""
         last = self._number
-        answer = api.StatusResponse(
-            cluster=record.answer.cluster, resource_version=record.answer.resource_version, changes=last > 0
+        response = api.StatusResponse(
+            cluster=snapshot.status.cluster, resource_version=snapshot.status.resource_version, changes=last > 0
         )
-        groups = {name: record.groups[name] for name in self._wanted if name in record.groups}
-        groups = groups if self._wanted else dict(record.groups)
-        answer.nodes.extend(part.view for part in record.nodes.values() if part.since > last)
-        answer.groups.extend(part.view for part in groups.values() if part.since > last)
-        answer.gone_nodes.extend(sorted(self._nodes - record.nodes.keys()))
-        answer.gone_groups.extend(sorted(self._groups - groups.keys()))
-        if self._figures:
-            for name, part in record.figures.items():
+        groups = {name: snapshot.groups[name] for name in self._requested if name in snapshot.groups}
+        groups = groups if self._requested else dict(snapshot.groups)
+        response.nodes.extend(part.view for part in snapshot.nodes.values() if part.since > last)
+        response.groups.extend(part.view for part in groups.values() if part.since > last)
+        response.gone_nodes.extend(sorted(self._nodes - snapshot.nodes.keys()))
+        response.gone_groups.extend(sorted(self._groups - groups.keys()))
+        if self._with_metrics:
+            for name, part in snapshot.metrics.items():
                 if part.since > last:
-                    answer.figures[name].CopyFrom(part.view)
-        self._number, self._nodes, self._groups = record.number, set(record.nodes), set(groups)
-        return answer
+                    response.figures[name].CopyFrom(part.view)
+        self._number, self._nodes, self._groups = snapshot.number, set(snapshot.nodes), set(groups)
+        return response
 
 
-def wanted(request: api.StatusRequest) -> list[str]:
+def requested_groups(request: api.StatusRequest) -> list[str]:
     """The groups that a request names; none: all."""
     return sorted({*request.groups, *([request.group] if request.group else [])})
 
 
-def selected(answer: api.StatusResponse, names: list[str]) -> api.StatusResponse:
+def select_groups(status: api.StatusResponse, names: list[str]) -> api.StatusResponse:
     """The same answer, or one with these groups alone."""
     if not names:
-        return answer
-    chosen = api.StatusResponse(
-        cluster=answer.cluster, nodes=answer.nodes, resource_version=answer.resource_version
+        return status
+    selected = api.StatusResponse(
+        cluster=status.cluster, nodes=status.nodes, resource_version=status.resource_version
     )  # fmt: skip
-    chosen.groups.extend(group for group in answer.groups if group.name in names)
-    return chosen
+    selected.groups.extend(group for group in status.groups if group.name in names)
+    return selected

@@ -17,37 +17,37 @@ from pathlib import Path
 
 from hasys import memory
 from hasys.api.server import ApiServer
-from hasys.api.server.calls import Method, Writer, methods
-from hasys.api.server.maintenance import Maintenance
-from hasys.api.server.whatif import WhatIf
-from hasys.cancelled import lasting
+from hasys.api.server.calls import CommandWriter, RpcMethod, service_methods
+from hasys.api.server.maintenance import MaintenanceService
+from hasys.api.server.whatif import WhatIfService
+from hasys.cancelled import run_until_cancelled
 from hasys.config import NodeConfig
-from hasys.lease.wire import DISK_NOTE
+from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.model import level
 from hasys.model.errors import HasysError
 from hasys.model.lines import log_to_stderr
-from hasys.model.timing import Timing, show
+from hasys.model.timing import Timing, format_seconds
 from hasys.notify import Notifier
 from hasys.store import histories, seed
-from hasys.store.alone import Alone
-from hasys.store.assigned import Assigned
+from hasys.store.alone import TakeoverCheck
+from hasys.store.assigned import AssignmentCache
 from hasys.store.controllers import Controllers
-from hasys.store.directory import Directory
+from hasys.store.directory import MemberDirectory
 from hasys.store.etcd.engine import EtcdEngine
-from hasys.store.figures import Figures
-from hasys.store.hearing import Leadership
+from hasys.store.figures import StoreMetrics
+from hasys.store.hearing import ReachabilityMonitor
 from hasys.store.leases import LeaseServer
-from hasys.store.machine import Changed, Machine
-from hasys.store.raft.disk import Folder
-from hasys.store.raft.endings import DiskFailed, GivesWay, TakesOver
+from hasys.store.machine import ClusterStateMachine, ObjectChange
+from hasys.store.raft.disk import LogDirectory
+from hasys.store.raft.endings import DiskFailed, TakeOverAsSite, YieldToSite
 from hasys.store.raft.engine import RaftEngine
-from hasys.store.status import StatusSource
+from hasys.store.status import StatusBuilder
 from hasys.store.stranded import is_stranded
 from hasys.store.watch import WatchHub
 
 log = logging.getLogger("hasys.store")
 
-HAND_OVER = 1.0
+HANDOVER_SECONDS = 1.0
 """Seconds that a stopping leader waits for another member to lead."""
 GC_THRESHOLD = 5_000
 """Allocations between two young collections. gRPC leaves a circle of objects behind with each call, with the caller's
@@ -63,122 +63,125 @@ class Store:
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
-        self.machine = Machine()
-        self._timing, _ = seed.timings(config, self.machine)
-        self.engine = _engine(config, self._timing, self.machine)
-        self.assigned = Assigned(self.machine, self._watchdog, self.engine.elsewhere)
+        self.machine = ClusterStateMachine()
+        self._timing, _ = seed.current_timing(config, self.machine)
+        self.engine = _create_engine(config, self._timing, self.machine)
+        self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
         self._clock = asyncio.get_running_loop().time
-        figures = Figures(self._clock)
-        self.controllers = Controllers(config, self.machine, self.engine, self.leases, figures.of)
-        self.status = StatusSource(
-            config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, figures
+        metrics = StoreMetrics(self._clock)
+        self.controllers = Controllers(config, self.machine, self.engine, self.leases, metrics.get)
+        self.status = StatusBuilder(
+            config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, metrics
         )
-        self.engine.took = self.status.commits.note
-        hearing = self.leases.hearing
-        self.engine.handed_over = lambda: bool(self.machine.heir)
-        self.engine.tells = lambda: hearing.told(self._clock())
-        self.engine.yields = lambda: (
-            config.me.site != self.machine.home or (not config.me.runs_groups and hearing.deaf(self._clock()))
+        self.engine.on_write_latency = self.status.commits.record
+        reachability = self.leases.probes
+        self.engine.has_successor = lambda: bool(self.machine.successor)
+        self.engine.get_report = lambda: reachability.encode_reports(self._clock())
+        self.engine.is_low_priority = lambda: (
+            config.me.site != self.machine.primary_site
+            or (not config.me.runs_groups and reachability.is_isolated(self._clock()))
         )
         self.hub = WatchHub(self.machine)
-        self.directory = Directory(config, self.machine, self.engine)
+        self.directory = MemberDirectory(config, self.machine, self.engine)
         self.api = ApiServer(
-            config, self.engine, self.machine, self.hub, self.status.fill, self._more,
-            self.status.figures,
+            config, self.engine, self.machine, self.hub, self.status.fill, self._extra_methods,
+            self.status.metrics,
         )  # fmt: skip
-        self.controllers.ask(self.api.denied)
-        self.leadership = Leadership(
-            config.name, self.engine, hearing, lambda: self.directory.members, moves=not config.policy,
-            serving=lambda: {group.node for group in self.assigned().groups.values()}, home=lambda: self.machine.home,
+        self.controllers.set_authorizer(self.api.denial_reason)
+        self.leadership = ReachabilityMonitor(
+            config.name, self.engine, reachability, lambda: self.directory.members, may_transfer=not config.policy,
+            get_serving=lambda: {group.node for group in self.assigned().groups.values()}, get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
-        self.engine.broken = lambda: self.leadership.broken
-        self.status.lost = lambda node: self.leadership.lost.of(node)
-        self.directory.subscribe(self._members_changed)
-        self.engine.on_change(self.assigned.look_elsewhere)
-        self.engine.on_change(lambda: config.store_trouble.unlink(missing_ok=True))
+        self.engine.get_path_faults = lambda: self.leadership.faults
+        self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)
+        self.directory.subscribe(self._on_members_change)
+        self.engine.on_change(self.assigned.check_awaited_members)
+        self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
         self._watchdogs: dict[str, float] = {}
-        self._is_heir = asyncio.Event()
-        self.machine.subscribe(self._retime)
-        self.leases.on_change(self._lease_news)
+        self._is_successor = asyncio.Event()
+        self.machine.subscribe(self._on_cluster_change)
+        self.leases.on_change(self._on_lease_change)
 
-    def parts(self) -> dict[str, Callable[[], Awaitable[None]]]:
+    def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """What runs, by the name that logs and errors use."""
         return {
             "consensus": self.engine.run,
             "leases": self.leases.run,
             "API": self.api.run,
             "controllers": self.controllers.run,
-            "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._lease_news),
+            "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
             "takeover": self._take_over,
-            "liveness": self._show_life,
+            "liveness": self._notify_liveness,
         }
 
-    async def _show_life(self) -> None:
+    async def _notify_liveness(self) -> None:
         """To systemd or our supervisor: it serves, and this loop turns."""
-        listener = Notifier.from_environment()
+        notifier = Notifier.from_environment()
         await self.api.listening.wait()
-        await listener.show_life(asyncio.sleep)
+        await notifier.run_pings(asyncio.sleep)
         await asyncio.Event().wait()
 
     # ------------------------------------------------------------ what one part tells the others
-    def _lease_news(self) -> None:
-        self._read_watchdogs()
+    def _on_lease_change(self) -> None:
+        self._update_watchdogs()
         self.controllers.wake()
-        self.api.status_changed()
+        self.api.notify_status_change()
 
-    def _more(self, writer: Writer) -> Iterable[Method]:
-        maintenance = Maintenance(
+    def _extra_methods(self, writer: CommandWriter) -> Iterable[RpcMethod]:
+        maintenance = MaintenanceService(
             self.config, self.machine, self.engine, self.directory, writer, lambda: self.status.view(self._clock())
         )
-        yield from methods(maintenance, "Maintenance")
-        yield from methods(WhatIf(self.machine, self.status, self._clock), "WhatIf")
+        yield from service_methods(maintenance, "Maintenance")
+        yield from service_methods(WhatIfService(self.machine, self.status, self._clock), "WhatIf")
 
-    def _members_changed(self) -> None:
+    def _on_members_change(self) -> None:
         """Grants, API and controllers know the new ones; consensus knew before."""
         self.leases.set_members(self.directory.members)
         self.api.set_members(self.directory.members)
         self.controllers.wake()
 
-    def _retime(self, index: int, changes: Sequence[Changed]) -> None:
+    def _on_cluster_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
         """Every part uses the replicated timing. Raises ``Refused`` for a level that this version does not have."""
         if changes and all(change.ref.kind != "Cluster" for change in changes):
             return
-        level.check(self.machine.level)
-        if self.machine.heir == self.config.name:
-            self._is_heir.set()
-        timing, ttl_max = seed.timings(self.config, self.machine)
+        level.check_supported(self.machine.level)
+        if self.machine.successor == self.config.name:
+            self._is_successor.set()
+        timing, ttl_max = seed.current_timing(self.config, self.machine)
         if timing != self._timing:
-            log.info("timing changed: ttl %s, heartbeat %s", show(timing.ttl), show(timing.heartbeat))
+            log.info(
+                "timing changed: ttl %s, heartbeat %s", format_seconds(timing.ttl), format_seconds(timing.heartbeat)
+            )
         self._timing = timing
         self.engine.set_timing(timing)
-        self.leases.retime(timing, ttl_max)
+        self.leases.set_timing(timing, ttl_max)
 
     async def _take_over(self) -> None:
         """Begins the next history, once the log here says so on the disk too: the next process reads it there. Raises
-        :class:`TakesOver`."""
-        await self._is_heir.wait()
-        await self.engine.written()
-        raise TakesOver(f"all goes on at this site: {self.config.name} begins the next history")
+        :class:`TakeOverAsSite`."""
+        await self._is_successor.wait()
+        await self.engine.wait_durable()
+        raise TakeOverAsSite(f"all goes on at this site: {self.config.name} begins the next history")
 
-    def _watchdog(self, node: str) -> float:
+    def _watchdog_timeout(self, node: str) -> float:
         return self._watchdogs.get(node, 0.0)
 
-    def _read_watchdogs(self) -> None:
+    def _update_watchdogs(self) -> None:
         """Armed watchdogs delay a takeover: the grants must know them."""
-        found = self.leases.granter.watchdogs()
-        if found != self._watchdogs:
-            self._watchdogs = found
-            self.assigned.refresh()
+        watchdogs = self.leases.grantor.watchdog_timeouts()
+        if watchdogs != self._watchdogs:
+            self._watchdogs = watchdogs
+            self.assigned.invalidate()
 
 
-def _engine(config: NodeConfig, timing: Timing, machine: Machine) -> RaftEngine | EtcdEngine:
+def _create_engine(config: NodeConfig, timing: Timing, machine: ClusterStateMachine) -> RaftEngine | EtcdEngine:
     """The one that node.yaml names."""
     if config.etcd is not None:
         engine = EtcdEngine(config, timing, machine)
-        engine.stranded = lambda leader, unheard: is_stranded(machine, leader, config.name, unheard)
+        engine.is_leader_stranded = lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable)
         return engine
-    return RaftEngine(config, timing, machine, data_dir=config.data_dir, begins=histories.carry_out)
+    return RaftEngine(config, timing, machine, data_dir=config.data_dir, prepare=histories.run_pending_transition)
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
@@ -187,64 +190,71 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
     asyncio's own task group: it cancels a part once, so that each can still await its orderly end.
     """
     store = Store(config)
-    with memory.looked_at_once(lambda: store.engine.status().leader == config.name):
+    with memory.freeze_survivors(lambda: store.engine.status().leader == config.name):
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(lasting(name, part), name=name) for name, part in store.parts().items()]
+            tasks = [
+                group.create_task(run_until_cancelled(name, component), name=name)
+                for name, component in store.components().items()
+            ]
             log.info("serving as %s of cluster %s", config.name, config.cluster)
             await stop.wait()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(HAND_OVER):
-                    await store.engine.hand_over()
+                async with asyncio.timeout(HANDOVER_SECONDS):
+                    await store.engine.transfer_leadership()
             for task in tasks:
                 task.cancel()
 
 
-async def _until_signal(config: NodeConfig) -> None:
+async def _serve_until_signal(config: NodeConfig) -> None:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     gc.collect()
     gc.freeze()  # what was imported stays for ever: no collection needs to look at it again
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, stop.set)
     await serve(config, stop)
     log.info("stopped")
 
 
 def run(config: NodeConfig) -> None:
     """The process. Ends with exit status 1 and one line when a part fails."""
-    log_to_stderr(config.log.form, "store", config.name)
-    _before_others()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each node of a large cluster has a connection
+    log_to_stderr(config.log.format, "store", config.name)
+    _raise_priority()
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(
+        resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
+    )  # each node of a large cluster has a connection
     try:
-        memory.lock(touched_only=True)
+        memory.lock(on_fault=True)
     except OSError as e:
         log.info("memory not locked (%s): under memory pressure this store may be slow to answer", e.strerror)
     gc.set_threshold(GC_THRESHOLD, 10, 10)
     failed: list[BaseException] = []
     try:
-        asyncio.run(_until_signal(config))
+        asyncio.run(_serve_until_signal(config))
     except* HasysError as errors:
-        failed = _leaves(errors)
+        failed = _leaf_exceptions(errors)
     if failed:
-        _tell_why(config, failed)
+        _report_failure(config, failed)
         raise SystemExit(1)
 
 
-def _tell_why(config: NodeConfig, failed: Sequence[BaseException]) -> None:
+def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
     """To people, to the guard, and to the next process of this store."""
     for error in failed:
         log.critical("%s", error)
-        if isinstance(error, GivesWay):
-            histories.order_room(Folder(config.data_dir), error.members)
-            Alone(config.alone).forget()
-        if isinstance(error, TakesOver):
-            histories.order_takeover(Folder(config.data_dir), config, planned=True)
+        if isinstance(error, YieldToSite):
+            histories.schedule_yield(LogDirectory(config.data_dir), error.members)
+            TakeoverCheck(config.takeover_check_file).clear()
+        if isinstance(error, TakeOverAsSite):
+            histories.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
     text = "; ".join(map(str, failed))
-    _leave_note(config, f"{DISK_NOTE}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text)
+    _write_failure_note(
+        config, f"{DISK_FAILURE_PREFIX}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text
+    )
 
 
-def _before_others() -> None:
+def _raise_priority() -> None:
     """Priority, where it is allowed. With ``sched(7)``'s autogroups a nice value only counts within a session, and the
     session's among all; a store in a session of its own sets both."""
     with contextlib.suppress(PermissionError):
@@ -254,13 +264,13 @@ def _before_others() -> None:
             Path("/proc/self/autogroup").write_text(str(NICE))
 
 
-def _leave_note(config: NodeConfig, text: str) -> None:
+def _write_failure_note(config: NodeConfig, text: str) -> None:
     """For the guard, which goes on and says it to the others: status then tells why this store does not answer."""
     with contextlib.suppress(OSError):
-        config.store_trouble.write_text(f"{text}\n", "utf-8")
+        config.store_error_file.write_text(f"{text}\n", "utf-8")
 
 
-def _leaves(error: BaseException) -> list[BaseException]:
+def _leaf_exceptions(error: BaseException) -> list[BaseException]:
     if isinstance(error, BaseExceptionGroup):
-        return [leaf for child in error.exceptions for leaf in _leaves(child)]
+        return [leaf for child in error.exceptions for leaf in _leaf_exceptions(child)]
     return [error]

@@ -16,76 +16,86 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from hasys.api.client.auth import Caller
-from hasys.api.client.tls import CHANNEL_OPTIONS, Identity
+from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.calls import Call, Method
-from hasys.api.server.forwarding import Forwarder, target_of
-from hasys.api.server.streams import Streams
+from hasys.api.server.calls import CallContext, RpcMethod
+from hasys.api.server.forwarding import Forwarder, grpc_target
+from hasys.api.server.streams import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-TELL = (sys.executable, "-P", "-m", "hasys.cli.tell")
+HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.cli.tell")
 """The program that looks."""
-PATHS = 100
+MAX_PATHS = 100
 """Most paths of one question."""
-LINES = 100
+DEFAULT_LOG_LINES = 100
 """Of a log, when nothing is said."""
-MOST_LINES = 100_000
-PATIENCE = 12.0
+MAX_LOG_LINES = 100_000
+INVENTORY_TIMEOUT = 12.0
 """Seconds for an inventory."""
-LOOK = 18.0
+TRY_MONITOR_TIMEOUT = 18.0
 """The same for a monitor that is tried, which may take eight of them."""
-AT_ONCE = 2
+MAX_CONCURRENT_HELPERS = 2
 """Inventories that are made side by side; more wait."""
-CHUNK = 64 * 1024
+LOG_CHUNK_BYTES = 64 * 1024
 """Bytes of a log in one answer."""
 
 
-class Nodes:
+class NodesService:
     """Of this machine."""
 
-    def __init__(self, config: NodeConfig, streams: Streams, machine: Machine) -> None:
+    def __init__(self, config: NodeConfig, streams: StreamLimiter, machine: ClusterStateMachine) -> None:
         self._config = config
         self._streams = streams
         self._machine = machine
-        self._room = asyncio.Semaphore(AT_ONCE)
+        self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
 
-    async def inventory(self, request: api.InventoryRequest, call: Call) -> api.InventoryResponse:
+    async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """What it has now. Raises ``Refused`` when that cannot be found out soon."""
-        call.caller.must_be_admin("look into machines")
-        wrong = [path for path in request.paths if not path.startswith("/") or "\0" in path]
-        if wrong or len(request.paths) > PATHS:
-            raise Invalid((), f"paths: at most {PATHS}, each from / on" + (f", not {wrong[0][:80]!r}" if wrong else ""))
-        async with self._room, self._told("inventory", "--", str(self._config.path), *request.paths) as child:
+        call.caller.require_admin("look into machines")
+        invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
+        if invalid or len(request.paths) > MAX_PATHS:
+            raise Invalid(
+                (), f"paths: at most {MAX_PATHS}, each from / on" + (f", not {invalid[0][:80]!r}" if invalid else "")
+            )
+        async with (
+            self._helper_slots,
+            self._run_helper("inventory", "--", str(self._config.path), *request.paths) as child,
+        ):
             try:
-                async with asyncio.timeout(PATIENCE):
-                    said, _ = await child.communicate()
-                return api.InventoryResponse.FromString(said if child.returncode == 0 else b"\xff")
+                async with asyncio.timeout(INVENTORY_TIMEOUT):
+                    output, _ = await child.communicate()
+                return api.InventoryResponse.FromString(output if child.returncode == 0 else b"\xff")
             except (TimeoutError, DecodeError):
-                raise Refused(f"{self._config.name} could not say within {PATIENCE:g} s what it has") from None
+                raise Refused(f"{self._config.name} could not say within {INVENTORY_TIMEOUT:g} s what it has") from None
 
-    async def try_monitor(self, request: api.TryMonitorRequest, call: Call) -> api.TryMonitorResponse:
+    async def try_monitor(self, request: api.TryMonitorRequest, call: CallContext) -> api.TryMonitorResponse:
         """What it sees here now. Raises ``Invalid`` for one that could not be stored, ``NotFound``, ``Refused``."""
-        call.caller.must_be_admin("try monitors")
-        objects = api.ListResponse(objects=self._needed(request)).SerializeToString()
-        async with self._room, self._told("monitor", "--", str(self._config.path), asks=True) as child:
+        call.caller.require_admin("try monitors")
+        objects = api.ListResponse(objects=self._monitor_inputs(request)).SerializeToString()
+        async with (
+            self._helper_slots,
+            self._run_helper("monitor", "--", str(self._config.path), with_stdin=True) as child,
+        ):
             try:
-                async with asyncio.timeout(LOOK):
-                    said, _ = await child.communicate(objects)
-                return api.TryMonitorResponse.FromString(said if child.returncode == 0 else b"\xff")
+                async with asyncio.timeout(TRY_MONITOR_TIMEOUT):
+                    output, _ = await child.communicate(objects)
+                return api.TryMonitorResponse.FromString(output if child.returncode == 0 else b"\xff")
             except (TimeoutError, DecodeError):
-                raise Refused(f"{self._config.name} could not say within {LOOK:g} s what it sees") from None
+                raise Refused(
+                    f"{self._config.name} could not say within {TRY_MONITOR_TIMEOUT:g} s what it sees"
+                ) from None
 
-    def _needed(self, request: api.TryMonitorRequest) -> list[pb.Object]:
+    def _monitor_inputs(self, request: api.TryMonitorRequest) -> list[pb.Object]:
         """The monitor, its group with all that belongs to it, and the group that it asks about."""
         stored = self._machine.get(Ref("Monitor", request.group, request.name))
         if request.HasField("spec"):
-            monitor = monitor_of(request)
+            monitor = requested_monitor(request)
             if faults := check_objects([monitor], self._machine):
                 raise Invalid(faults)
         elif stored is None:
@@ -93,36 +103,36 @@ class Nodes:
         else:
             monitor = stored
         group = self._machine.group(request.group)
-        if group is None or all(one.name != self._config.name for one in group.spec.nodes):
+        if group is None or all(entry.name != self._config.name for entry in group.spec.nodes):
             raise Refused(f"group {request.group} never runs on {self._config.name}: name one of its nodes")
         if monitor.monitor.spec.HasField("copy"):
             raise Refused("the copies of a database are judged all the time: 'hasys status' says how they are")
-        others = self._machine.group(monitor.monitor.spec.group.name)
-        groups = [pb.Object(group=one) for one in (group, others) if one is not None]
+        watched_group = self._machine.group(monitor.monitor.spec.group.name)
+        groups = [pb.Object(group=entry) for entry in (group, watched_group) if entry is not None]
         return [monitor, *groups, *self._machine.members_of(request.group).values()]
 
-    async def logs(self, request: api.LogsRequest, call: Call) -> AsyncIterator[api.LogsResponse]:
+    async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
         """Whole lines, the newest of them first in one piece; as fast as they are read."""
-        call.caller.must_be_admin("read logs")
-        lines = str(min(request.lines or LINES, MOST_LINES))
+        call.caller.require_admin("read logs")
+        lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
         follow = ["--follow"] if request.follow else []
-        with self._streams.opened(call.caller):
-            async with self._told("log", *follow, "--", str(self._config.path), lines) as child:
+        with self._streams.track(call.caller):
+            async with self._run_helper("log", *follow, "--", str(self._config.path), lines) as child:
                 assert child.stdout is not None
-                rest = b""
-                while block := await child.stdout.read(CHUNK):
-                    whole, end, rest = (rest + block).rpartition(b"\n")
-                    if whole or end:
-                        yield api.LogsResponse(text=whole + end)
-                if rest:
-                    yield api.LogsResponse(text=rest)
+                partial_line = b""
+                while block := await child.stdout.read(LOG_CHUNK_BYTES):
+                    complete, newline, partial_line = (partial_line + block).rpartition(b"\n")
+                    if complete or newline:
+                        yield api.LogsResponse(text=complete + newline)
+                if partial_line:
+                    yield api.LogsResponse(text=partial_line)
 
     @contextlib.asynccontextmanager
-    async def _told(self, *words: str, asks: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
-        """A process of ``hasys.cli.tell``, which ends with the question. ``asks``: it reads more of that."""
-        nothing, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
+    async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
+        """A process of ``hasys.cli.tell``, which ends with the question. ``with_stdin``: it reads more of that."""
+        devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
         child = await asyncio.create_subprocess_exec(
-            *TELL, *words, stdin=pipe if asks else nothing, stdout=pipe, stderr=nothing
+            *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull
         )
         try:
             yield child
@@ -131,80 +141,88 @@ class Nodes:
                 child.kill()
 
 
-class NodeCalls:
+class NodesRouter:
     """Handlers of that service on every member, whoever leads: answered here, or passed on to the node."""
 
     def __init__(
-        self, config: NodeConfig, caller: Callable[[Any], Caller], forwarder: Forwarder, served: Iterable[Method]
+        self,
+        config: NodeConfig,
+        authenticate: Callable[[Any], Caller],
+        forwarder: Forwarder,
+        methods: Iterable[RpcMethod],
     ) -> None:
         self._config = config
-        self._caller = caller
+        self._authenticate = authenticate
         self._forwarder = forwarder
         self._members: Mapping[str, Member] = {m.name: m for m in config.members}
-        self._mine = Identity(config.ca, config.certificate, config.key)
+        self._identity = TlsIdentity(config.ca, config.certificate, config.key)
         self.handlers = {
-            method.path: grpc.unary_unary_rpc_method_handler(self._unary(method))
+            method.path: grpc.unary_unary_rpc_method_handler(self._unary_handler(method))
             if method.stream is None
-            else grpc.unary_stream_rpc_method_handler(self._stream(method))
-            for method in served
+            else grpc.unary_stream_rpc_method_handler(self._stream_handler(method))
+            for method in methods
         }
 
     def set_members(self, members: Iterable[Member]) -> None:
         self._members = {m.name: m for m in members}
 
-    def _unary(self, method: Method) -> Callable[[bytes, Any], Any]:
+    def _unary_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
         serve = method.serve
         assert serve is not None
 
         async def handle(raw: bytes, context: Any) -> bytes:
             try:
-                request, caller = _parsed(method, raw), self._caller(context)
-                if self._is_here(request.node):
-                    answer = await serve(request, Call(caller, context.time_remaining()))
-                    return answer.SerializeToString()
-                if not self._config.me.keeps_log:
+                request, caller = _parse_request(method, raw), self._authenticate(context)
+                if self._is_local(request.node):
+                    response = await serve(request, CallContext(caller, context.time_remaining()))
+                    return response.SerializeToString()
+                if not self._config.me.has_store:
                     return await self._forwarder.unary(method.path, raw, caller, context)
-                left = context.time_remaining()
+                remaining = context.time_remaining()
                 async with self._channel(request.node) as channel:
-                    passed: bytes = await channel.unary_unary(method.path, None, None)(
-                        raw, timeout=2 * PATIENCE if left is None else left, metadata=caller.passed_on()
+                    forwarded: bytes = await channel.unary_unary(method.path, None, None)(
+                        raw,
+                        timeout=2 * INVENTORY_TIMEOUT if remaining is None else remaining,
+                        metadata=caller.forwarding_metadata(),
                     )
-                return passed
+                return forwarded
             except grpc.aio.AioRpcError as e:
-                await context.abort(*to_status(_silent(request.node, e)))
+                await context.abort(*to_status(_forwarding_error(request.node, e)))
             except HasysError as e:
                 await context.abort(*to_status(e))
             raise AssertionError("unreachable")
 
         return handle
 
-    def _stream(self, method: Method) -> Callable[[bytes, Any], Any]:
+    def _stream_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
         stream = method.stream
         assert stream is not None
 
         async def handle(raw: bytes, context: Any) -> AsyncIterator[bytes]:
             try:
-                request, caller = _parsed(method, raw), self._caller(context)
-                if self._is_here(request.node):
-                    async with contextlib.aclosing(stream(request, Call(caller, context.time_remaining()))) as answers:  # type: ignore[type-var]
-                        async for answer in answers:
-                            yield answer.SerializeToString()
-                elif not self._config.me.keeps_log:
+                request, caller = _parse_request(method, raw), self._authenticate(context)
+                if self._is_local(request.node):
+                    async with contextlib.aclosing(
+                        stream(request, CallContext(caller, context.time_remaining()))
+                    ) as responses:  # type: ignore[type-var]
+                        async for response in responses:
+                            yield response.SerializeToString()
+                elif not self._config.me.has_store:
                     async for item in self._forwarder.stream(method.path, raw, caller, context):
                         yield item
                 else:
                     async with self._channel(request.node) as channel:
-                        call = channel.unary_stream(method.path, None, None)(raw, metadata=caller.passed_on())
+                        call = channel.unary_stream(method.path, None, None)(raw, metadata=caller.forwarding_metadata())
                         async for item in call:
                             yield item
             except grpc.aio.AioRpcError as e:
-                await context.abort(*to_status(_silent(request.node, e)))
+                await context.abort(*to_status(_forwarding_error(request.node, e)))
             except HasysError as e:
                 await context.abort(*to_status(e))
 
         return handle
 
-    def _is_here(self, node: str) -> bool:
+    def _is_local(self, node: str) -> bool:
         """Raises ``NotFound`` for a name that is no member's."""
         if node in ("", self._config.name):
             return True
@@ -215,32 +233,32 @@ class NodeCalls:
     @contextlib.asynccontextmanager
     async def _channel(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
         """For one call: these are rare."""
-        self._mine.look()
+        self._identity.reload()
         options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]
         async with grpc.aio.secure_channel(
-            target_of(self._members[node]), self._mine.client(), options=options
-        ) as found:
-            yield found
+            grpc_target(self._members[node]), self._identity.client_credentials(), options=options
+        ) as channel:
+            yield channel
 
 
-def monitor_of(request: api.TryMonitorRequest) -> pb.Object:
+def requested_monitor(request: api.TryMonitorRequest) -> pb.Object:
     """The object that it would be."""
     metadata = pb.Metadata(name=request.name, group=request.group)
     return pb.Object(monitor=pb.Monitor(metadata=metadata, spec=request.spec))
 
 
-def _parsed(method: Method, raw: bytes) -> Any:
+def _parse_request(method: RpcMethod, raw: bytes) -> Any:
     try:
         return method.request.FromString(raw)
     except DecodeError:
         raise Invalid((), "the request cannot be read") from None
 
 
-def _silent(node: str, error: grpc.aio.AioRpcError) -> HasysError:
+def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
     """What the node refused is its word; a broken connection is a refusal too: trying elsewhere would not mend it."""
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         return Refused(f"{node} runs a version that cannot say this: finish the upgrade first")
-    found = from_status(error)
-    if isinstance(found, Unavailable | Unknown):
+    converted = from_status(error)
+    if isinstance(converted, Unavailable | Unknown):
         return Refused(f"{node} does not answer: {error.details() or 'the connection broke'}")
-    return found
+    return converted

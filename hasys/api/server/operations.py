@@ -6,68 +6,68 @@ import hashlib
 import secrets
 
 from hasys.api.schema.asked import check_operation
-from hasys.api.schema.convert import now, show_time
+from hasys.api.schema.convert import format_time, now
 from hasys.api.schema.errors import Denied, Fault, Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.calls import Call, Writer
+from hasys.api.server.calls import CallContext, CommandWriter
 from hasys.model import level
 from hasys.model.errors import Conflict, NotFound
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 """For generated names: no vowels, no look-alikes."""
-_OPERATORS_WORD = (pb.OperationSpec.FenceConfirm, pb.OperationSpec.Resolve)
+_NEEDS_HUMAN_JUDGMENT = (pb.OperationSpec.FenceConfirm, pb.OperationSpec.Resolve)
 """What only people can know: that a node is off, whose data count."""
-PUNCTUAL = 60
+PAST_TOLERANCE_SECONDS = 60
 """Seconds by which a time may be over: clocks differ, and so do the minutes that people read."""
-FARTHEST = 366 * 86_400
+MAX_FUTURE_SECONDS = 366 * 86_400
 """Seconds from now."""
-LISTED = 1_000
+MAX_LISTED = 1_000
 """Most operations of one answer."""
 
 
 class OperationsService:
     """Serves on the leader alone."""
 
-    def __init__(self, machine: Machine, writer: Writer) -> None:
+    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter) -> None:
         self._machine = machine
         self._writer = writer
 
-    async def create(self, request: api_pb2.CreateOperationRequest, call: Call) -> pb.Operation:
+    async def create(self, request: api_pb2.CreateOperationRequest, call: CallContext) -> pb.Operation:
         """Store it as Pending; the controllers carry it out. The same request id again returns the first one."""
         spec = pb.OperationSpec()
         spec.CopyFrom(request.spec)
         spec.actor = call.caller.actor
         spec.ClearField("author")
-        if spec.HasField("at") and (author := call.caller.author()) is not None:
+        if spec.HasField("at") and (author := call.caller.to_author()) is not None:
             spec.author.CopyFrom(author)
         name = operation_name(spec.type, request.request_id)
-        known = self._machine.get(Ref("Operation", "", name))
-        if known is not None:
-            return known.operation
+        existing = self._machine.get(Ref("Operation", "", name))
+        if existing is not None:
+            return existing.operation
         if spec.type == pb.OperationSpec.Run:
-            call.caller.must_be_admin("run commands")
+            call.caller.require_admin("run commands")
         if spec.type == pb.OperationSpec.RestartProcess:
-            call.caller.must_be_admin("restart processes")
-        if not call.caller.unlimited and spec.node != call.caller.name:
+            call.caller.require_admin("restart processes")
+        if not call.caller.is_unrestricted and spec.node != call.caller.name:
             raise Denied(f"{call.caller.actor} may ask for operations about its own node alone")
-        if not call.caller.unlimited and (spec.type in _OPERATORS_WORD or spec.force):
+        if not call.caller.is_unrestricted and (spec.type in _NEEDS_HUMAN_JUDGMENT or spec.force):
             raise Denied(f"{call.caller.actor} cannot vouch for that: it takes an administrator")
         ref = Ref("Operation", "", name)
-        check(ref, spec, self._machine)
-        settle_times(ref, spec)
+        validate_operation(ref, spec, self._machine)
+        resolve_times(ref, spec)
         if spec.cancels:
-            self._check_cancelled(ref, spec)
-        wanted, status = pb.Object(), pb.Object()
-        wanted.operation.metadata.name = name
-        wanted.operation.spec.CopyFrom(spec)
-        status.CopyFrom(wanted)
+            self._check_cancel_target(ref, spec)
+        created, status = pb.Object(), pb.Object()
+        created.operation.metadata.name = name
+        created.operation.spec.CopyFrom(spec)
+        status.CopyFrom(created)
         status.operation.status.state = "Pending"
         status.operation.status.started.CopyFrom(now())
         mutations = [
-            store_pb2.Mutation(put_spec=wanted, expect_absent=True),
+            store_pb2.Mutation(put_spec=created, expect_absent=True),
             store_pb2.Mutation(put_status=status),
         ]
         try:
@@ -77,17 +77,17 @@ class OperationsService:
                 raise
         return self._find(name)
 
-    async def get(self, request: api_pb2.GetOperationRequest, call: Call) -> pb.Operation:
+    async def get(self, request: api_pb2.GetOperationRequest, call: CallContext) -> pb.Operation:
         return self._find(request.name)
 
-    async def list(self, request: api_pb2.ListOperationsRequest, call: Call) -> api_pb2.ListOperationsResponse:
+    async def list(self, request: api_pb2.ListOperationsRequest, call: CallContext) -> api_pb2.ListOperationsResponse:
         """The newest operations, newest first; all groups when none is named."""
-        found = [obj.operation for obj in self._machine.list("Operation", request.group)]
-        found.sort(key=lambda one: int(one.metadata.uid.partition("-")[0], 16), reverse=True)
-        limit = min(request.limit or LISTED, LISTED)
-        return api_pb2.ListOperationsResponse(operations=found[:limit])
+        operations = [obj.operation for obj in self._machine.list("Operation", request.group)]
+        operations.sort(key=lambda operation: int(operation.metadata.uid.partition("-")[0], 16), reverse=True)
+        limit = min(request.limit or MAX_LISTED, MAX_LISTED)
+        return api_pb2.ListOperationsResponse(operations=operations[:limit])
 
-    def _check_cancelled(self, ref: Ref, spec: pb.OperationSpec) -> None:
+    def _check_cancel_target(self, ref: Ref, spec: pb.OperationSpec) -> None:
         """Raises ``Invalid`` unless that operation is about the group for which the caller has rights."""
         target = self._machine.get(Ref("Operation", "", spec.cancels))
         if target is None or target.operation.spec.group != spec.group:
@@ -100,33 +100,37 @@ class OperationsService:
         return obj.operation
 
 
-def check(ref: Ref, spec: pb.OperationSpec, machine: Machine) -> None:
+def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachine) -> None:
     """Raises ``Invalid`` for what nobody could carry out, or not every member yet."""
     faults = check_operation(ref, spec, machine)
     if not faults:
         kind = pb.OperationSpec.Type.Name(spec.type)
-        needed = level.of_operation(kind)
+        required_level = level.operation_level(kind)
         if spec.HasField("at") or spec.HasField("until") or spec.HasField("lasts"):
-            times = level.MOVES if spec.type == pb.OperationSpec.Stop else level.PLANNED
-            kind, needed = f"{kind} for a time", max(needed, times)
-        faults = [Fault(ref, "spec.type", level.refusal(kind, needed))] if needed > machine.level else []
+            schedule_level = level.SITE_SWITCHOVER if spec.type == pb.OperationSpec.Stop else level.SCHEDULED_OPERATIONS
+            kind, required_level = f"{kind} for a time", max(required_level, schedule_level)
+        faults = (
+            [Fault(ref, "spec.type", level.unsupported_message(kind, required_level))]
+            if required_level > machine.level
+            else []
+        )
     if faults:
         raise Invalid(faults)
 
 
-def settle_times(ref: Ref, spec: pb.OperationSpec) -> None:
+def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
     """By this server's clock, to the second. Raises ``Invalid`` for a time that is over, or in another year."""
-    today = now().seconds
+    now_seconds = now().seconds
     if spec.HasField("lasts"):
-        spec.until.seconds = today + max(1, spec.lasts.seconds)
+        spec.until.seconds = now_seconds + max(1, spec.lasts.seconds)
         spec.ClearField("lasts")
     for field, time in (("at", spec.at), ("until", spec.until)):
         if not spec.HasField(field):  # type: ignore[arg-type]
             continue
         time.nanos = 0
-        if time.seconds <= today - PUNCTUAL:
-            raise Invalid([Fault(ref, f"spec.{field}", f"is over: here it is {show_time(now())}")])
-        if time.seconds > today + FARTHEST:
+        if time.seconds <= now_seconds - PAST_TOLERANCE_SECONDS:
+            raise Invalid([Fault(ref, f"spec.{field}", f"is over: here it is {format_time(now())}")])
+        if time.seconds > now_seconds + MAX_FUTURE_SECONDS:
             raise Invalid([Fault(ref, f"spec.{field}", "is more than a year from now")])
 
 

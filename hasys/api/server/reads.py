@@ -14,18 +14,18 @@ from collections.abc import Awaitable
 
 from google.protobuf.message import DecodeError, Message
 
-from hasys.api.server.calls import Call, Method
+from hasys.api.server.calls import CallContext, RpcMethod
 from hasys.model.errors import HasysError, Unknown
-from hasys.store.port import Engine
+from hasys.store.port import ConsensusEngine
 from hasys.v1 import api_pb2
 
 STALE_READS = ("/hasys.v1.Resources/Get", "/hasys.v1.Resources/List")
 """RPCs whose request may ask for a stale answer."""
-CONFIRM = 2.0
+CONFIRM_TIMEOUT = 2.0
 """Seconds that an answer waits for its confirmation at most: beyond this the leader has lost its majority."""
 
 
-def stale_request(method: Method, raw: bytes) -> Message | None:
+def parse_stale_request(method: RpcMethod, raw: bytes) -> Message | None:
     """The request, if it asks for a stale answer; None when the leader must be asked, also when it cannot be read."""
     if method.path not in STALE_READS:
         return None
@@ -41,26 +41,28 @@ def accepts_stale(request: Message) -> bool:
     return isinstance(request, api_pb2.GetRequest | api_pb2.ListRequest) and request.consistency == api_pb2.Stale
 
 
-def is_told_by_the_way(request: Message) -> bool:
+def is_metrics_only_report(request: Message) -> bool:
     """A report of nothing but figures: they are kept in memory alone, and the answer promises nothing."""
     if not isinstance(request, api_pb2.ReportRequest):
         return False
     return not (request.statuses or request.events or request.monitors or request.runs)
 
 
-async def answer_confirmed(engine: Engine, answer: Awaitable[Message], call: Call) -> Message:
+async def await_confirmed(engine: ConsensusEngine, pending: Awaitable[Message], call: CallContext) -> Message:
     """The answer, or refusal, once it is known to be no deposed leader's. Raises ``Unavailable`` otherwise."""
     try:
-        found = await answer
+        response = await pending
     except Unknown:  # tells nothing of the state; a refused confirmation would promise that nothing changed
         raise
     except HasysError:
         await _confirm(engine, call)
         raise
     await _confirm(engine, call)
-    return found
+    return response
 
 
-async def _confirm(engine: Engine, call: Call) -> None:
+async def _confirm(engine: ConsensusEngine, call: CallContext) -> None:
     if not call.committed:
-        await engine.confirm(timeout=CONFIRM if call.time_left is None else min(call.time_left, CONFIRM))
+        await engine.confirm_leadership(
+            timeout=CONFIRM_TIMEOUT if call.time_left is None else min(call.time_left, CONFIRM_TIMEOUT)
+        )

@@ -9,7 +9,7 @@ from enum import Enum
 from hasys.api.schema.access import Role
 
 
-class Where(Enum):
+class Scope(Enum):
     """Where somebody must have the role."""
 
     ANY = "any group"
@@ -22,7 +22,7 @@ class Where(Enum):
     ALL = "all groups"
 
 
-class Node(Enum):
+class NodeAccess(Enum):
     """What a node's certificate may ask for."""
 
     YES = "yes"
@@ -31,88 +31,92 @@ class Node(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class PermissionRule:
     """Who may make one call."""
 
     role: Role
-    where: Where
-    node: Node
-    does: str
+    scope: Scope
+    node: NodeAccess
+    action: str
     """In refusals: "kim may not ..."."""
 
 
-_READ = Rule(Role.VIEWER, Where.ANY, Node.YES, "look at this")
-_EDIT = Rule(Role.EDITOR, Where.GROUP, Node.NO, "apply objects")
-_DELETE = Rule(Role.EDITOR, Where.GROUP, Node.NO, "delete objects")
+_READ = PermissionRule(Role.VIEWER, Scope.ANY, NodeAccess.YES, "look at this")
+_EDIT = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, "apply objects")
+_DELETE = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, "delete objects")
 
 
-def _operation(does: str, where: Where = Where.GROUP, role: Role = Role.OPERATOR, node: Node = Node.ITSELF) -> Rule:
-    return Rule(role, where, node, does)
+def _operation_rule(
+    action: str, scope: Scope = Scope.GROUP, role: Role = Role.OPERATOR, node: NodeAccess = NodeAccess.ITSELF
+) -> PermissionRule:
+    return PermissionRule(role, scope, node, action)
 
 
-def _administrators(does: str, node: Node = Node.NO) -> Rule:
-    return Rule(Role.ADMINISTRATOR, Where.ALL, node, does)
+def _admin_rule(action: str, node: NodeAccess = NodeAccess.NO) -> PermissionRule:
+    return PermissionRule(Role.ADMINISTRATOR, Scope.ALL, node, action)
 
 
 FORCED = "with force"
 """Subject of an operation that may lose data, whatever its type."""
 DRILL = "Run of a drill"
 """Subject of a command that drills groups. It can do nothing else."""
-CLOSED = _administrators("ask for this")
+DEFAULT_RULE = _admin_rule("ask for this")
 """For what the table does not name."""
-GIVEN = "not stored yet"
+UNSTORED_MONITOR = "not stored yet"
 """Subject of a monitor that is tried before it is saved."""
-_OF_CLUSTER = ("Access", "Manager", "Cluster", "Fencing")
+_CLUSTER_KINDS = ("Access", "Manager", "Cluster", "Fencing")
 """Kinds that concern more than groups."""
 
-TABLE: dict[tuple[str, str], Rule] = {
+PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/Get", ""): _READ,
     ("Resources/List", ""): _READ,
     ("Resources/Watch", ""): _READ,
     ("Resources/Apply", ""): _EDIT,
-    **{("Resources/Apply", kind): _administrators(f"apply objects of kind {kind}") for kind in _OF_CLUSTER},
+    **{("Resources/Apply", kind): _admin_rule(f"apply objects of kind {kind}") for kind in _CLUSTER_KINDS},
     ("Resources/Delete", ""): _DELETE,
-    **{("Resources/Delete", kind): _administrators(f"delete objects of kind {kind}") for kind in _OF_CLUSTER},
-    ("Resources/Report", ""): _administrators("report", Node.ITSELF),
-    ("Resources/ChangeCopies", ""): _administrators("change copies", Node.ITSELF),
-    ("Resources/ChangeCopySet", ""): _administrators("change copies", Node.ITSELF),
-    ("Resources/SaveFile", ""): _administrators("save files of nodes", Node.ITSELF),
-    ("Operations/Create", "Switchover"): _operation("move groups"),
-    ("Operations/Create", "Pause"): _operation("pause groups"),
-    ("Operations/Create", "Resume"): _operation("resume groups"),
-    ("Operations/Create", "Cancel"): _operation("cancel operations"),
-    ("Operations/Create", "Retry"): _operation("retry groups"),
-    ("Operations/Create", "Stop"): _operation("stop groups"),
-    ("Operations/Create", "Start"): _operation("start groups"),
-    ("Operations/Create", "Restart"): _operation("restart groups"),
-    ("Operations/Create", DRILL): _operation("drill groups", node=Node.NO),
-    ("Operations/Create", "Drain"): _operation("drain nodes", Where.NODE),
-    ("Operations/Create", "Undrain"): _operation("undrain nodes", Where.NODE),
-    ("Operations/Create", "Failover"): _administrators("force a failover", Node.ITSELF),
-    ("Operations/Create", FORCED): _administrators("force anything"),
-    ("Operations/Create", "Resolve"): _administrators("say whose data count"),
-    ("Operations/Create", "FenceConfirm"): _administrators("say that a node is off"),
-    ("Operations/Create", "Run"): _administrators("run commands"),
-    ("Operations/Create", "RestartProcess"): _administrators("restart processes"),
+    **{("Resources/Delete", kind): _admin_rule(f"delete objects of kind {kind}") for kind in _CLUSTER_KINDS},
+    ("Resources/Report", ""): _admin_rule("report", NodeAccess.ITSELF),
+    ("Resources/ChangeCopies", ""): _admin_rule("change copies", NodeAccess.ITSELF),
+    ("Resources/ChangeCopySet", ""): _admin_rule("change copies", NodeAccess.ITSELF),
+    ("Resources/SaveFile", ""): _admin_rule("save files of nodes", NodeAccess.ITSELF),
+    ("Operations/Create", "Switchover"): _operation_rule("move groups"),
+    ("Operations/Create", "Pause"): _operation_rule("pause groups"),
+    ("Operations/Create", "Resume"): _operation_rule("resume groups"),
+    ("Operations/Create", "Cancel"): _operation_rule("cancel operations"),
+    ("Operations/Create", "Retry"): _operation_rule("retry groups"),
+    ("Operations/Create", "Stop"): _operation_rule("stop groups"),
+    ("Operations/Create", "Start"): _operation_rule("start groups"),
+    ("Operations/Create", "Restart"): _operation_rule("restart groups"),
+    ("Operations/Create", DRILL): _operation_rule("drill groups", node=NodeAccess.NO),
+    ("Operations/Create", "Drain"): _operation_rule("drain nodes", Scope.NODE),
+    ("Operations/Create", "Undrain"): _operation_rule("undrain nodes", Scope.NODE),
+    ("Operations/Create", "Failover"): _admin_rule("force a failover", NodeAccess.ITSELF),
+    ("Operations/Create", FORCED): _admin_rule("force anything"),
+    ("Operations/Create", "Resolve"): _admin_rule("say whose data count"),
+    ("Operations/Create", "FenceConfirm"): _admin_rule("say that a node is off"),
+    ("Operations/Create", "Run"): _admin_rule("run commands"),
+    ("Operations/Create", "RestartProcess"): _admin_rule("restart processes"),
     ("Operations/Get", ""): _READ,
     ("Operations/List", ""): _READ,
     ("Status/Get", ""): _READ,
     ("Status/Watch", ""): _READ,
     ("WhatIf/Ask", ""): _READ,
-    ("Nodes/Inventory", ""): Rule(Role.EDITOR, Where.ONE, Node.NO, "look into machines"),
-    ("Nodes/TryMonitor", ""): _operation("try monitors", node=Node.NO),
-    ("Nodes/TryMonitor", GIVEN): Rule(Role.EDITOR, Where.GROUP, Node.NO, "try monitors that are not stored"),
-    ("Nodes/Logs", ""): _administrators("read the logs of machines"),
+    ("Nodes/Inventory", ""): PermissionRule(Role.EDITOR, Scope.ONE, NodeAccess.NO, "look into machines"),
+    ("Nodes/TryMonitor", ""): _operation_rule("try monitors", node=NodeAccess.NO),
+    ("Nodes/TryMonitor", UNSTORED_MONITOR): PermissionRule(
+        Role.EDITOR, Scope.GROUP, NodeAccess.NO, "try monitors that are not stored"
+    ),
+    ("Nodes/Logs", ""): _admin_rule("read the logs of machines"),
     ("Maintenance/ListMembers", ""): _READ,
-    ("Maintenance/AddMember", ""): _administrators("change the members"),
-    ("Maintenance/RemoveMember", ""): _administrators("change the members"),
-    ("Maintenance/Backup", ""): _administrators("read a backup"),
-    ("Maintenance/ConfirmSite", ""): _administrators("say that no other site serves"),
-    ("Maintenance/YieldSite", ""): _administrators("end a site"),
-    ("Maintenance/MoveSite", ""): _administrators("move everything to another site"),
+    ("Maintenance/AddMember", ""): _admin_rule("change the members"),
+    ("Maintenance/RemoveMember", ""): _admin_rule("change the members"),
+    ("Maintenance/Backup", ""): _admin_rule("read a backup"),
+    ("Maintenance/ConfirmSite", ""): _admin_rule("say that no other site serves"),
+    ("Maintenance/YieldSite", ""): _admin_rule("end a site"),
+    ("Maintenance/MoveSite", ""): _admin_rule("move everything to another site"),
 }
 """(Service/Call, subject) -> rule. The subject is a kind, or the type of an operation; empty: every other one."""
 
 
-def rule_of(call: str, subject: str = "") -> Rule:
-    return TABLE.get((call, subject)) or TABLE.get((call, ""), CLOSED)
+def rule_of(call: str, subject: str = "") -> PermissionRule:
+    return PERMISSION_TABLE.get((call, subject)) or PERMISSION_TABLE.get((call, ""), DEFAULT_RULE)

@@ -15,199 +15,209 @@ from typing import Any
 from google.protobuf.message import Message
 
 from hasys.api.client.auth import Caller
-from hasys.api.schema.access import Rights, Role, names
+from hasys.api.schema.access import Permissions, Role, applies_to
 from hasys.api.schema.errors import Denied, Fault, Invalid
-from hasys.api.schema.kinds import Ref, copy, group_of, ref_of
+from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
 from hasys.model.errors import HasysError, NotFound
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
-_ROOTS = (pb.OperationSpec.Run, pb.OperationSpec.Fence)
+_ROOT_OPERATIONS = (pb.OperationSpec.Run, pb.OperationSpec.Fence)
 """Operations whose output only administrators read."""
 _NAME = re.compile(r"(?<![\w-])[a-z0-9](?:[a-z0-9-]*[a-z0-9])?(?![\w-])")
 HIDDEN = "(hidden)"
 
 
 @dataclass
-class Sight:
+class ResponseFilter:
     """Of one caller, with his rights of this moment."""
 
     caller: Caller
-    rights: Rights
-    machine: Machine
+    permissions: Permissions
+    machine: ClusterStateMachine
 
-    def answer(self, answer: Any) -> Any:
+    def apply(self, response: Any) -> Any:
         """The same answer without what he may not see. Raises ``NotFound`` when nothing is left, and :class:`Denied`
         for one that nobody has thought about."""
-        shown = _SHOWN.get(type(answer))
-        if shown is None:
+        filter_function = _FILTERS.get(type(response))
+        if filter_function is None:
             raise Denied(f"{self.caller.actor} may not read this: it takes an administrator")
-        return shown(self, answer)
+        return filter_function(self, response)
 
-    def sees(self, obj: pb.Object) -> bool:
+    def can_view(self, obj: pb.Object) -> bool:
         """Everybody sees the nodes and what happens to them; else what belongs to no group is for those who see all."""
         match obj.WhichOneof("kind"):
             case "node" | "cluster":
                 return True
             case "event" if obj.event.regarding.kind == "Node":  # found by its words: those of others must not be in it
-                said = f"{obj.event.message} {obj.event.cause}"
-                return self.text(said) == said
-            case "operation" if obj.operation.spec.type in _ROOTS:
+                event_text = f"{obj.event.message} {obj.event.cause}"
+                return self.redact(event_text) == event_text
+            case "operation" if obj.operation.spec.type in _ROOT_OPERATIONS:
                 return False
             case "operation" if obj.operation.spec.actor == self.caller.actor:  # of a node whose groups are all his
                 return True
-            case "access" if (who := self.caller.person) is not None and names(obj.access, who.name, who.groups):
+            case "access" if (user := self.caller.user) is not None and applies_to(obj.access, user.name, user.groups):
                 return True
-        return self.rights.sees(group_of(obj))
+        return self.permissions.can_view(group_of(obj))
 
-    def object(self, obj: pb.Object) -> pb.Object:
+    def redact_object(self, obj: pb.Object) -> pb.Object:
         """What is left of one that he sees."""
-        if not self._all and obj.HasField("node"):
-            obj = copy(obj)
+        if not self._sees_all and obj.HasField("node"):
+            obj = copy_object(obj)
             obj.node.status.ClearField("reboot")
-            obj.node.status.message = self.text(obj.node.status.message)
+            obj.node.status.message = self.redact(obj.node.status.message)
         return obj
 
     @property
-    def _all(self) -> bool:
-        return self.rights.everywhere >= Role.VIEWER
+    def _sees_all(self) -> bool:
+        return self.permissions.global_role >= Role.VIEWER
 
     # ------------------------------------------------------------ words
-    def text(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """Without the names of groups that he does not see, and of what belongs to them."""
-        if self._all or not text:
+        if self._sees_all or not text:
             return text
-        return _NAME.sub(lambda found: HIDDEN if found[0] in self._hidden else found[0], text)
+        return _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
 
     @cached_property
-    def _hidden(self) -> frozenset[str]:
-        found: dict[bool, set[str]] = {True: set(), False: set()}
+    def _hidden_names(self) -> frozenset[str]:
+        by_visibility: dict[bool, set[str]] = {True: set(), False: set()}
         for obj in self.machine.list("Group"):
             group = obj.group.metadata.name
-            found[self.rights.sees(group)] |= {group, *(ref.name for ref in self.machine.members_of(group))}
-        return frozenset(found[False] - found[True])
+            by_visibility[self.permissions.can_view(group)] |= {
+                group,
+                *(ref.name for ref in self.machine.members_of(group)),
+            }
+        return frozenset(by_visibility[False] - by_visibility[True])
 
-    def error(self, error: HasysError) -> HasysError:
+    def redact_error(self, error: HasysError) -> HasysError:
         """A refusal in words that he may read."""
-        if self._all:
+        if self._sees_all:
             return error
         if isinstance(error, Invalid):
-            return Invalid([self._fault(fault) for fault in error.faults], self.text(str(error)))
-        error.args = (self.text(str(error)),)
+            return Invalid([self._redact_fault(fault) for fault in error.faults], self.redact(str(error)))
+        error.args = (self.redact(str(error)),)
         return error
 
-    def _fault(self, fault: Fault) -> Fault:
-        return Fault(fault.ref, fault.field, self.text(fault.message))
+    def _redact_fault(self, fault: Fault) -> Fault:
+        return Fault(fault.ref, fault.field, self.redact(fault.message))
 
 
 # ---------------------------------------------------------------- one function for each kind of answer
-def _object(sight: Sight, obj: pb.Object) -> pb.Object:
-    if not sight.sees(obj):
+def _filter_object(response_filter: ResponseFilter, obj: pb.Object) -> pb.Object:
+    if not response_filter.can_view(obj):
         ref = ref_of(obj)
         raise NotFound(f"{ref.kind} {ref.name!r} does not exist")
-    return sight.object(obj)
+    return response_filter.redact_object(obj)
 
 
-def _list(sight: Sight, answer: api.ListResponse) -> api.ListResponse:
-    found = [sight.object(obj) for obj in answer.objects if sight.sees(obj)]
+def _filter_list(response_filter: ResponseFilter, response: api.ListResponse) -> api.ListResponse:
+    visible = [response_filter.redact_object(obj) for obj in response.objects if response_filter.can_view(obj)]
     return api.ListResponse(
-        objects=found, resource_version=answer.resource_version, missed_events=answer.missed_events
+        objects=visible, resource_version=response.resource_version, missed_events=response.missed_events
     )  # fmt: skip
 
 
-def _watch(sight: Sight, answer: api.WatchResponse) -> api.WatchResponse:
-    seen = api.WatchResponse(resource_version=answer.resource_version, missed_events=answer.missed_events)
-    for change in answer.changes:
+def _filter_watch(response_filter: ResponseFilter, response: api.WatchResponse) -> api.WatchResponse:
+    filtered = api.WatchResponse(resource_version=response.resource_version, missed_events=response.missed_events)
+    for change in response.changes:
         if not change.HasField("object"):
-            seen.changes.append(change)
-        elif sight.sees(change.object):
-            seen.changes.add(type=change.type, object=sight.object(change.object))
-    return seen
+            filtered.changes.append(change)
+        elif response_filter.can_view(change.object):
+            filtered.changes.add(type=change.type, object=response_filter.redact_object(change.object))
+    return filtered
 
 
-def _operation(sight: Sight, operation: pb.Operation) -> pb.Operation:
-    if not sight.sees(pb.Object(operation=operation)):
+def _filter_operation(response_filter: ResponseFilter, operation: pb.Operation) -> pb.Operation:
+    if not response_filter.can_view(pb.Object(operation=operation)):
         raise NotFound(f"Operation {operation.metadata.name!r} does not exist, or ended too long ago")
     return operation
 
 
-def _operations(sight: Sight, answer: api.ListOperationsResponse) -> api.ListOperationsResponse:
-    found = [one for one in answer.operations if sight.sees(pb.Object(operation=one))]
-    return api.ListOperationsResponse(operations=found)
+def _filter_operations(
+    response_filter: ResponseFilter, response: api.ListOperationsResponse
+) -> api.ListOperationsResponse:
+    visible = [entry for entry in response.operations if response_filter.can_view(pb.Object(operation=entry))]
+    return api.ListOperationsResponse(operations=visible)
 
 
-def _status(sight: Sight, answer: api.StatusResponse) -> api.StatusResponse:
-    seen = api.StatusResponse(
-        cluster=answer.cluster, resource_version=answer.resource_version, changes=answer.changes,
-        gone_nodes=answer.gone_nodes, gone_groups=[name for name in answer.gone_groups if sight.rights.sees(name)],
+def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse) -> api.StatusResponse:
+    filtered = api.StatusResponse(
+        cluster=response.cluster, resource_version=response.resource_version, changes=response.changes,
+        gone_nodes=response.gone_nodes, gone_groups=[name for name in response.gone_groups if response_filter.permissions.can_view(name)],
     )  # fmt: skip
-    if sight.rights.everywhere >= Role.VIEWER:
-        seen.cluster.role = str(sight.rights.everywhere)
-    for group in answer.groups:
-        if sight.rights.sees(group.name):
-            seen.groups.append(group)
-            seen.groups[-1].role = str(sight.rights.in_group(group.name))
-    seen.nodes.extend(answer.nodes)
-    for node in seen.nodes:
-        node.message = sight.text(node.message)
+    if response_filter.permissions.global_role >= Role.VIEWER:
+        filtered.cluster.role = str(response_filter.permissions.global_role)
+    for group in response.groups:
+        if response_filter.permissions.can_view(group.name):
+            filtered.groups.append(group)
+            filtered.groups[-1].role = str(response_filter.permissions.role_in(group.name))
+    filtered.nodes.extend(response.nodes)
+    for node in filtered.nodes:
+        node.message = response_filter.redact(node.message)
         if node.guard.message:
-            node.guard.message = sight.text(node.guard.message)
+            node.guard.message = response_filter.redact(node.guard.message)
         if node.HasField("figures"):
-            _cut_figures(sight, node.figures)
-    for name, figures in answer.figures.items():
-        seen.figures[name].CopyFrom(figures)
-        _cut_figures(sight, seen.figures[name])
-    return seen
+            _filter_metrics(response_filter, node.figures)
+    for name, metrics in response.figures.items():
+        filtered.figures[name].CopyFrom(metrics)
+        _filter_metrics(response_filter, filtered.figures[name])
+    return filtered
 
 
-def _cut_figures(sight: Sight, figures: mpb.NodeFigures) -> None:
-    kept = [figure for figure in figures.monitors if sight.rights.sees(figure.group)]
-    if len(kept) != len(figures.monitors):
-        figures.ClearField("monitors")
-        figures.monitors.extend(kept)
+def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -> None:
+    visible = [monitor for monitor in metrics.monitors if response_filter.permissions.can_view(monitor.group)]
+    if len(visible) != len(metrics.monitors):
+        metrics.ClearField("monitors")
+        metrics.monitors.extend(visible)
 
 
-def _forecast(sight: Sight, answer: api.WhatIfResponse) -> api.WhatIfResponse:
-    groups = [group for group in answer.groups if sight.rights.sees(group.name)]
-    return api.WhatIfResponse(refused=answer.refused, message=sight.text(answer.message), groups=groups)
+def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:
+    groups = [group for group in response.groups if response_filter.permissions.can_view(group.name)]
+    return api.WhatIfResponse(refused=response.refused, message=response_filter.redact(response.message), groups=groups)
 
 
-def _applied(sight: Sight, answer: api.ApplyResponse) -> api.ApplyResponse:
-    for result in answer.results:
+def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) -> api.ApplyResponse:
+    for result in response.results:
         ref = Ref.of_key(result.waits_for)
-        if ref.kind and not sight.rights.sees(ref.group or ref.name):
+        if ref.kind and not response_filter.permissions.can_view(ref.group or ref.name):
             result.waits_for.group = result.waits_for.name = HIDDEN
-    return answer
+    return response
 
 
-def _inventory(sight: Sight, answer: api.InventoryResponse) -> api.InventoryResponse:
+def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryResponse) -> api.InventoryResponse:
     """What an editor has to choose from: interfaces. The others are of all who use the machine."""
-    interfaces = [api.InterfaceFacts(name=one.name, link=one.link, speed=one.speed) for one in answer.interfaces]
-    return api.InventoryResponse(node=answer.node, interfaces=interfaces)
+    interfaces = [
+        api.InterfaceFacts(name=entry.name, link=entry.link, speed=entry.speed) for entry in response.interfaces
+    ]
+    return api.InventoryResponse(node=response.node, interfaces=interfaces)
 
 
-def _tried(sight: Sight, answer: api.TryMonitorResponse) -> api.TryMonitorResponse:
-    answer.trouble, answer.detail = sight.text(answer.trouble), sight.text(answer.detail)
-    return answer
+def _filter_try_monitor(response_filter: ResponseFilter, response: api.TryMonitorResponse) -> api.TryMonitorResponse:
+    response.trouble, response.detail = (
+        response_filter.redact(response.trouble),
+        response_filter.redact(response.detail),
+    )
+    return response
 
 
-def _as_it_is(sight: Sight, answer: Message) -> Message:
-    return answer
+def _unfiltered(response_filter: ResponseFilter, response: Message) -> Message:
+    return response
 
 
-_SHOWN: Mapping[type[Message], Callable[[Sight, Any], Message]] = {
-    pb.Object: _object,
-    api.ListResponse: _list,
-    api.WatchResponse: _watch,
-    pb.Operation: _operation,
-    api.ListOperationsResponse: _operations,
-    api.StatusResponse: _status,
-    api.WhatIfResponse: _forecast,
-    api.ApplyResponse: _applied,
-    api.DeleteResponse: _as_it_is,
-    api.ListMembersResponse: _as_it_is,
-    api.InventoryResponse: _inventory,
-    api.TryMonitorResponse: _tried,
+_FILTERS: Mapping[type[Message], Callable[[ResponseFilter, Any], Message]] = {
+    pb.Object: _filter_object,
+    api.ListResponse: _filter_list,
+    api.WatchResponse: _filter_watch,
+    pb.Operation: _filter_operation,
+    api.ListOperationsResponse: _filter_operations,
+    api.StatusResponse: _filter_status,
+    api.WhatIfResponse: _filter_what_if,
+    api.ApplyResponse: _filter_apply,
+    api.DeleteResponse: _unfiltered,
+    api.ListMembersResponse: _unfiltered,
+    api.InventoryResponse: _filter_inventory,
+    api.TryMonitorResponse: _filter_try_monitor,
 }

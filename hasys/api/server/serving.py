@@ -14,30 +14,30 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from hasys.api.client.auth import CERTIFICATE, FORWARDED, NODE, Authenticator, Caller, request_of
-from hasys.api.client.behalf import ON_BEHALF
-from hasys.api.client.tls import SERVER_OPTIONS, Identity
+from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, NODE, Authenticator, Caller, get_request_id
+from hasys.api.client.behalf import ON_BEHALF_KEY
+from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.batching import Batching
-from hasys.api.server.calls import Call, Method, Writer, methods
-from hasys.api.server.checks import Checks
-from hasys.api.server.forwarding import Forwarder, no_leader
-from hasys.api.server.gate import Gate
+from hasys.api.server.batching import WriteBatcher
+from hasys.api.server.calls import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.checks import HealthService
+from hasys.api.server.forwarding import Forwarder, no_leader_message
+from hasys.api.server.gate import Authorizer
 from hasys.api.server.localgroups import LocalGroups
-from hasys.api.server.nodes import NodeCalls, Nodes
+from hasys.api.server.nodes import NodesRouter, NodesService
 from hasys.api.server.operations import OperationsService
-from hasys.api.server.reads import accepts_stale, answer_confirmed, is_told_by_the_way, stale_request
-from hasys.api.server.resources import Resources
-from hasys.api.server.status import StatusService, StatusSource
-from hasys.api.server.streams import Streams
+from hasys.api.server.reads import accepts_stale, await_confirmed, is_metrics_only_report, parse_stale_request
+from hasys.api.server.resources import ResourcesService
+from hasys.api.server.status import StatusBuilder, StatusService
+from hasys.api.server.streams import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
-from hasys.model.networks import LARGE
-from hasys.store.figures import Figures
-from hasys.store.machine import Changed, Machine
-from hasys.store.neighbourhoods import Neighbourhoods
-from hasys.store.port import Engine
+from hasys.model.networks import LARGE_PACKETS_SUFFIX
+from hasys.store.figures import StoreMetrics
+from hasys.store.machine import ClusterStateMachine, ObjectChange
+from hasys.store.neighbourhoods import NodeWatches
+from hasys.store.port import ConsensusEngine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -45,13 +45,13 @@ from hasys.v1 import objects_pb2 as pb
 SERVICES = tuple(f"hasys.v1.{name}" for name in ("Resources", "Operations", "Status", "WhatIf", "Nodes", "Maintenance"))
 STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
 """Answered by any member when there is no leader to ask."""
-BATCHED = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
+BATCHED_METHODS = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
 """What many may write at once."""
-BIND_AGAIN = 1.0
+BIND_RETRY_SECONDS = 1.0
 """Seconds between attempts to listen on an address that this machine does not have yet."""
-CALLS = 5_000
+MAX_CONCURRENT_CALLS = 5_000
 """Most calls at once; more are refused before they are read."""
-STOP_GRACE = 0.5
+STOP_GRACE_SECONDS = 0.5
 """Seconds that running calls get when the server stops."""
 
 
@@ -61,98 +61,102 @@ class ApiServer:
     def __init__(
         self,
         config: NodeConfig,
-        engine: Engine,
-        machine: Machine,
+        engine: ConsensusEngine,
+        machine: ClusterStateMachine,
         hub: WatchHub,
-        status_source: StatusSource,
-        more: Callable[[Writer], Iterable[Method]] = lambda _: (),
-        figures: Figures | None = None,
+        status_source: StatusBuilder,
+        extra_methods: Callable[[CommandWriter], Iterable[RpcMethod]] = lambda _: (),
+        metrics: StoreMetrics | None = None,
     ) -> None:
-        """``more``: further RPCs, which the rest of the process provides; ``figures`` takes what nodes
+        """``extra_methods``: further RPCs, which the rest of the process provides; ``metrics`` takes what nodes
         tell beside the replicated state (None: it is not kept)."""
         self._config = config
         self._engine = engine
         self._hub = hub
         self._members = {m.name for m in config.members}
-        self._auth = Authenticator(config.cluster_id, {m.name: m.keeps_log for m in config.members})
+        self._auth = Authenticator(config.cluster_id, {m.name: m.has_store for m in config.members})
         self._forwarder = Forwarder(config, engine)
-        writer = Writer(engine, config.name)
-        streams = Streams()
+        writer = CommandWriter(engine, config.name)
+        streams = StreamLimiter()
         self._status = StatusService(machine, status_source, streams, LocalGroups(config, machine).add_to)
-        figures = figures or Figures(lambda: 0.0)
-        self._neighbourhoods = Neighbourhoods(machine)
-        resources = Resources(
-            machine, hub, self._neighbourhoods, writer, streams, figures, config.policy, in_etcd=config.etcd is not None
+        metrics = metrics or StoreMetrics(lambda: 0.0)
+        self._node_watches = NodeWatches(machine)
+        resources = ResourcesService(
+            machine, hub, self._node_watches, writer, streams, metrics, config.policy, in_etcd=config.etcd is not None
         )
         services = {"Resources": resources, "Operations": OperationsService(machine, writer), "Status": self._status}
-        served = [method for name, service in services.items() for method in methods(service, name)]
-        self._gate = Gate(machine, writer, self.leads)
-        here = map(self._gate.guarded, methods(Nodes(config, streams, machine), "Nodes"))
-        self._nodes = NodeCalls(config, self.caller, self._forwarder, here)
-        self._router = _Router(self, map(self._gate.guarded, (*served, *more(writer))), self._nodes.handlers)
-        alone = Method(STATUS_WATCH, api_pb2.StatusRequest, api_pb2.StatusResponse, stream=self._status.alone)
-        self._alone_status = self._gate.guarded(alone)
-        self._checks = Checks(
-            SERVICES,
-            lambda: not self._alone(),
-            always=("hasys.v1.Status",),
-            led=lambda: self._engine.status().leader is not None and self._is_member(),
+        served = [method for name, service in services.items() for method in service_methods(service, name)]
+        self._authorizer = Authorizer(machine, writer, self.is_leader)
+        node_methods = map(self._authorizer.wrap, service_methods(NodesService(config, streams, machine), "Nodes"))
+        self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
+        self._router = _Router(
+            self, map(self._authorizer.wrap, (*served, *extra_methods(writer))), self._nodes.handlers
         )
-        self._batching = Batching()
-        self._led = False
+        local_watch = RpcMethod(
+            STATUS_WATCH, api_pb2.StatusRequest, api_pb2.StatusResponse, stream=self._status.watch_local
+        )
+        self._local_status = self._authorizer.wrap(local_watch)
+        self._health = HealthService(
+            SERVICES,
+            lambda: not self._is_isolated(),
+            local_services=("hasys.v1.Status",),
+            has_leader=lambda: self._engine.status().leader is not None and self._is_member(),
+        )
+        self._batcher = WriteBatcher()
+        self._was_leader = False
         self.bound: dict[str, int] = {}
         """Address -> port, of what is listened on."""
         self.listening = asyncio.Event()
         """Set once there is one on every own address that this machine has."""
-        engine.on_change(self._on_change)
+        engine.on_change(self._on_engine_change)
         self._machine = machine
         machine.subscribe(self._on_applied)
 
     def set_members(self, members: Sequence[Member]) -> None:
         """Believe and reach these members from now on."""
-        went = self._members - {m.name for m in members}
+        removed = self._members - {m.name for m in members}
         self._members = {m.name for m in members}
-        self._auth.set_members({m.name: m.keeps_log for m in members})
+        self._auth.set_members({m.name: m.has_store for m in members})
         self._forwarder.set_members(members)
         self._nodes.set_members(members)
-        if went:  # a watch asks who it is for at its beginning alone
+        if removed:  # a watch asks who it is for at its beginning alone
             self._end_watches("a member was removed: ask again")
 
-    def denied(self, operation: pb.Operation) -> str:
+    def denial_reason(self, operation: pb.Operation) -> str:
         """Why who asked for it may not do so any more."""
-        return self._gate.denied(operation)
+        return self._authorizer.denial_reason(operation)
 
-    def status_changed(self) -> None:
+    def notify_status_change(self) -> None:
         """Tell watchers of the status at once about a change outside the replicated state (leases)."""
-        self._status.poke()
+        self._status.notify_change()
 
     async def run(self) -> None:
         """Listen on every own address; one that is missing on this machine is tried again quietly. Raises ``Refused``
         when the port is taken."""
         servers: dict[str, grpc.aio.Server] = {}
-        checks = asyncio.get_running_loop().create_task(self._checks.run())
+        health_task = asyncio.get_running_loop().create_task(self._health.run())
         try:
             while True:
                 for address in self._config.me.addresses:
-                    if address not in servers and is_here(address, self._config.me.api_port):
+                    if address not in servers and is_local_address(address, self._config.me.api_port):
                         servers[address] = await self._listen(address)
                 if servers:
                     self.listening.set()
                 if len(servers) == len(self._config.me.addresses):
                     await asyncio.Event().wait()
-                await asyncio.sleep(BIND_AGAIN)
+                await asyncio.sleep(BIND_RETRY_SECONDS)
         finally:
-            checks.cancel()
+            health_task.cancel()
             self._end_watches("the server stops")
-            await asyncio.gather(*(server.stop(STOP_GRACE) for server in servers.values()))
+            await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
             await self._forwarder.close()
 
     async def _listen(self, address: str) -> grpc.aio.Server:
         # Credentials of its own for each: gRPC asks for the first certificate once, and tells one server of a renewal.
-        credentials = Identity(self._config.ca, self._config.certificate, self._config.key).server()
-        server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=CALLS)
+        credentials = TlsIdentity(self._config.ca, self._config.certificate, self._config.key).server_credentials()
+        server = grpc.aio.server(options=list(SERVER_OPTIONS), maximum_concurrent_rpcs=MAX_CONCURRENT_CALLS)
         server.add_generic_rpc_handlers((self._router,))
-        health_pb2_grpc.add_HealthServicer_to_server(self._checks, server)
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
         reflection.enable_server_reflection((*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME), server)
         host = f"[{address}]" if ":" in address else address
         try:
@@ -164,48 +168,48 @@ class ApiServer:
         return server
 
     # ------------------------------------------------------------ leading or not
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """May this member answer from its own state? Only with evidence of a majority, and of its own term."""
-        return self._engine.authority() is not None
+        return self._engine.leadership_proof() is not None
 
-    def _on_change(self) -> None:
-        leads = self.leads()
-        if self._led and not leads:
+    def _on_engine_change(self) -> None:
+        is_leader = self.is_leader()
+        if self._was_leader and not is_leader:
             self._end_watches("this server leads no longer: ask another")
-        self._led = leads
-        self._look_for_detour()
-        self._forwarder.leader_changed()
-        self._status.poke()
+        self._was_leader = is_leader
+        self._update_route()
+        self._forwarder.on_leader_change()
+        self._status.notify_change()
 
     def _end_watches(self, reason: str) -> None:
         self._hub.end_all(reason)
-        self._neighbourhoods.end_all(reason)
+        self._node_watches.end_all(reason)
         self._status.end_all(reason)
 
-    def _on_applied(self, index: int, changes: Sequence[Changed]) -> None:
+    def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes or any(change.ref.kind == "Node" for change in changes):
-            self._look_for_detour()
+            self._update_route()
 
-    def _look_for_detour(self) -> None:
+    def _update_route(self) -> None:
         """A node that lost an interface is recorded within milliseconds; the silence of a connection takes a second.
         One that carries small packets alone would come back for ever."""
-        ends = (self._config.name, self._engine.status().leader or "")
-        nodes = [self._machine.get(Ref("Node", "", name)) for name in ends]
-        self._forwarder.take_detour(any(node is not None and _first_way_lost(node.node) for node in nodes))
+        endpoints = (self._config.name, self._engine.status().leader or "")
+        nodes = [self._machine.get(Ref("Node", "", name)) for name in endpoints]
+        self._forwarder.prefer_last_address(any(node is not None and _is_first_path_down(node.node) for node in nodes))
 
-    def _alone(self) -> bool:
+    def _is_isolated(self) -> bool:
         """Is there nobody to ask, so that this member tells the status that it knows?"""
-        return self._forwarder.leaderless() or not self._is_member()
+        return self._forwarder.is_leaderless() or not self._is_member()
 
-    def _answers_alone(self, status_request: bytes) -> bool:
+    def _responds_locally(self, status_request: bytes) -> bool:
         """Return whether this member answers the request from its own state, without waiting for a leader."""
-        if self._alone():
+        if self._is_isolated():
             return True
         return self._engine.status().leader is None and api_pb2.StatusRequest.FromString(status_request).no_wait
 
     def _is_member(self) -> bool:
         """Who leads is one, on the word of a majority; the others ask their engine, which costs more."""
-        return self.leads() or self._engine.status().member
+        return self.is_leader() or self._engine.status().is_member
 
     def _check_member(self) -> None:
         """Raises ``Unavailable`` on a member that was removed: what it has grows old, and nobody may go by it."""
@@ -213,73 +217,77 @@ class ApiServer:
             raise Unavailable(f"{self._config.name} is no member of the cluster any more: ask another server")
 
     # ------------------------------------------------------------ one call
-    def caller(self, context: Any) -> Caller:
-        shown, said = context.auth_context(), dict(context.invocation_metadata() or ())
-        subject, pem = (shown.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
-        return self._auth.caller(
-            subject, said.get(FORWARDED), pem=pem, certificate=said.get(CERTIFICATE, ""), behalf=said.get(ON_BEHALF)
+    def authenticate(self, context: Any) -> Caller:
+        auth_context, metadata = context.auth_context(), dict(context.invocation_metadata() or ())
+        subject, pem = (auth_context.get(key, (None,))[0] for key in ("x509_subject", "x509_pem_cert"))
+        return self._auth.authenticate(
+            subject,
+            metadata.get(FORWARDED_KEY),
+            pem=pem,
+            certificate=metadata.get(CERTIFICATE_KEY, ""),
+            on_behalf=metadata.get(ON_BEHALF_KEY),
         )
 
-    def _passed_on(self, path: str, context: Any) -> Caller:
+    def _forwarded_caller(self, path: str, context: Any) -> Caller:
         """For whom the leader is asked: for this member itself, while the leader may know no persons."""
-        caller = self.caller(context)
-        return Caller(NODE, self._config.name) if self._gate.reads_elsewhere(path, caller) else caller
+        caller = self.authenticate(context)
+        return Caller(NODE, self._config.name) if self._authorizer.needs_own_identity(path, caller) else caller
 
-    def unary(self, method: Method) -> Callable[[Message, Any], Any]:
+    def unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """The handler of a unary RPC on the leader."""
-        serve, batched = method.serve, method.path in BATCHED
+        serve, batched = method.serve, method.path in BATCHED_METHODS
         assert serve is not None
 
         async def handle(request: Message, context: Any) -> Message:
             try:
-                number = request_of(context.invocation_metadata())
-                call = Call(self.caller(context), context.time_remaining(), request=number)
+                request_id = get_request_id(context.invocation_metadata())
+                call = CallContext(self.authenticate(context), context.time_remaining(), request_id=request_id)
                 if accepts_stale(request):
                     return await serve(request, call)
-                if not self.leads():
-                    raise Unavailable(no_leader(self._engine, self._config.name))
-                if is_told_by_the_way(request):
+                if not self.is_leader():
+                    raise Unavailable(no_leader_message(self._engine, self._config.name))
+                if is_metrics_only_report(request):
                     return await serve(request, call)
-                answer = self._batching.served(partial(serve, request, call)) if batched else serve(request, call)
-                return await answer_confirmed(self._engine, answer, call)
+                pending = self._batcher.run(partial(serve, request, call)) if batched else serve(request, call)
+                return await await_confirmed(self._engine, pending, call)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
 
         return handle
 
-    def stream(self, method: Method) -> Callable[[Message, Any], Any]:
+    def stream_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """The handler of a streaming RPC on the leader."""
         stream = method.stream
         assert stream is not None
 
         async def handle(request: Message, context: Any) -> AsyncIterator[Message]:
             try:
-                call = Call(self.caller(context), context.time_remaining())
-                async for answer in stream(request, call):
-                    yield answer
+                call = CallContext(self.authenticate(context), context.time_remaining())
+                async for response in stream(request, call):
+                    yield response
             except HasysError as e:
                 await context.abort(*to_status(e))
 
         return handle
 
-    def forward_unary(self, method: Method) -> Callable[[bytes, Any], Any]:
+    def forward_unary(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
         """The handler of a unary RPC on a follower. What may be stale is answered here."""
         path, serve = method.path, method.serve
         assert serve is not None
 
         async def handle(request: bytes, context: Any) -> bytes:
             try:
-                if path == STATUS_GET and self._answers_alone(request):
-                    call = Call(self.caller(context), context.time_remaining())
+                if path == STATUS_GET and self._responds_locally(request):
+                    call = CallContext(self.authenticate(context), context.time_remaining())
                     status = await serve(api_pb2.StatusRequest.FromString(request), call)
-                    if self._answers_alone(request):  # Otherwise a leader has appeared while the status was built.
+                    if self._responds_locally(request):  # Otherwise a leader has appeared while the status was built.
                         return status.SerializeToString()
                 self._check_member()
-                if (stale := stale_request(method, request)) is not None:
-                    found = await serve(stale, Call(self.caller(context), context.time_remaining()))
-                    return found.SerializeToString()
-                return await self._forwarder.unary(path, request, self._passed_on(path, context), context)
+                if (stale := parse_stale_request(method, request)) is not None:
+                    response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
+                    return response.SerializeToString()
+                return await self._forwarder.unary(path, request, self._forwarded_caller(path, context), context)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
@@ -291,15 +299,15 @@ class ApiServer:
 
         async def handle(request: bytes, context: Any) -> AsyncIterator[bytes]:
             try:
-                if path == STATUS_WATCH and self._alone():
-                    call = Call(self.caller(context), context.time_remaining())
-                    assert self._alone_status.stream is not None
-                    async for answer in self._alone_status.stream(api_pb2.StatusRequest.FromString(request), call):
-                        if not self._alone():  # This answer would show a majority and no group that runs.
+                if path == STATUS_WATCH and self._is_isolated():
+                    call = CallContext(self.authenticate(context), context.time_remaining())
+                    assert self._local_status.stream is not None
+                    async for response in self._local_status.stream(api_pb2.StatusRequest.FromString(request), call):
+                        if not self._is_isolated():  # This answer would show a majority and no group that runs.
                             raise Unavailable("there is a leader again: ask anew")
-                        yield answer.SerializeToString()
+                        yield response.SerializeToString()
                 self._check_member()
-                async for item in self._forwarder.stream(path, request, self._passed_on(path, context), context):
+                async for item in self._forwarder.stream(path, request, self._forwarded_caller(path, context), context):
                     yield item
             except HasysError as e:
                 await context.abort(*to_status(e))
@@ -307,13 +315,15 @@ class ApiServer:
         return handle
 
 
-def _first_way_lost(node: pb.Node) -> bool:
+def _is_first_path_down(node: pb.Node) -> bool:
     """Is the node, by the leader's record, not reached at its first address, or not with large packets?"""
     first = node.spec.addresses[0] if node.spec.addresses else ""
-    return bool(node.status.networks) or any(place in (first, f"{first} {LARGE}") for place in node.status.cut)
+    return bool(node.status.networks) or any(
+        entry in (first, f"{first} {LARGE_PACKETS_SUFFIX}") for entry in node.status.cut
+    )
 
 
-def is_here(address: str, port: int) -> bool:
+def is_local_address(address: str, port: int) -> bool:
     """Does this machine have the address? Raises ``Refused`` when it has, but the port is taken."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
@@ -333,19 +343,27 @@ def is_here(address: str, port: int) -> bool:
 class _Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in the stubs alone
     """Chooses per call: served here, or passed on without even parsing it."""
 
-    def __init__(self, server: ApiServer, methods: Iterable[Method], always: Mapping[str, Any]) -> None:
-        """``always``: handlers that find their way themselves."""
-        self._leads = server.leads
-        self._here = dict(always)
-        self._away = dict(always)
+    def __init__(self, server: ApiServer, methods: Iterable[RpcMethod], self_routing: Mapping[str, Any]) -> None:
+        """``self_routing``: handlers that find their way themselves."""
+        self._is_leader = server.is_leader
+        self._leader_handlers = dict(self_routing)
+        self._follower_handlers = dict(self_routing)
         for method in methods:
-            parse, write = method.request.FromString, method.response.SerializeToString
+            parse, serialize = method.request.FromString, method.response.SerializeToString
             if method.stream is None:
-                self._here[method.path] = grpc.unary_unary_rpc_method_handler(server.unary(method), parse, write)
-                self._away[method.path] = grpc.unary_unary_rpc_method_handler(server.forward_unary(method))
+                self._leader_handlers[method.path] = grpc.unary_unary_rpc_method_handler(
+                    server.unary_handler(method), parse, serialize
+                )
+                self._follower_handlers[method.path] = grpc.unary_unary_rpc_method_handler(server.forward_unary(method))
             else:
-                self._here[method.path] = grpc.unary_stream_rpc_method_handler(server.stream(method), parse, write)
-                self._away[method.path] = grpc.unary_stream_rpc_method_handler(server.forward_stream(method.path))
+                self._leader_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
+                    server.stream_handler(method), parse, serialize
+                )
+                self._follower_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
+                    server.forward_stream(method.path)
+                )
 
     def service(self, handler_call_details: Any) -> Any:
-        return (self._here if self._leads() else self._away).get(handler_call_details.method)
+        return (self._leader_handlers if self._is_leader() else self._follower_handlers).get(
+            handler_call_details.method
+        )

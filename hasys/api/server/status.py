@@ -7,36 +7,36 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
-from hasys.api.server.calls import Call
-from hasys.api.server.looks import Record, Told, selected, wanted
-from hasys.api.server.streams import Streams
+from hasys.api.server.calls import CallContext
+from hasys.api.server.looks import StatusDiffer, StatusSnapshot, requested_groups, select_groups
+from hasys.api.server.streams import StreamLimiter
 from hasys.model.errors import NotFound, Unavailable
-from hasys.model.farms import is_seat
-from hasys.store.machine import Machine
+from hasys.model.farms import is_instance
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
-StatusSource = Callable[[api_pb2.StatusResponse, str], Iterator[None]]
+StatusBuilder = Callable[[api_pb2.StatusResponse, str], Iterator[None]]
 """Fills in the status of a group (empty: all), in steps; built on the leader."""
 
-PERIOD = 1.0
+IDLE_INTERVAL_SECONDS = 1.0
 """Seconds between two answers of a stream when nothing changes."""
-SPACING = 0.05
+MIN_INTERVAL_SECONDS = 0.05
 """Shortest time in seconds between two looks, which all streams share: a burst of changes is one answer. Never shorter
 than the last one took, so that a large cluster leaves half of the processor to the rest."""
-SLICE = 0.005
+SLICE_SECONDS = 0.005
 """Seconds for which an answer is worked out at a stretch: the same process sends heartbeats."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class StatusSample:
     """The whole status; each part as of the moment when it was read."""
 
-    answer: api_pb2.StatusResponse
+    status: api_pb2.StatusResponse
     """Nobody changes it."""
     changed: asyncio.Event
     """Set when something has changed since it was begun."""
-    begun: float
-    done: float
+    started: float
+    finished: float
 
 
 class StatusService:
@@ -44,9 +44,9 @@ class StatusService:
 
     def __init__(
         self,
-        machine: Machine,
-        source: StatusSource,
-        streams: Streams,
+        machine: ClusterStateMachine,
+        source: StatusBuilder,
+        streams: StreamLimiter,
         add_local_groups: Callable[[api_pb2.StatusResponse, str], Awaitable[None]] | None = None,
     ) -> None:
         """``add_local_groups`` completes a status without a majority with the groups that run on this node."""
@@ -56,94 +56,96 @@ class StatusService:
         self._streams = streams
         self._changed = asyncio.Event()
         self._generation = 0
-        self._ended = ""
-        self._looking = asyncio.Lock()
-        self._last: Look | None = None
-        self._record = Record()
-        machine.subscribe(lambda index, changes: self.poke())
+        self._end_reason = ""
+        self._sample_lock = asyncio.Lock()
+        self._last_sample: StatusSample | None = None
+        self._snapshot = StatusSnapshot()
+        machine.subscribe(lambda index, changes: self.notify_change())
 
     def end_all(self, reason: str) -> None:
         """End every present stream; new ones may begin at once."""
         self._generation += 1
-        self._ended = reason
-        self.poke()
+        self._end_reason = reason
+        self.notify_change()
 
-    async def get(self, request: api_pb2.StatusRequest, call: Call) -> api_pb2.StatusResponse:
-        self._check(request)
-        names = wanted(request)
-        answer = selected(await self._read(names[0] if len(names) == 1 else ""), names)
-        return await self._with_seats(answer, request)
+    async def get(self, request: api_pb2.StatusRequest, call: CallContext) -> api_pb2.StatusResponse:
+        self._check_group_exists(request)
+        names = requested_groups(request)
+        status = select_groups(await self._build_status(names[0] if len(names) == 1 else ""), names)
+        return await self._with_instances(status, request)
 
-    async def watch(self, request: api_pb2.StatusRequest, call: Call) -> AsyncIterator[api_pb2.StatusResponse]:
+    async def watch(self, request: api_pb2.StatusRequest, call: CallContext) -> AsyncIterator[api_pb2.StatusResponse]:
         """The status now, after each change, and at least each second; with ``changes_only`` what is new in it."""
-        with self._streams.opened(call.caller):
-            generation, told = self._generation, Told(request)
+        with self._streams.track(call.caller):
+            generation, differ = self._generation, StatusDiffer(request)
             while True:
-                look = await self._look()
-                yield await self._with_seats(self._answer(look, request, told), request)
+                sample = await self._sample()
+                yield await self._with_instances(self._response_for(sample, request, differ), request)
                 try:
-                    async with asyncio.timeout_at(look.begun + PERIOD):
-                        await look.changed.wait()
+                    async with asyncio.timeout_at(sample.started + IDLE_INTERVAL_SECONDS):
+                        await sample.changed.wait()
                 except TimeoutError:
                     pass
                 if self._generation != generation:
-                    raise Unavailable(self._ended)
+                    raise Unavailable(self._end_reason)
 
-    async def alone(
-        self, request: api_pb2.StatusRequest, call: Call | None = None
+    async def watch_local(
+        self, request: api_pb2.StatusRequest, call: CallContext | None = None
     ) -> AsyncIterator[api_pb2.StatusResponse]:
         """As ``watch``, from what this member has stored, while there is no leader; the caller ends it."""
-        told = Told(request)
+        differ = StatusDiffer(request)
         while True:
-            yield self._answer(await self._look(), request, told)
-            await asyncio.sleep(PERIOD)
+            yield self._response_for(await self._sample(), request, differ)
+            await asyncio.sleep(IDLE_INTERVAL_SECONDS)
 
-    def _answer(self, look: Look, request: api_pb2.StatusRequest, told: Told) -> api_pb2.StatusResponse:
-        self._check(request)
+    def _response_for(
+        self, sample: StatusSample, request: api_pb2.StatusRequest, differ: StatusDiffer
+    ) -> api_pb2.StatusResponse:
+        self._check_group_exists(request)
         if not request.changes_only:
-            return selected(look.answer, wanted(request))
-        self._record.take(look.answer)
-        return told.next(self._record)
+            return select_groups(sample.status, requested_groups(request))
+        self._snapshot.update(sample.status)
+        return differ.next_response(self._snapshot)
 
-    async def _with_seats(
-        self, answer: api_pb2.StatusResponse, request: api_pb2.StatusRequest
+    async def _with_instances(
+        self, status: api_pb2.StatusResponse, request: api_pb2.StatusRequest
     ) -> api_pb2.StatusResponse:
         """The whole status tells of a farm as one; who names a part of it is told of that too."""
-        here = {group.name for group in answer.groups}
-        for name in wanted(request) if not request.changes_only else ():
-            if is_seat(name) and name not in here:
-                answer.groups.extend((await self._read(name)).groups)
-        return answer
+        present = {group.name for group in status.groups}
+        for name in requested_groups(request) if not request.changes_only else ():
+            if is_instance(name) and name not in present:
+                status.groups.extend((await self._build_status(name)).groups)
+        return status
 
-    def _check(self, request: api_pb2.StatusRequest) -> None:
+    def _check_group_exists(self, request: api_pb2.StatusRequest) -> None:
         if request.group and self._machine.group(request.group) is None:
             raise NotFound(f"Group {request.group[:80]!r} does not exist")
 
-    async def _look(self) -> Look:
+    async def _sample(self) -> StatusSample:
         """The last look, if nothing has changed since and it is fresh; else another one. However many ask."""
         loop = asyncio.get_running_loop()
-        async with self._looking:
-            last = self._last
+        async with self._sample_lock:
+            last = self._last_sample
             if last is not None:
-                if last.changed is self._changed and loop.time() < last.done + SPACING:
+                if last.changed is self._changed and loop.time() < last.finished + MIN_INTERVAL_SECONDS:
                     return last
-                pause = min(max(SPACING, last.done - last.begun), PERIOD)
-                await asyncio.sleep(last.done + pause - loop.time())
-            changed, begun = self._changed, loop.time()
-            self._last = Look(await self._read(""), changed, begun, loop.time())
-            return self._last
+                pause = min(max(MIN_INTERVAL_SECONDS, last.finished - last.started), IDLE_INTERVAL_SECONDS)
+                await asyncio.sleep(last.finished + pause - loop.time())
+            changed, started = self._changed, loop.time()
+            self._last_sample = StatusSample(await self._build_status(""), changed, started, loop.time())
+            return self._last_sample
 
-    async def _read(self, group: str) -> api_pb2.StatusResponse:
-        answer, begun = api_pb2.StatusResponse(), time.monotonic()
-        for _ in self._source(answer, group):
-            if time.monotonic() - begun >= SLICE:
+    async def _build_status(self, group: str) -> api_pb2.StatusResponse:
+        status, slice_start = api_pb2.StatusResponse(), time.monotonic()
+        for _ in self._source(status, group):
+            if time.monotonic() - slice_start >= SLICE_SECONDS:
                 await asyncio.sleep(0)
-                begun = time.monotonic()
-        if not answer.cluster.quorum and self._add_local_groups is not None:
-            await self._add_local_groups(answer, group)
-        return answer
+                slice_start = time.monotonic()
+        if not status.cluster.quorum and self._add_local_groups is not None:
+            await self._add_local_groups(status, group)
+        return status
 
-    def poke(self) -> None:
+    def notify_change(self) -> None:
         """Something changed, maybe outside the replicated state (a lease, a leader): look again."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()

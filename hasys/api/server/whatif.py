@@ -10,130 +10,140 @@ from typing import TypeVar
 from hasys.api.schema.convert import duration, seconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.calls import Call
-from hasys.api.server.operations import check
+from hasys.api.server.calls import CallContext
+from hasys.api.server.operations import validate_operation
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.records import OperationState
-from hasys.model.view import Group, View
+from hasys.model.view import ClusterView, Group
 from hasys.placement import choice, destinations, whatif
-from hasys.store.machine import Machine
-from hasys.store.status import StatusSource
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.status import StatusBuilder
 from hasys.store.values import operation_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_Event = TypeVar("_Event")
-_Answer = TypeVar("_Answer")
+_EventT = TypeVar("_EventT")
+_ResultT = TypeVar("_ResultT")
 _MOVE, _FAILOVER = "MoveStarted", "FailoverStarted"
 """Events that begin a move in order, and one by force."""
 
 
-class WhatIf:
+class WhatIfService:
     """Serves on the leader alone."""
 
-    def __init__(self, machine: Machine, status: StatusSource, clock: Callable[[], float]) -> None:
+    def __init__(self, machine: ClusterStateMachine, status: StatusBuilder, clock: Callable[[], float]) -> None:
         self._machine = machine
         self._status = status
         self._clock = clock
-        self._one = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    async def ask(self, request: api.WhatIfRequest, call: Call) -> api.WhatIfResponse:
+    async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
         """A new leader first hears every node, which takes it a moment."""
         if request.WhichOneof("event") == "operation":
-            return await self._asked(request.operation, call.caller.actor, await self._view())
+            return await self._predict_operation(request.operation, call.caller.actor, await self._settled_view())
         node = request.lost or request.unplugged.node or request.site_of
         if not node:
             raise Invalid((), "name an operation, or a node that is lost")
-        view = await self._view()
+        view = await self._settled_view()
         if node not in view.nodes:
             raise NotFound(f"Node {node[:80]!r} does not exist")
-        answer = api.WhatIfResponse()
+        response = api.WhatIfResponse()
         if request.site_of:
-            fates = await self._worked_out(whatif.site_lost, node, view)
-        elif request.lost or self._cuts_off(node, request.unplugged.interface):
-            fates = await self._worked_out(whatif.lost, node, view)
+            outcomes = await self._simulate(whatif.predict_site_loss, node, view)
+        elif request.lost or self._is_only_link(node, request.unplugged.interface):
+            outcomes = await self._simulate(whatif.predict_node_loss, node, view)
         else:
-            fates = await self._worked_out(whatif.unplugged, (node, request.unplugged.interface), view)
-        await self._tell(answer, view, fates)
-        return answer
+            outcomes = await self._simulate(whatif.predict_link_loss, (node, request.unplugged.interface), view)
+        await self._fill_groups(response, view, outcomes)
+        return response
 
-    def _cuts_off(self, node: str, interface: str) -> bool:
+    def _is_only_link(self, node: str, interface: str) -> bool:
         """Do the other members reach the node by this interface alone? Raises ``NotFound`` when it has none such."""
-        told, stored = self._status.figures.of(node), self._machine.node(node)
-        own = dict(told.addresses) if told is not None else {}
-        if interface not in own.values():
-            known = ", ".join(sorted({*own.values()} - {"lo"})) or "it has told none yet"
-            raise NotFound(f"{node} has no interface {interface[:40]!r}: {known}")
-        return stored is not None and all(own.get(address) == interface for address in stored.spec.addresses)
+        report, stored = self._status.metrics.get(node), self._machine.node(node)
+        addresses = dict(report.addresses) if report is not None else {}
+        if interface not in addresses.values():
+            interfaces = ", ".join(sorted({*addresses.values()} - {"lo"})) or "it has told none yet"
+            raise NotFound(f"{node} has no interface {interface[:40]!r}: {interfaces}")
+        return stored is not None and all(addresses.get(address) == interface for address in stored.spec.addresses)
 
-    async def _view(self) -> View:
+    async def _settled_view(self) -> ClusterView:
         while True:
             view = self._status.view(self._clock())
             if view is None:
                 raise Unavailable("this server does not lead any more: ask again")
-            if (early := whatif.known_at(view) - view.now) <= 0:
+            if (wait := whatif.reliable_at(view) - view.now) <= 0:
                 return view
-            await asyncio.sleep(early)
+            await asyncio.sleep(wait)
 
-    async def _worked_out(self, decided: Callable[[_Event, View], _Answer], event: _Event, view: View) -> _Answer:
+    async def _simulate(
+        self, simulate: Callable[[_EventT, ClusterView], _ResultT], event: _EventT, view: ClusterView
+    ) -> _ResultT:
         """With a thousand groups it takes a second, and this process sends heartbeats: in a thread, one at a time."""
-        async with self._one:
-            return await asyncio.to_thread(decided, event, view)
+        async with self._lock:
+            return await asyncio.to_thread(simulate, event, view)
 
-    async def _asked(self, spec: pb.OperationSpec, actor: str, view: View) -> api.WhatIfResponse:
+    async def _predict_operation(self, spec: pb.OperationSpec, actor: str, view: ClusterView) -> api.WhatIfResponse:
         operation = pb.Operation(spec=spec)
         operation.spec.ClearField("at")  # as if it began now
         operation.metadata.name, operation.spec.actor = "what-if", actor
-        check(Ref("Operation", "", operation.metadata.name), spec, self._machine)
-        asked = operation_of(operation, view.now)
-        record, fates = await self._worked_out(whatif.asked, asked, view)
-        answer = api.WhatIfResponse(refused=record.state is OperationState.FAILED, message=record.message)
-        if answer.refused:
-            answer.needs = await self._worked_out(whatif.needs, asked, view)
-        await self._tell(answer, view, fates)
-        return answer
+        validate_operation(Ref("Operation", "", operation.metadata.name), spec, self._machine)
+        requested = operation_of(operation, view.now)
+        record, outcomes = await self._simulate(whatif.predict_operation, requested, view)
+        response = api.WhatIfResponse(refused=record.state is OperationState.FAILED, message=record.message)
+        if response.refused:
+            response.needs = await self._simulate(whatif.find_required_flag, requested, view)
+        await self._fill_groups(response, view, outcomes)
+        return response
 
-    async def _tell(self, answer: api.WhatIfResponse, view: View, fates: Mapping[str, whatif.Fate]) -> None:
-        lasted = last_times(obj.event for obj in reversed(self._machine.list("Event"))) if fates else {}
-        for name, fate in sorted(fates.items()):
+    async def _fill_groups(
+        self, response: api.WhatIfResponse, view: ClusterView, outcomes: Mapping[str, whatif.Prediction]
+    ) -> None:
+        durations = last_move_durations(obj.event for obj in reversed(self._machine.list("Event"))) if outcomes else {}
+        for name, outcome in sorted(outcomes.items()):
             await asyncio.sleep(0)  # there may be many
             group = view.groups[name]
-            if group.owner and not fate.in_order:
+            if group.owner and not outcome.is_graceful:
                 continue  # the other nodes of its farm serve
-            one = answer.groups.add(name=name, node=fate.before, target=fate.node, reason=fate.reason, alone=fate.alone)
-            for node in choice.ranked(group):
-                target = destinations.once_prepared(group, node, view) if node == fate.node else group
-                why = choice.why_not(node, target, view) or choice.unable(node, group, view)
-                if node != fate.before and why:
-                    one.obstacles[node] = why
-                if gate := choice.gated(node, group):
-                    one.gates[node] = gate
-            if fate.node in ("", fate.before):
+            entry = response.groups.add(
+                name=name,
+                node=outcome.current_node,
+                target=outcome.node,
+                reason=outcome.reason,
+                alone=outcome.redundancy_problem,
+            )
+            for node in choice.rank_nodes(group):
+                target = destinations.assume_prepared(group, node, view) if node == outcome.node else group
+                obstacle = choice.find_obstacle(node, target, view) or choice.find_preflight_problem(node, group, view)
+                if node != outcome.current_node and obstacle:
+                    entry.obstacles[node] = obstacle
+                if precondition := choice.find_unmet_precondition(node, group):
+                    entry.gates[node] = precondition
+            if outcome.node in ("", outcome.current_node):
                 continue
-            if (name, fate.in_order) in lasted:
-                one.expected.CopyFrom(duration(lasted[name, fate.in_order]))
-            if (longest := self._longest(group, fate, view)) < math.inf:
-                one.longest.CopyFrom(duration(round(longest, 3)))
+            if (name, outcome.is_graceful) in durations:
+                entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))
+            if (longest := self._max_duration(group, outcome, view)) < math.inf:
+                entry.longest.CopyFrom(duration(round(longest, 3)))
 
-    def _longest(self, group: Group, fate: whatif.Fate, view: View) -> float:
+    def _max_duration(self, group: Group, outcome: whatif.Prediction, view: ClusterView) -> float:
         """By the settings. Of two nodes only a move in order has a bound that the leader knows."""
-        if fate.in_order:
-            return group.stop_timeout + self._status.bound(group, view)
-        return math.inf if view.by_tokens or fate.reason else self._status.bound(group, view)
+        if outcome.is_graceful:
+            return group.stop_timeout + self._status.failover_bound(group, view)
+        return math.inf if view.by_tokens or outcome.reason else self._status.failover_bound(group, view)
 
 
-def last_times(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:
+def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:
     """(group, in order) -> seconds that its last such move took: from its beginning, or the first sign of a fault,
     until it ran again."""
-    ran: dict[tuple[str, int], float] = {}
-    found: dict[tuple[str, bool], float] = {}
+    start_durations: dict[tuple[str, int], float] = {}
+    durations: dict[tuple[str, bool], float] = {}
     for event in newest_first:
         group = event.regarding.name
         if event.regarding.kind != "Group":
             continue
         if event.reason == "GroupRunning":
-            ran[group, event.epoch] = seconds(event.duration)
-        elif event.reason in (_MOVE, _FAILOVER) and (group, event.epoch) in ran:
-            before = seconds(event.duration) if event.reason == _FAILOVER else 0.0
-            found.setdefault((group, event.reason == _MOVE), before + ran[group, event.epoch])
-    return found
+            start_durations[group, event.epoch] = seconds(event.duration)
+        elif event.reason in (_MOVE, _FAILOVER) and (group, event.epoch) in start_durations:
+            detection = seconds(event.duration) if event.reason == _FAILOVER else 0.0
+            durations.setdefault((group, event.reason == _MOVE), detection + start_durations[group, event.epoch])
+    return durations

@@ -8,101 +8,101 @@ from collections.abc import Mapping, Sequence
 
 import click
 
-from hasys.api.schema.hints import closest
-from hasys.cli.module.sources import said
-from hasys.cli.output import say
+from hasys.api.schema.hints import suggest_name
+from hasys.cli.module.sources import localized
+from hasys.cli.output import print_message
 from hasys.model.errors import Refused
 from hasys.modules import filling
-from hasys.modules.module import Module, Parameter, holds
+from hasys.modules.module import Module, Parameter, is_condition_met
 
-LOOK = 10.0
+DETECT_TIMEOUT_SECONDS = 10.0
 """Seconds for a command that looks what is there."""
 
 
-def given(words: Sequence[str], module: Module) -> dict[str, str]:
+def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
     """``name=answer`` from the command line. Raises :class:`Refused`."""
-    found = {}
-    known = [one.name for one in module.parameters]
-    for word in words:
-        name, equals, answer = word.partition("=")
+    values = {}
+    names = [parameter.name for parameter in module.parameters]
+    for setting in settings:
+        name, equals, value = setting.partition("=")
         if not equals:
-            raise Refused(f"--set {word}: write it as name=answer")
-        if name not in known:
-            raise Refused(f"--set {word}: {module.name} has no parameter {name!r}{closest(name, known)}")
-        found[name] = answer
-    return found
+            raise Refused(f"--set {setting}: write it as name=answer")
+        if name not in names:
+            raise Refused(f"--set {setting}: {module.name} has no parameter {name!r}{suggest_name(name, names)}")
+        values[name] = value
+    return values
 
 
-def answers(
-    module: Module, said_now: Mapping[str, str], kept: Mapping[str, str], group: str, *, ask: bool
+def resolve_values(
+    module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool
 ) -> dict[str, str]:
-    """Of every parameter whose condition holds. ``kept``: from the last time, asked no more. Raises :class:`Refused`
+    """Of every parameter whose condition holds. ``saved``: from the last time, asked no more. Raises :class:`Refused`
     naming all that is missing."""
-    found: dict[str, str] = {}
+    values: dict[str, str] = {}
     missing = []
-    for one in module.parameters:
-        if not holds(one.when, found):
-            if one.name in said_now:
-                needed = ", ".join(f"{name}={wanted}" for name, wanted in one.when.items())
-                raise Refused(f"--set {one.name}: counts only with {needed}")
+    for parameter in module.parameters:
+        if not is_condition_met(parameter.when, values):
+            if parameter.name in explicit:
+                condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
+                raise Refused(f"--set {parameter.name}: counts only with {condition}")
             continue
-        answer = said_now.get(one.name, kept.get(one.name))
-        if answer is None:
-            seen = found_here(one, {**found, "group": group})
-            proposed = seen or one.default
-            if ask and not (one.optional and not proposed):
-                answer = asked(one, proposed)
-            elif proposed or one.optional:
-                answer = proposed
-                if seen:
-                    say(f"found here: {one.name}={seen}")
-        if answer is None:
-            missing.append(f"--set {one.name}=...: {said(one.title)}")
+        value = explicit.get(parameter.name, saved.get(parameter.name))
+        if value is None:
+            detected = detect_value(parameter, {**values, "group": group})
+            default = detected or parameter.default
+            if interactive and not (parameter.optional and not default):
+                value = prompt_value(parameter, default)
+            elif default or parameter.optional:
+                value = default
+                if detected:
+                    print_message(f"found here: {parameter.name}={detected}")
+        if value is None:
+            missing.append(f"--set {parameter.name}=...: {localized(parameter.title)}")
             continue
         try:
-            one.read(answer)
+            parameter.parse(value)
         except Refused as e:
-            raise Refused(f"{one.name}: {e}") from None
-        found[one.name] = answer
+            raise Refused(f"{parameter.name}: {e}") from None
+        values[parameter.name] = value
     if missing:
         raise Refused("\n".join(missing))
-    return found
+    return values
 
 
-def asked(one: Parameter, proposed: str) -> str:
+def prompt_value(parameter: Parameter, default: str) -> str:
     """On the terminal, until the answer can be used."""
-    if one.help:
-        click.echo(said(one.help))
+    if parameter.help:
+        click.echo(localized(parameter.help))
 
-    def checked(text: str) -> str:
+    def validate(text: str) -> str:
         try:
-            one.read(text)
+            parameter.parse(text)
         except Refused as e:
             raise click.UsageError(str(e)) from None
         return text
 
-    choices = f" ({', '.join(one.of)})" if one.of else ""
-    return str(click.prompt(said(one.title) + choices, default=proposed or None, value_proc=checked))
+    choices = f" ({', '.join(parameter.choices)})" if parameter.choices else ""
+    return str(click.prompt(localized(parameter.title) + choices, default=default or None, value_proc=validate))
 
 
-def found_here(one: Parameter, answers: Mapping[str, str]) -> str:
-    """What the parameter's command prints on this server, if that can be an answer. ``answers``: those before it, and
+def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
+    """What the parameter's command prints on this server, if that can be an answer. ``values``: those before it, and
     the group's name."""
-    if not one.find:
+    if not parameter.find:
         return ""
     try:
-        words = [filling.said(word, answers) for word in one.find]
-        done = subprocess.run(
-            words, capture_output=True, text=True, errors="replace", check=False, cwd="/", stdin=subprocess.DEVNULL,
-            timeout=LOOK,
+        argv = [filling.substitute(argument, values) for argument in parameter.find]
+        result = subprocess.run(
+            argv, capture_output=True, text=True, errors="replace", check=False, cwd="/", stdin=subprocess.DEVNULL,
+            timeout=DETECT_TIMEOUT_SECONDS,
         )  # fmt: skip
-        lines = done.stdout.split("\n") if done.returncode == 0 else []
-        answer = next((line.strip() for line in lines if line.strip()), "")
-        one.read(answer)
+        lines = result.stdout.split("\n") if result.returncode == 0 else []
+        value = next((line.strip() for line in lines if line.strip()), "")
+        parameter.parse(value)
     except (OSError, subprocess.TimeoutExpired, Refused):
         return ""
-    return answer
+    return value
 
 
-def can_ask() -> bool:
+def can_prompt() -> bool:
     return sys.stdin.isatty()

@@ -12,33 +12,33 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.manifest import Manifests, load
-from hasys.cli.apply import Asked
-from hasys.cli.context import context_option, home_in_use
+from hasys.cli.apply import ApplyRequest
+from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.module import answering, sources, volumes
-from hasys.cli.module.sources import said
+from hasys.cli.module.sources import localized
 from hasys.cli.new import sites
-from hasys.cli.new.common import ask_servers, running_nodes, virtual_address
-from hasys.cli.new.copies import this_server
-from hasys.cli.new.sites import Places, site_address_option
-from hasys.cli.output import print_table, say
-from hasys.cli.session import Cluster, talk, timeout_option
-from hasys.files import PUBLIC, write_new
+from hasys.cli.new.common import check_servers, eligible_nodes, parse_virtual_address
+from hasys.cli.new.copies import local_node_name
+from hasys.cli.new.sites import GroupAddresses, site_address_option
+from hasys.cli.output import print_message, print_table
+from hasys.cli.session import ClusterClient, run_with_client, timeout_option
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import NotFound, Refused
 from hasys.modules import filling, packed, shelf
-from hasys.modules.elsewhere import spread
-from hasys.modules.module import Module, holds
-from hasys.modules.trial import answers as tested
-from hasys.modules.trial import trials
+from hasys.modules.elsewhere import add_site_addresses
+from hasys.modules.module import Module, is_condition_met
+from hasys.modules.trial import parse_tests
+from hasys.modules.trial import values_for_test as lab_values
 from hasys.v1 import objects_pb2 as pb
 
-READY = 60
+READY_TIMEOUT_SECONDS = 60
 """Seconds for each question whether a server is ready: it may start a daemon that answers."""
-ELSEWHERE = "site-address"
+SITE_ADDRESS_KEY = "site-address"
 """With the answers of a group: its addresses at other sites."""
-PREPARING = 600
+PREPARE_TIMEOUT_SECONDS = 600
 """Seconds for a command before the first apply: a database that stops writes first."""
 
-_ANSWERS = (
+_ADDRESS_FREE_COMMAND = (
     "bash", "-c",
     'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
     ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
@@ -46,8 +46,8 @@ _ANSWERS = (
 """Fails when a machine has the address that follows: whoever is to get a packet tells its MAC address."""
 
 
-def _complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in shelf.library() if name.startswith(incomplete)]
+def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in shelf.builtin_modules() if name.startswith(incomplete)]
 
 
 @click.group("module")
@@ -64,30 +64,46 @@ def module() -> None:
 @module.command("list")
 def list_modules() -> None:
     """The modules that come with hasys."""
-    rows = [(one.name, said(one.title), "yes" if one.proven else "no") for one in shelf.library().values()]
+    rows = [
+        (definition.name, localized(definition.title), "yes" if definition.proven else "no")
+        for definition in shelf.builtin_modules().values()
+    ]
     print_table(("MODULE", "PROTECTS", "PLAYED HERE"), rows)
-    say("PLAYED HERE: killed, moved and powered off with the real program; the others are written from its documents")
+    print_message(
+        "PLAYED HERE: killed, moved and powered off with the real program; the others are written from its documents"
+    )
 
 
 @module.command()
-@click.argument("name", metavar="MODULE", shell_complete=_complete)
+@click.argument("name", metavar="MODULE", shell_complete=_complete_module_name)
 def show(name: str) -> None:
     """What a module asks, and what it needs on every server."""
-    found = sources.find(name, None)
-    say(f"{found.name} {found.version}: {said(found.title)}")
-    if found.about:
-        say(said(found.about))
+    definition = sources.load_module(name, None)
+    print_message(f"{definition.name} {definition.version}: {localized(definition.title)}")
+    if definition.about:
+        print_message(localized(definition.about))
     rows = []
-    for one in found.parameters:
-        only = ", ".join(f"{name}={wanted}" for name, wanted in one.when.items())
-        kind = "|".join(one.of) or one.type
-        default = "found" if one.find and not one.optional else one.default or ("-" if one.optional else "asked")
-        rows.append((one.name, kind, default, said(one.title) + (f" (only with {only})" if only else "")))
+    for parameter in definition.parameters:
+        condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
+        kind = "|".join(parameter.choices) or parameter.type
+        default = (
+            "found"
+            if parameter.find and not parameter.optional
+            else parameter.default or ("-" if parameter.optional else "asked")
+        )
+        rows.append(
+            (
+                parameter.name,
+                kind,
+                default,
+                localized(parameter.title) + (f" (only with {condition})" if condition else ""),
+            )
+        )
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
 
 @module.command()
-@click.argument("name", metavar="MODULE|FOLDER|FILE", shell_complete=_complete)
+@click.argument("name", metavar="MODULE|FOLDER|FILE", shell_complete=_complete_module_name)
 @click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer; what is missing is asked.")
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: that of the module.")
@@ -105,8 +121,18 @@ def install(
 
     Type it on the server that has the service now.
     """
-    found = sources.find(name, partial(_trusts, key))
-    _install(found, group or found.name, settings, elsewhere, nodes, out, yes=yes, timeout=timeout, anew=False)
+    definition = sources.load_module(name, partial(_confirm_signer, key))
+    _install(
+        definition,
+        group or definition.name,
+        settings,
+        elsewhere,
+        nodes,
+        out,
+        yes=yes,
+        timeout=timeout,
+        is_upgrade=False,
+    )
 
 
 @module.command()
@@ -122,13 +148,13 @@ def upgrade(
     group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, yes: bool, timeout: float
 ) -> None:
     """Bring a group to the present version of its module, or change answers. Asks only what is new."""
-    made_from = talk(lambda cluster: _made_from(cluster, group))
-    if not made_from.name:
+    installed = run_with_client(lambda cluster: _installed_module(cluster, group))
+    if not installed.name:
         raise Refused(f"{group} was made from no module: change its manifest, 'hasys get group {group} -o yaml'")
-    found = sources.find(name or made_from.name, partial(_trusts, key))
-    if found.name != made_from.name:
-        raise Refused(f"{group} was made from {made_from.name}, not from {found.name}")
-    _install(found, group, settings, elsewhere, (), None, yes=yes, timeout=timeout, anew=True)
+    definition = sources.load_module(name or installed.name, partial(_confirm_signer, key))
+    if definition.name != installed.name:
+        raise Refused(f"{group} was made from {installed.name}, not from {definition.name}")
+    _install(definition, group, settings, elsewhere, (), None, yes=yes, timeout=timeout, is_upgrade=True)
 
 
 @module.command("new")
@@ -137,15 +163,15 @@ def new_module(folder: Path) -> None:
     """An example to begin a module of your own with."""
     if folder.exists():
         raise Refused(f"{folder} exists: nothing is overwritten")
-    shutil.copytree(shelf.LIBRARY / "mirror", folder)
-    about = folder / "module.yaml"
-    text = about.read_text("utf-8").replace("name: mirror", f"name: {folder.name}", 1)
-    about.write_text(text.replace("proven: true\n", ""), "utf-8")
-    say(f"{folder}: read module.yaml and objects.yaml; then: hasys module check {folder}")
+    shutil.copytree(shelf.LIBRARY_DIR / "mirror", folder)
+    module_file = folder / "module.yaml"
+    text = module_file.read_text("utf-8").replace("name: mirror", f"name: {folder.name}", 1)
+    module_file.write_text(text.replace("proven: true\n", ""), "utf-8")
+    print_message(f"{folder}: read module.yaml and objects.yaml; then: hasys module check {folder}")
 
 
 @module.command()
-@click.argument("name", metavar="MODULE|FOLDER", shell_complete=_complete)
+@click.argument("name", metavar="MODULE|FOLDER", shell_complete=_complete_module_name)
 @click.option("--set", "settings", multiple=True, metavar="NAME=ANSWER", help="An answer that its test does not give.")
 @click.option(
     "--times", type=click.IntRange(0), default=1, show_default=True, metavar="N",
@@ -157,20 +183,22 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
     Two servers of namespaces on this computer (as root) get the service, as test.yaml says. It is killed, moved, and
     loses its server, while a client writes. Exit status 1: something is wrong, or was lost.
     """
-    found = sources.find(name, None)
-    tests = trials(found)
-    given = answering.given(settings, found)
+    definition = sources.load_module(name, None)
+    tests = parse_tests(definition)
+    explicit = answering.parse_settings(settings, definition)
     for test in tests or (None,):
-        usual = tested(found, test) if test else {}
-        answers = answering.answers(found, {**usual, **given}, {}, found.name, ask=False)
-        made = _objects(found, answers, found.name, ["n1", "n2"])
-        say(f"{name}: {len(made.objects)} objects, nothing wrong")
+        test_values = lab_values(definition, test) if test else {}
+        values = answering.resolve_values(
+            definition, {**test_values, **explicit}, {}, definition.name, interactive=False
+        )
+        manifests = _render_objects(definition, values, definition.name, ["n1", "n2"])
+        print_message(f"{name}: {len(manifests.objects)} objects, nothing wrong")
     if not times or not tests:
         return 0
-    from hasys.cli.module.playing import play  # the lab is of no use to the other commands
+    from hasys.cli.module.playing import run_tests  # the lab is of no use to the other commands
 
-    source = name if name in shelf.library() else str(Path(name).resolve())
-    return play(found, source, [replace(test, set={**test.set, **given}) for test in tests], times)
+    source = name if name in shelf.builtin_modules() else str(Path(name).resolve())
+    return run_tests(definition, source, [replace(test, set={**test.set, **explicit}) for test in tests], times)
 
 
 @module.command()
@@ -179,132 +207,163 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 @context_option
 def pack(folder: Path, out: Path | None) -> None:
     """Make one signed file of a module, for others."""
-    files = packed.from_folder(folder)
-    found = shelf.whole(files, str(folder))
-    key = packed.own_key(home_in_use() / "module.key")
-    file = out or Path(f"{found.name}-{found.version}.hasys")
+    files = packed.read_directory(folder)
+    definition = shelf.parse_with_parts(files, str(folder))
+    key = packed.load_or_create_key(current_cluster_dir() / "module.key")
+    file = out or Path(f"{definition.name}-{definition.version}.hasys")
     if file.exists():
         raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
-    write_new(file, packed.pack(files, key), PUBLIC)
-    say(f"{file}: signed by {packed.fingerprint(key.public_key().public_bytes_raw())}")
-    say("  tell that to those who install it, by another way than the file")
+    write_new(file, packed.pack(files, key), PUBLIC_MODE)
+    print_message(f"{file}: signed by {packed.fingerprint(key.public_key().public_bytes_raw())}")
+    print_message("  tell that to those who install it, by another way than the file")
 
 
-def _trusts(key: str, module: str, maker: str) -> bool:
-    """Whether who signed it may say what runs here; ``key``: as the command line names it."""
-    if key or not answering.can_ask():
-        return key.replace(" ", "") == maker.replace(" ", "")
-    return click.confirm(f"{module} is signed by {maker}. Is that its maker's key?")
+def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
+    """Whether who signed it may say what runs here; ``expected``: as the command line names it."""
+    if expected or not answering.can_prompt():
+        return expected.replace(" ", "") == signer.replace(" ", "")
+    return click.confirm(f"{module_name} is signed by {signer}. Is that its maker's key?")
 
 
 def _install(
-    found: Module, group: str, settings: Sequence[str], elsewhere: Sequence[str], wanted: Sequence[str],
-    out: Path | None, *, yes: bool, timeout: float, anew: bool,
+    definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str], requested_nodes: Sequence[str],
+    out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
 ) -> None:  # fmt: skip
     if out is not None and out.exists():
         raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
-    here = "" if wanted or anew else this_server()
-    nodes, kept = talk(lambda cluster: _there(cluster, group, wanted, here, anew=anew))
-    given = answering.given(settings, found)
-    answers = answering.answers(found, given, kept, group, ask=answering.can_ask() and not yes)
-    places = _places(found, answers, nodes, elsewhere or kept.get(ELSEWHERE, "").split())
-    words = {**answers, "group": group}
-    needs = {_typed(need.test, words): need.otherwise for need in found.needs if holds(need.when, answers)}
-    steps = [_typed(step.run, words) for step in found.prepare if holds(step.when, answers)]
-    if not anew:
-        needs |= _free(found, answers, places)
-    talk(lambda cluster: ask_servers(cluster, nodes, needs, READY))
-    new = None
-    if filling.new_volume(answers):
-        if anew or out is not None:
-            raise Refused(
-                f"{answers['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it"
-            )
-        new = talk(lambda cluster: volumes.planned(cluster, group, answers, nodes))
-        answers["device"] = new.plan.device
-    text = filling.manifest(found, answers, group, nodes)
-    if places is not None and places.far:
-        there = {site: (str(one), places.at(site)) for site, one in places.elsewhere.items()}
-        text = spread(text, str(places.address), [node for node in nodes if node not in places.far], there)
-        places.tell()
+    local_node = "" if requested_nodes or is_upgrade else local_node_name()
+    nodes, saved = run_with_client(
+        lambda cluster: _select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
+    )
+    explicit = answering.parse_settings(settings, definition)
+    values = answering.resolve_values(
+        definition, explicit, saved, group, interactive=answering.can_prompt() and not yes
+    )
+    addresses = _resolve_addresses(definition, values, nodes, site_addresses or saved.get(SITE_ADDRESS_KEY, "").split())
+    variables = {**values, "group": group}
+    requirements = {
+        _render_command(need.test, variables): need.message
+        for need in definition.requirements
+        if is_condition_met(need.when, values)
+    }
+    steps = [_render_command(step.run, variables) for step in definition.prepare if is_condition_met(step.when, values)]
+    if not is_upgrade:
+        requirements |= _free_address_checks(definition, values, addresses)
+    run_with_client(lambda cluster: check_servers(cluster, nodes, requirements, READY_TIMEOUT_SECONDS))
+    volume = None
+    if filling.needs_new_volume(values):
+        if is_upgrade or out is not None:
+            raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
+        volume = run_with_client(lambda cluster: volumes.plan_volume(cluster, group, values, nodes))
+        values["device"] = volume.plan.device
+    text = filling.render_manifest(definition, values, group, nodes)
+    if addresses is not None and addresses.remote_nodes:
+        remote_sites = {
+            site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
+        }
+        text = add_site_addresses(
+            text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+        )
+        addresses.print_hints()
     if out is not None:
-        write_new(out, text, PUBLIC)
-        for step in steps if not anew else ():
-            say(f"  on every server: {step}")
-        say(f"  now: hasys apply -f {out} --wait")
+        write_new(out, text, PUBLIC_MODE)
+        for step in steps if not is_upgrade else ():
+            print_message(f"  on every server: {step}")
+        print_message(f"  now: hasys apply -f {out} --wait")
         return
-    made = _read(found, text)
+    manifests = _load_manifest(definition, text)
     # Also with --yes: what the cluster would refuse must be known before anything stops.
-    talk(Asked(made, dry_run=True, prune=anew, wait=False, limit=timeout).as_text)
+    run_with_client(
+        ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
+    )
     if not yes:
-        if new is not None:
-            say(f"before: {new.plan.device} is made on both servers, and gets what {new.folder} has on {nodes[0]}")
-        for step in steps if not anew else ():
-            say(f"before, on {', '.join(nodes)}: {step}")
-        if not answering.can_ask():
+        if volume is not None:
+            print_message(
+                f"before: {volume.plan.device} is made on both servers, and gets what {volume.directory} has on {nodes[0]}"
+            )
+        for step in steps if not is_upgrade else ():
+            print_message(f"before, on {', '.join(nodes)}: {step}")
+        if not answering.can_prompt():
             raise Refused("nothing was changed: type --yes to apply it")
         click.confirm("Apply this?", default=True, abort=True)
-    if new is not None:
-        talk(lambda cluster: volumes.make(cluster, new))
-    if not anew:
-        talk(lambda cluster: ask_servers(cluster, nodes, {step: f"failed: {step}" for step in steps}, PREPARING))
-    if new is not None:
-        talk(lambda cluster: volumes.fill(cluster, new))
-    talk(Asked(made, dry_run=False, prune=anew, wait=True, limit=timeout).as_text)
-    if found.notes:
-        say(said(filling.notes(found, answers, group)))
+    if volume is not None:
+        run_with_client(lambda cluster: volumes.create_volume(cluster, volume))
+    if not is_upgrade:
+        run_with_client(
+            lambda cluster: check_servers(
+                cluster, nodes, {step: f"failed: {step}" for step in steps}, PREPARE_TIMEOUT_SECONDS
+            )
+        )
+    if volume is not None:
+        run_with_client(lambda cluster: volumes.copy_data(cluster, volume))
+    run_with_client(
+        ApplyRequest(manifests, dry_run=False, prune=is_upgrade, wait=True, timeout=timeout).run_with_text_output
+    )
+    if definition.notes:
+        print_message(localized(filling.render_notes(definition, values, group)))
 
 
-def _places(found: Module, answers: dict[str, str], nodes: Sequence[str], elsewhere: Sequence[str]) -> Places | None:
+def _resolve_addresses(
+    definition: Module, values: dict[str, str], nodes: Sequence[str], site_addresses: Sequence[str]
+) -> GroupAddresses | None:
     """Where clients find it; None: it has no address. What was said of other sites stays with the answers."""
-    address = next(filter(None, (answers.get(one.name) for one in found.parameters if one.type == "address")), None)
+    address = next(
+        filter(
+            None, (values.get(parameter.name) for parameter in definition.parameters if parameter.type == "address")
+        ),
+        None,
+    )
     if address is None:
         return None
-    if elsewhere:
-        answers[ELSEWHERE] = " ".join(elsewhere)
-    return talk(lambda cluster: sites.places(cluster, nodes, virtual_address(address), elsewhere))
+    if site_addresses:
+        values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
+    return run_with_client(
+        lambda cluster: sites.resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
+    )
 
 
-def _free(found: Module, answers: Mapping[str, str], places: Places | None) -> dict[str, str]:
+def _free_address_checks(
+    definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
+) -> dict[str, str]:
     """That no machine has the addresses: it would lose its connections, and clients would reach one or the other."""
-    taken = "a machine has {} already: choose a free address, or take it away there"
-    hosts = [answers.get(one.name, "").partition("/")[0] for one in found.parameters if one.type == "address"]
-    hosts += [str(one.ip) for one in places.elsewhere.values()] if places is not None else []
-    return {shlex.join([*_ANSWERS, host]): taken.format(host) for host in hosts if host}
+    message = "a machine has {} already: choose a free address, or take it away there"
+    hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
+    hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
+    return {shlex.join([*_ADDRESS_FREE_COMMAND, host]): message.format(host) for host in hosts if host}
 
 
-def _objects(found: Module, answers: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:
-    return _read(found, filling.manifest(found, answers, group, nodes))
+def _render_objects(definition: Module, values: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:
+    return _load_manifest(definition, filling.render_manifest(definition, values, group, nodes))
 
 
-def _read(found: Module, text: str) -> Manifests:
-    return load([(f"{found.name} (with these answers)", text)])
+def _load_manifest(definition: Module, text: str) -> Manifests:
+    return load([(f"{definition.name} (with these answers)", text)])
 
 
-async def _there(
-    cluster: Cluster, group: str, wanted: Sequence[str], here: str, *, anew: bool
+async def _select_nodes(
+    cluster: ClusterClient, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
 ) -> tuple[list[str], dict[str, str]]:
-    """The nodes that the group gets, ``here`` first, whose data count; and the answers of the last time. Raises
+    """The nodes that the group gets, ``local_node`` first, whose data count; and the answers of the last time. Raises
     :class:`Refused`."""
-    servers = list(await running_nodes(cluster))
-    unknown = [name for name in (*wanted, *filter(None, [here])) if name not in servers]
+    servers = list(await eligible_nodes(cluster))
+    unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
     if unknown:
         raise Refused(f"{unknown[0]} runs no groups: choose from {', '.join(servers)}")
-    known = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
-    if group in known and not anew:
+    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
+    if group in groups and not is_upgrade:
         raise Refused(f"there is a group {group} already: 'hasys module upgrade {group}', or another --group")
-    if anew:
-        spec = known[group].spec
+    if is_upgrade:
+        spec = groups[group].spec
         return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
-    return list(wanted) or [here, *(name for name in servers if name != here)], {}
+    return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
 
 
-async def _made_from(cluster: Cluster, group: str) -> pb.Module:
+async def _installed_module(cluster: ClusterClient, group: str) -> pb.Module:
     for obj in (await cluster.list("Group")).objects:
         if obj.group.metadata.name == group:
             return obj.group.spec.module
     raise NotFound(f"there is no group {group!r}")
 
 
-def _typed(words: Sequence[str], answers: Mapping[str, str]) -> str:
-    return shlex.join(filling.said(word, answers) for word in words)
+def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:
+    return shlex.join(filling.substitute(argument, values) for argument in argv)

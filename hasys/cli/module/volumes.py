@@ -5,52 +5,66 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from hasys.cli.output import say
-from hasys.cli.session import Cluster
+from hasys.cli.output import print_message
+from hasys.cli.session import ClusterClient
 from hasys.cli.volume import create
-from hasys.cli.volume.asking import LONGEST, ask
-from hasys.cli.volume.plan import RECONNECT, Plan, show_size
+from hasys.cli.volume.asking import MAX_STEP_SECONDS, run_remote_step
+from hasys.cli.volume.plan import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
-class New:
+class PendingVolume:
     """What is made once somebody has said yes."""
 
-    plan: Plan
+    plan: VolumePlan
     nodes: Sequence[str]
     """The first one has the data."""
-    folder: str
-    about: str
+    directory: str
+    description: str
     """For the servers' records."""
 
 
-async def planned(cluster: Cluster, group: str, answers: Mapping[str, str], nodes: Sequence[str]) -> New:
+async def plan_volume(
+    cluster: ClusterClient, group: str, values: Mapping[str, str], nodes: Sequence[str]
+) -> PendingVolume:
     """Looks at both servers, and changes nothing. Raises :class:`Refused`."""
-    disk, folder, name = answers["device"], answers["folder"], answers["resource"]
+    disk, directory, name = values["device"], values["folder"], values["resource"]
     if len(nodes) != 2:
         raise Refused(f"a volume has two servers, not {len(nodes)}: name them with --node")
-    wanted = create.Wanted(name, group, folder, "ext4", {"": disk}, 0, {}, RECONNECT)
-    about = f"create {name}"
-    told = await create.checked(cluster, wanted, nodes, about)
-    plan = create.planned(wanted, await create.addresses(cluster, wanted, nodes), told)
-    room = min((answer["size"] for answer in told.values() if "size" in answer), default=0)
-    sizes = [await ask(cluster, node, "used", about, LONGEST, folder=folder) for node in nodes]
+    request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
+    description = f"create {name}"
+    replies = await create.check_nodes(cluster, request, nodes, description)
+    plan = create.build_plan(request, await create.replication_addresses(cluster, request, nodes), replies)
+    capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
+    sizes = [
+        await run_remote_step(cluster, node, "used", description, MAX_STEP_SECONDS, folder=directory) for node in nodes
+    ]
     used = sizes[0]["bytes"]
-    if room and used > room * 0.9:
-        raise Refused(f"{folder} has {show_size(used)}, {disk} room for {show_size(room * 0.9)}: name a larger disk")
-    return New(plan, nodes, folder, about)
+    if capacity and used > capacity * 0.9:
+        raise Refused(
+            f"{directory} has {format_size(used)}, {disk} room for {format_size(capacity * 0.9)}: name a larger disk"
+        )
+    return PendingVolume(plan, nodes, directory, description)
 
 
-async def make(cluster: Cluster, new: New) -> None:
+async def create_volume(cluster: ClusterClient, volume: PendingVolume) -> None:
     """Nothing of the service is touched yet. Raises :class:`Refused`."""
-    await create.made(cluster, new.plan, new.nodes, new.nodes[0], new.about)
+    await create.provision_replicas(cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description)
 
 
-async def fill(cluster: Cluster, new: New) -> None:
+async def copy_data(cluster: ClusterClient, volume: PendingVolume) -> None:
     """The service has stopped. Raises :class:`Refused`."""
-    first = new.nodes[0]
-    say(f"{first}: what {new.folder} has is copied to {new.plan.device}")
-    done = await ask(cluster, first, "fill", new.about, LONGEST, text=new.plan.to_json(), folder=new.folder)
-    if not done["filled"]:
-        say(f"  {new.plan.device} had files already, which count: nothing was copied over them")
+    first = volume.nodes[0]
+    print_message(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
+    reply = await run_remote_step(
+        cluster,
+        first,
+        "fill",
+        volume.description,
+        MAX_STEP_SECONDS,
+        text=volume.plan.to_json(),
+        folder=volume.directory,
+    )
+    if not reply["filled"]:
+        print_message(f"  {volume.plan.device} had files already, which count: nothing was copied over them")

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.formats import label as label_fault
+from hasys.api.schema.formats import check_label as label_fault
 from hasys.cli.context import context_option
 from hasys.cli.new import copies, disk, mariadb
 from hasys.cli.new import directory as directories
-from hasys.cli.new.common import virtual_address
+from hasys.cli.new.common import parse_virtual_address
 from hasys.cli.new.sites import site_address_option
 from hasys.model.errors import Refused
 
-APPLIED = 600.0
+APPLY_TIMEOUT_SECONDS = 600.0
 """Seconds until a new database must run: its server restarts, and may have to recover."""
 
 
@@ -31,7 +31,9 @@ def new() -> None:
     "--read-address", metavar="ADDR/PREFIX", help="Another one, for who only reads: on a server that follows."
 )
 @click.option("--cluster", metavar="VERSION/NAME", help="As pg_lsclusters calls it. Default: the one on this server.")
-@click.option("--alone", type=click.Choice(copies.ALONE), help="When one copy is left: go on, or let commits wait.")
+@click.option(
+    "--alone", type=click.Choice(copies.ALONE_CHOICES), help="When one copy is left: go on, or let commits wait."
+)
 @click.option("--disk", "device", metavar="PATH", help="No copies: an empty disk that all servers share.")
 @site_address_option
 @click.option("--group", default="db", show_default=True, metavar="NAME", help="Name of the group.")
@@ -71,13 +73,13 @@ def postgresql(
                 "--disk makes one new database on a shared disk, which is at one site: leave --cluster, --alone,"
                 " --read-address and --site-address out"
             )
-        disk.make(device, virtual_address(address or copies.asked_address()), group, file, at_once=at_once)
+        disk.prepare(device, parse_virtual_address(address or copies.prompt_address()), group, file, will_apply=at_once)
     else:
-        copies.make(cluster, address, read_address, alone, group, file, at_once=at_once, elsewhere=elsewhere)
+        copies.prepare(cluster, address, read_address, alone, group, file, will_apply=at_once, site_addresses=elsewhere)
     if at_once:
         from hasys.cli.apply import apply
 
-        click.get_current_context().invoke(apply, files=[str(file)], wait=True, timeout=APPLIED)
+        click.get_current_context().invoke(apply, files=[str(file)], wait=True, timeout=APPLY_TIMEOUT_SECONDS)
 
 
 @new.command("mariadb")
@@ -98,7 +100,7 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
         raise Refused("only root can prepare a database: type it as root, or with sudo")
     if out.exists():
         raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
-    mariadb.make(volume, group, virtual_address(address or copies.asked_address()), out, elsewhere)
+    mariadb.prepare(volume, group, parse_virtual_address(address or copies.prompt_address()), out, elsewhere)
 
 
 @new.command("directory")
@@ -130,4 +132,4 @@ def new_directory(
         raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
     if elsewhere and not address:
         raise click.UsageError("--site-address comes beside --address, which is missing")
-    directories.make(path, unit, virtual_address(address) if address else None, group, file, elsewhere)
+    directories.prepare(path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere)

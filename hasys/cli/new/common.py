@@ -11,32 +11,32 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.cli.operate import run_operation
-from hasys.cli.session import Cluster
+from hasys.cli.session import ClusterClient
 from hasys.files import replace_file
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
-PROGRAMS = Path("/usr/lib/postgresql")
+POSTGRES_LIB_DIR = Path("/usr/lib/postgresql")
 """Where Debian has the versions of PostgreSQL."""
-LOOK = 10
+CHECK_TIMEOUT_SECONDS = 10
 """Seconds for a question to another server."""
-MOST_NODES = 10
+MAX_GROUP_NODES = 10
 """Of a group: more would have no priority above zero."""
 VirtualAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
-def keep_password(host: object, password: str) -> Path:
+def save_password(host: object, password: str) -> Path:
     """Where psql looks for it, in the home of who types this."""
     file = Path.home() / ".pgpass"
-    mine = str(host).replace(":", "\\:") + ":*:*:postgres:"
-    known = file.read_text("utf-8").splitlines() if file.exists() else []
+    prefix = str(host).replace(":", "\\:") + ":*:*:postgres:"
+    existing = file.read_text("utf-8").splitlines() if file.exists() else []
     # An earlier password may still open another database at that address, or a backup of it.
-    others = [f"# {line}" if line.startswith(mine) else line for line in known]
-    replace_file(file, "\n".join([f"{mine}{password}", *others, ""]).encode())
+    others = [f"# {line}" if line.startswith(prefix) else line for line in existing]
+    replace_file(file, "\n".join([f"{prefix}{password}", *others, ""]).encode())
     return file
 
 
-def virtual_address(text: str, option: str = "--address") -> VirtualAddress:
+def parse_virtual_address(text: str, option: str = "--address") -> VirtualAddress:
     """Raises :class:`Refused`."""
     with suppress(ValueError):
         if "/" in text:
@@ -44,45 +44,52 @@ def virtual_address(text: str, option: str = "--address") -> VirtualAddress:
     raise Refused(f"{option} {text}: an address with the prefix of its network is needed, as in 192.0.2.120/24")
 
 
-def newest_programs() -> Path:
+def newest_postgres_bin() -> Path:
     """The folder with ``initdb``. Raises :class:`Refused`."""
-    found = [p for p in PROGRAMS.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
-    if not found:
+    candidates = [p for p in POSTGRES_LIB_DIR.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
+    if not candidates:
         raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
-    return max(found, key=lambda p: int(p.parent.name))
+    return max(candidates, key=lambda p: int(p.parent.name))
 
 
-async def running_nodes(cluster: Cluster) -> Sequence[str]:
+async def eligible_nodes(cluster: ClusterClient) -> Sequence[str]:
     """Those that run groups, the first site's before all others."""
-    home, nodes = (await cluster.status()).cluster.home, [obj.node for obj in (await cluster.list("Node")).objects]
-    able = [node for node in nodes if node.spec.role != pb.NodeSpec.Witness]
-    return [node.metadata.name for node in sorted(able, key=lambda node: node.spec.site != home)][:MOST_NODES]
+    primary_site, nodes = (
+        (await cluster.status()).cluster.home,
+        [obj.node for obj in (await cluster.list("Node")).objects],
+    )
+    eligible = [node for node in nodes if node.spec.role != pb.NodeSpec.Witness]
+    return [node.metadata.name for node in sorted(eligible, key=lambda node: node.spec.site != primary_site)][
+        :MAX_GROUP_NODES
+    ]
 
 
-async def ask_servers(cluster: Cluster, names: Sequence[str], lacks: Mapping[str, str], limit: int = LOOK) -> None:
+async def check_servers(
+    cluster: ClusterClient, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
+) -> None:
     """Each command must succeed on each server in so many seconds; else what that means is refused. Raises
     :class:`Refused`."""
     for name in names:
-        for question, lack in lacks.items():
-            spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=name, command=shlex.split(question))
-            spec.timeout.FromSeconds(limit)
-            ended = await run_operation(cluster, spec, limit + LOOK)
-            if ended.status.run.exited and ended.status.run.exit_code:
-                raise Refused(f"{name}: {lack}")
-            if ended.status.state == "Failed":
-                raise Refused(f"{name} cannot be asked whether it is ready: {ended.status.message}")
+        for command, message in requirements.items():
+            spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=name, command=shlex.split(command))
+            spec.timeout.FromSeconds(timeout)
+            operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
+            if operation.status.run.exited and operation.status.run.exit_code:
+                raise Refused(f"{name}: {message}")
+            if operation.status.state == "Failed":
+                raise Refused(f"{name} cannot be asked whether it is ready: {operation.status.message}")
 
 
-def priorities(nodes: Sequence[str]) -> str:
+def format_priorities(nodes: Sequence[str]) -> str:
     """As a manifest has them: the first is preferred."""
     return ", ".join(f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(nodes))
 
 
-def run(*command: str) -> str:
+def run_command(*command: str) -> str:
     """What it printed. Raises :class:`Refused` with its last words."""
     if not shutil.which(command[0]):
         raise Refused(f"{command[0]} is not installed on this machine")
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)
-    if done.returncode:
-        raise Refused(f"{command[0]} failed: {' '.join((done.stderr or done.stdout).split())[-500:]}")
-    return done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)
+    if result.returncode:
+        raise Refused(f"{command[0]} failed: {' '.join((result.stderr or result.stdout).split())[-500:]}")
+    return result.stdout

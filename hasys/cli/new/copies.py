@@ -9,28 +9,28 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.context import home_in_use
-from hasys.cli.home import members_here
+from hasys.cli.context import current_cluster_dir
+from hasys.cli.home import load_local_members
 from hasys.cli.new import sites
 from hasys.cli.new.common import (
     VirtualAddress,
-    ask_servers,
-    keep_password,
-    priorities,
-    run,
-    running_nodes,
-    virtual_address,
+    check_servers,
+    eligible_nodes,
+    format_priorities,
+    parse_virtual_address,
+    run_command,
+    save_password,
 )
-from hasys.cli.session import talk
-from hasys.files import PUBLIC, write_new
+from hasys.cli.session import run_with_client
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import HasysError, Refused
 from hasys.postgresql import adoption, unlogged
 from hasys.postgresql import cluster as clusters
-from hasys.postgresql.settings import verifier
-from hasys.resources.port import Permanent
+from hasys.postgresql.settings import scram_verifier
+from hasys.resources.port import PermanentError
 
-ALONE = ("GoOn", "Wait")
-ETC = Path("/etc/postgresql")
+ALONE_CHOICES = ("GoOn", "Wait")
+POSTGRES_CONFIG_DIR = Path("/etc/postgresql")
 _MANIFEST = """\
 # PostgreSQL {cluster} with its data on {nodes}, at the address {host}: hasys apply -f {file} --wait
 apiVersion: hasys/v1
@@ -52,7 +52,7 @@ kind: VirtualIP
 metadata: {{name: {group}-ip, group: {group}}}
 spec: {{address: {address}, after: [{group}-server]{only}}}
 """
-_READERS = """\
+_READERS_MANIFEST = """\
 ---
 # For who only reads, and can bear data that are a moment old: on a server that follows, as long as there is one.
 apiVersion: hasys/v1
@@ -72,122 +72,124 @@ spec: {{copy: {{group: {group}, database: {group}-server, maxLag: 10s}}, on: All
 """
 
 
-def make(
-    cluster: str | None, address: str | None, readers: str | None, alone: str | None, group: str, file: Path,
-    *, at_once: bool = False, elsewhere: Sequence[str] = (),
+def prepare(
+    cluster: str | None, address: str | None, read_address: str | None, alone: str | None, group: str, file: Path,
+    *, will_apply: bool = False, site_addresses: Sequence[str] = (),
 ) -> None:  # fmt: skip
-    """Ask what is missing, look whether every server is ready, write the manifest. ``at_once``: it is applied by who
-    asks; ``elsewhere``: addresses at other sites, as they were typed. Raises :class:`Refused`."""
-    here = this_server()
-    name = cluster or only_one()
-    found = clusters.find(name)
-    check_source(found)
-    virtual = virtual_address(address or asked_address())
-    reading = virtual_address(readers, "--read-address") if readers else None
-    if reading is not None and reading.ip == virtual.ip:
-        raise Refused(f"--read-address: {reading.ip} is where clients write: use a second free one")
-    alone = alone or (_asked_alone() if sys.stdin.isatty() and address is None else ALONE[0])
-    nodes = talk(running_nodes)
-    if here not in nodes:
-        raise Refused(f"{here} runs no groups: type it on one of {', '.join(nodes)}")
-    nodes = [here, *(node for node in nodes if node != here)]
+    """Ask what is missing, look whether every server is ready, write the manifest. ``will_apply``: it is applied by who
+    asks; ``site_addresses``: addresses at other sites, as they were typed. Raises :class:`Refused`."""
+    local_node = local_node_name()
+    name = cluster or find_single_cluster()
+    installation = clusters.find_cluster(name)
+    check_source(installation)
+    virtual_ip = parse_virtual_address(address or prompt_address())
+    read_ip = parse_virtual_address(read_address, "--read-address") if read_address else None
+    if read_ip is not None and read_ip.ip == virtual_ip.ip:
+        raise Refused(f"--read-address: {read_ip.ip} is where clients write: use a second free one")
+    alone = alone or (_prompt_alone_policy() if sys.stdin.isatty() and address is None else ALONE_CHOICES[0])
+    nodes = run_with_client(eligible_nodes)
+    if local_node not in nodes:
+        raise Refused(f"{local_node} runs no groups: type it on one of {', '.join(nodes)}")
+    nodes = [local_node, *(node for node in nodes if node != local_node)]
     if len(nodes) == 1:
-        raise Refused(f"{here} is the only server of the cluster: a copy needs a second one")
-    places = talk(lambda cluster: sites.places(cluster, nodes, virtual, elsewhere))
-    install = f"apt install postgresql-{found.version}, the version that {here} has"
-    lack = f"there is no PostgreSQL {name} ({found.config}): {install}"
-    talk(lambda others: ask_servers(others, nodes[1:], {f"test -e {found.config}": lack}))
-    write_new(file, manifest(file, group, nodes, name, virtual, alone, reading, places), PUBLIC)
-    click.echo(f"{file}: the group {group}: PostgreSQL {name} of {here}, copied to {', '.join(nodes[1:])}")
-    places.tell(file)
-    if unlogged.exist(found):
+        raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
+    addresses = run_with_client(lambda cluster: sites.resolve_addresses(cluster, nodes, virtual_ip, site_addresses))
+    install_hint = f"apt install postgresql-{installation.version}, the version that {local_node} has"
+    message = f"there is no PostgreSQL {name} ({installation.config}): {install_hint}"
+    run_with_client(lambda others: check_servers(others, nodes[1:], {f"test -e {installation.config}": message}))
+    write_new(file, render_manifest(file, group, nodes, name, virtual_ip, alone, read_ip, addresses), PUBLIC_MODE)
+    click.echo(f"{file}: the group {group}: PostgreSQL {name} of {local_node}, copied to {', '.join(nodes[1:])}")
+    addresses.print_hints(file)
+    if unlogged.has_unlogged_relations(installation):
         click.echo("  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover")
-    if not at_once:
+    if not will_apply:
         click.echo(f"  now: hasys apply -f {file} --wait")
-    password = first_password(found)
-    known = f"(its password: {keep_password(virtual.ip, password)})" if password else "(with its password)"
-    if password and reading is not None:
-        keep_password(reading.ip, password)
-    click.echo(f"  then: psql -h {virtual.ip} -U postgres      {known}")
+    password = set_initial_password(installation)
+    password_hint = f"(its password: {save_password(virtual_ip.ip, password)})" if password else "(with its password)"
+    if password and read_ip is not None:
+        save_password(read_ip.ip, password)
+    click.echo(f"  then: psql -h {virtual_ip.ip} -U postgres      {password_hint}")
 
 
-def check_source(cluster: clusters.Cluster) -> None:
+def check_source(cluster: clusters.PostgresCluster) -> None:
     """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
     try:
-        adoption.check_can_lead(cluster, is_managed=False)
-    except Permanent as error:
+        adoption.check_can_promote(cluster, is_managed=False)
+    except PermanentError as error:
         raise Refused(str(error)) from None
 
 
-def manifest(
+def render_manifest(
     file: Path,
     group: str,
     nodes: Sequence[str],
     cluster: str,
-    virtual: VirtualAddress,
+    virtual_ip: VirtualAddress,
     alone: str,
-    readers: VirtualAddress | None = None,
-    places: sites.Places | None = None,
+    read_ip: VirtualAddress | None = None,
+    addresses: sites.GroupAddresses | None = None,
 ) -> str:
-    """The group of that database, and one for ``readers``. ``places``: where not all nodes can have the address."""
-    places = places or sites.Places(virtual)
+    """The group of that database, and one for ``read_ip``. ``addresses``: where not all nodes can have the address."""
+    addresses = addresses or sites.GroupAddresses(virtual_ip)
     text = _MANIFEST.format(
         file=file,
         group=group,
         nodes=" and ".join(nodes),
-        priorities=priorities(nodes),
+        priorities=format_priorities(nodes),
         first=nodes[0],
         cluster=cluster,
-        host=virtual.ip,
-        address=virtual,
-        networks=", ".join(str(one.network) for one in (virtual, *places.elsewhere.values())),
+        host=virtual_ip.ip,
+        address=virtual_ip,
+        networks=", ".join(str(address.network) for address in (virtual_ip, *addresses.site_addresses.values())),
         alone=alone,
-        only=places.only(nodes),
+        only=addresses.nodes_clause(nodes),
     )
-    if readers is not None:
-        text += _READERS.format(group=group, priorities=priorities(nodes[::-1]), address=readers)
-    return text + places.objects(group, nodes, f"{group}-server")
+    if read_ip is not None:
+        text += _READERS_MANIFEST.format(group=group, priorities=format_priorities(nodes[::-1]), address=read_ip)
+    return text + addresses.render_site_objects(group, nodes, f"{group}-server")
 
 
-def asked_address() -> str:
+def prompt_address() -> str:
     """On a terminal. Raises :class:`Refused`."""
     if not sys.stdin.isatty():
         raise Refused("--address is missing: the virtual IP at which clients find the database, as in 192.0.2.120/24")
     return str(click.prompt("Address for clients, free in the network of the servers, as in 192.0.2.120/24"))
 
 
-def _asked_alone() -> str:
+def _prompt_alone_policy() -> str:
     click.echo("When one copy is left: GoOn confirms commits that it alone has; Wait lets them wait for a second copy.")
-    return str(click.prompt("When one copy is left", type=click.Choice(ALONE), default=ALONE[0]))
+    return str(click.prompt("When one copy is left", type=click.Choice(ALONE_CHOICES), default=ALONE_CHOICES[0]))
 
 
-def this_server() -> str:
+def local_node_name() -> str:
     """As the cluster calls it. Raises :class:`Refused`."""
-    found = members_here(home_in_use().glob("*/node.yaml"))
-    if len(found) != 1:
+    members = load_local_members(current_cluster_dir().glob("*/node.yaml"))
+    if len(members) != 1:
         raise Refused("this machine is no member of the cluster: type it on the server whose data count")
-    return found[0].name
+    return members[0].name
 
 
-def only_one() -> str:
+def find_single_cluster() -> str:
     """The cluster on this server. Raises :class:`Refused`."""
-    found = sorted(f"{path.parent.parent.name}/{path.parent.name}" for path in ETC.glob("*/*/postgresql.conf"))
-    if not found:
+    names = sorted(
+        f"{path.parent.parent.name}/{path.parent.name}" for path in POSTGRES_CONFIG_DIR.glob("*/*/postgresql.conf")
+    )
+    if not names:
         raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
-    if len(found) > 1:
-        raise Refused(f"this server has {len(found)} databases: choose one with --cluster: {', '.join(found)}")
-    return found[0]
+    if len(names) > 1:
+        raise Refused(f"this server has {len(names)} databases: choose one with --cluster: {', '.join(names)}")
+    return names[0]
 
 
-def first_password(cluster: clusters.Cluster) -> str:
+def set_initial_password(cluster: clusters.PostgresCluster) -> str:
     """A new one for the user postgres if it has none and the server runs; "" else."""
     password = secrets.token_urlsafe(12)
     psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env", "--", "psql", "-XAtqw",
-            "-h", str(cluster.socket), "-p", str(cluster.port), "-d", "postgres", "-c")  # fmt: skip
+            "-h", str(cluster.socket_dir), "-p", str(cluster.port), "-d", "postgres", "-c")  # fmt: skip
     try:
-        if run(*psql, "select rolpassword is null from pg_authid where rolname = 'postgres'").strip() != "t":
+        if run_command(*psql, "select rolpassword is null from pg_authid where rolname = 'postgres'").strip() != "t":
             return ""
-        run(*psql, f"alter role postgres password '{verifier(password)}'")
+        run_command(*psql, f"alter role postgres password '{scram_verifier(password)}'")
     except HasysError:
         return ""
     return password

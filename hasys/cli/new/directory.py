@@ -10,13 +10,13 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.formats import directory, service_unit
+from hasys.api.schema.formats import check_directory, check_service_unit
 from hasys.cli.new import sites
-from hasys.cli.new.common import VirtualAddress, ask_servers, priorities, running_nodes
-from hasys.cli.new.copies import this_server
-from hasys.cli.session import Cluster, talk
+from hasys.cli.new.common import VirtualAddress, check_servers, eligible_nodes, format_priorities
+from hasys.cli.new.copies import local_node_name
+from hasys.cli.session import ClusterClient, run_with_client
 from hasys.config import ALONE_ALLOWED
-from hasys.files import PUBLIC, write_new
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import Refused
 from hasys.resources import served
 
@@ -34,17 +34,17 @@ spec:
   path: {path}
   firstCopy: {first}            # whose files count; what lies there on the others is set aside
 """
-_BOTH = """\
+_BOTH_MAY_WRITE = """\
   bothMayWrite: true       # while the link between the servers is cut; later the files of one are set aside
 """
-_UNIT = """\
+_UNIT_MANIFEST = """\
 ---
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {{name: {group}-service, group: {group}}}
 spec: {{unit: {unit}, after: [{group}-data]}}
 """
-_ADDRESS = """\
+_ADDRESS_MANIFEST = """\
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -53,65 +53,81 @@ spec: {{address: {address}, after: [{last}]{only}}}
 """
 
 
-def make(
-    path: str, unit: str, address: VirtualAddress | None, group: str, file: Path, elsewhere: Sequence[str] = ()
+def prepare(
+    path: str, unit: str, address: VirtualAddress | None, group: str, file: Path, site_addresses: Sequence[str] = ()
 ) -> None:
-    """Look whether every server has what it takes, write the manifest. ``elsewhere``: addresses at other sites, as they
+    """Look whether every server has what it takes, write the manifest. ``site_addresses``: addresses at other sites, as they
     were typed. Raises :class:`Refused`."""
-    typed, path = path, os.path.realpath(path)
-    if fault := directory(path) or (service_unit(unit) if unit else ""):
+    given_path, path = path, os.path.realpath(path)
+    if fault := check_directory(path) or (check_service_unit(unit) if unit else ""):
         raise click.UsageError(fault)
-    here, nodes = this_server(), talk(running_nodes)
-    if here not in nodes:
-        raise Refused(f"{here} runs no groups: type it on one of {', '.join(nodes)}")
-    nodes = [here, *(node for node in nodes if node != here)]
+    local_node, nodes = local_node_name(), run_with_client(eligible_nodes)
+    if local_node not in nodes:
+        raise Refused(f"{local_node} runs no groups: type it on one of {', '.join(nodes)}")
+    nodes = [local_node, *(node for node in nodes if node != local_node)]
     if len(nodes) == 1:
-        raise Refused(f"{here} is the only server of the cluster: a copy needs a second one")
+        raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
     if not Path(path).is_dir():
-        raise Refused(f"{path} is no directory on {here}")
-    places = talk(lambda cluster: sites.places(cluster, nodes, address, elsewhere)) if address is not None else None
-    quoted, missing = shlex.quote(path), f"there is no directory {path}: make it, with the owner that it has on {here}"
-    needs = {f"test -d {quoted} -a ! -L {quoted}": missing}
+        raise Refused(f"{path} is no directory on {local_node}")
+    addresses = (
+        run_with_client(lambda cluster: sites.resolve_addresses(cluster, nodes, address, site_addresses))
+        if address is not None
+        else None
+    )
+    quoted, message = (
+        shlex.quote(path),
+        f"there is no directory {path}: make it, with the owner that it has on {local_node}",
+    )
+    requirements = {f"test -d {quoted} -a ! -L {quoted}": message}
     if unit:
-        needs[f"systemctl cat {unit}"] = f"there is no {unit}: install what {here} has"
-    talk(lambda cluster: ask_servers(cluster, nodes, needs))
-    both = talk(_policy) == ALONE_ALLOWED
-    write_new(file, manifest(file, path, group, nodes, unit, places, both=both), PUBLIC)
-    click.echo(f"{file}: the group {group}: {path} of {here}, the same on {', '.join(nodes[1:])}")
-    if os.path.abspath(typed) != path:
-        click.echo(f"  {typed} leads there: make the same link on every server")
-    if users := served.openers([path]):
-        stop = f"systemctl disable --now {unit}, on every server" if unit else "end it first"
-        click.echo(f"  before: {users}: {stop}")
-    if places is not None:
-        places.tell(file)
+        requirements[f"systemctl cat {unit}"] = f"there is no {unit}: install what {local_node} has"
+    run_with_client(lambda cluster: check_servers(cluster, nodes, requirements))
+    both_may_write = run_with_client(_quorum_policy) == ALONE_ALLOWED
+    write_new(
+        file, render_manifest(file, path, group, nodes, unit, addresses, both_may_write=both_may_write), PUBLIC_MODE
+    )
+    click.echo(f"{file}: the group {group}: {path} of {local_node}, the same on {', '.join(nodes[1:])}")
+    if os.path.abspath(given_path) != path:
+        click.echo(f"  {given_path} leads there: make the same link on every server")
+    if users := served.describe_bypassers([path]):
+        stop_hint = f"systemctl disable --now {unit}, on every server" if unit else "end it first"
+        click.echo(f"  before: {users}: {stop_hint}")
+    if addresses is not None:
+        addresses.print_hints(file)
     click.echo(f"  now: hasys apply -f {file} --wait")
 
 
-async def _policy(cluster: Cluster) -> str:
+async def _quorum_policy(cluster: ClusterClient) -> str:
     return (await cluster.status()).cluster.policy
 
 
-def manifest(
+def render_manifest(
     file: Path,
     path: str,
     group: str,
     nodes: list[str],
     unit: str,
-    places: sites.Places | None,
+    addresses: sites.GroupAddresses | None,
     *,
-    both: bool = False,
+    both_may_write: bool = False,
 ) -> str:
-    """The group of that directory. ``both`` may write, of two nodes that do not see each other. ``places``: where
+    """The group of that directory. ``both_may_write`` may write, of two nodes that do not see each other. ``addresses``: where
     clients find it."""
-    written = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
+    yaml_path = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
     text = _MANIFEST.format(
-        file=file, path=written, group=group, nodes=" and ".join(nodes), priorities=priorities(nodes), first=nodes[0]
+        file=file,
+        path=yaml_path,
+        group=group,
+        nodes=" and ".join(nodes),
+        priorities=format_priorities(nodes),
+        first=nodes[0],
     )
-    text += _BOTH if both else ""
-    text += _UNIT.format(group=group, unit=unit) if unit else ""
-    last = f"{group}-service" if unit else f"{group}-data"
-    if places is None:
+    text += _BOTH_MAY_WRITE if both_may_write else ""
+    text += _UNIT_MANIFEST.format(group=group, unit=unit) if unit else ""
+    last_resource = f"{group}-service" if unit else f"{group}-data"
+    if addresses is None:
         return text
-    text += _ADDRESS.format(group=group, address=places.address, last=last, only=places.only(nodes))
-    return text + places.objects(group, nodes, last)
+    text += _ADDRESS_MANIFEST.format(
+        group=group, address=addresses.address, last=last_resource, only=addresses.nodes_clause(nodes)
+    )
+    return text + addresses.render_site_objects(group, nodes, last_resource)

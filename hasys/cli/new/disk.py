@@ -14,26 +14,26 @@ import click
 
 from hasys.cli.new.common import (
     VirtualAddress,
-    ask_servers,
-    keep_password,
-    newest_programs,
-    priorities,
-    run,
-    running_nodes,
+    check_servers,
+    eligible_nodes,
+    format_priorities,
+    newest_postgres_bin,
+    run_command,
+    save_password,
 )
-from hasys.cli.session import Cluster, talk
+from hasys.cli.session import ClusterClient, run_with_client
 from hasys.disks import device as devices
-from hasys.disks.names import BEGINNING, stable_name
-from hasys.files import PUBLIC, write_new
+from hasys.disks.names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.files import PUBLIC_MODE, write_new
 from hasys.model.errors import Refused
 
-_SETTINGS = """
+_POSTGRESQL_CONF = """
 # Written by 'hasys new postgresql'.
 listen_addresses = '{address}'
 unix_socket_directories = '{point}'
 logging_collector = on
 """
-_CLIENTS = """
+_PG_HBA_CONF = """
 # Clients of the networks that the server has an address in; others need a line of their own.
 host all all samenet scram-sha-256
 """
@@ -71,99 +71,101 @@ spec:
 """
 
 
-def make(disk: str, virtual: VirtualAddress, group: str, file: Path, *, at_once: bool = False) -> None:
+def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:
     """All of it. Raises :class:`Refused`."""
-    programs = newest_programs()
-    device = checked_disk(disk)
-    nodes = talk(lambda cluster: ready_servers(cluster, device, programs))
-    point, password = f"/srv/{group}", secrets.token_urlsafe(12)
-    with made_disk(device) as folder:
-        fill(folder, programs, password, _SETTINGS.format(address=virtual.ip, point=point))
-    write_new(file, manifest(file, group, nodes, device, f"{virtual}", programs), PUBLIC)
-    click.echo(f"{device}: PostgreSQL {programs.parent.name} with an empty database; {file}: the group {group} for it")
-    if not at_once:
+    bin_dir = newest_postgres_bin()
+    device = check_disk(disk)
+    nodes = run_with_client(lambda cluster: select_servers(cluster, device, bin_dir))
+    mount_point, password = f"/srv/{group}", secrets.token_urlsafe(12)
+    with new_file_system(device) as directory:
+        init_database(directory, bin_dir, password, _POSTGRESQL_CONF.format(address=virtual_ip.ip, point=mount_point))
+    write_new(file, render_manifest(file, group, nodes, device, f"{virtual_ip}", bin_dir), PUBLIC_MODE)
+    click.echo(f"{device}: PostgreSQL {bin_dir.parent.name} with an empty database; {file}: the group {group} for it")
+    if not will_apply:
         click.echo(f"  now: hasys apply -f {file} --wait")
-    click.echo(f"  then: psql -h {virtual.ip} -U postgres      (its password: {keep_password(virtual.ip, password)})")
+    click.echo(
+        f"  then: psql -h {virtual_ip.ip} -U postgres      (its password: {save_password(virtual_ip.ip, password)})"
+    )
 
 
-async def ready_servers(cluster: Cluster, device: str, programs: Path) -> Sequence[str]:
+async def select_servers(cluster: ClusterClient, device: str, bin_dir: Path) -> Sequence[str]:
     """Those that run groups at the first site; each has the disk and the same PostgreSQL. Raises :class:`Refused`."""
-    status, able = await cluster.status(), await running_nodes(cluster)
-    far = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared so far
-    names = [name for name in able if name not in far]
-    await ask_servers(cluster, names, {
-        f"test -x {programs}/postgres":
-            f"PostgreSQL {programs.parent.name} is not installed there: apt install postgresql",
+    status, eligible = await cluster.status(), await eligible_nodes(cluster)
+    remote = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared so far
+    names = [name for name in eligible if name not in remote]
+    await check_servers(cluster, names, {
+        f"test -x {bin_dir}/postgres":
+            f"PostgreSQL {bin_dir.parent.name} is not installed there: apt install postgresql",
         f"test -b {device}": f"{device} is not there: connect the shared disk to every server",
     })  # fmt: skip
     return names
 
 
-def manifest(file: Path, group: str, nodes: Sequence[str], device: str, address: str, programs: Path) -> str:
+def render_manifest(file: Path, group: str, nodes: Sequence[str], device: str, address: str, bin_dir: Path) -> str:
     """The group of that database."""
     return _MANIFEST.format(
-        version=programs.parent.name, host=address.partition("/")[0], address=address, file=file,
-        group=group, device=device, point=f"/srv/{group}", programs=programs,
-        nodes=priorities(nodes),
+        version=bin_dir.parent.name, host=address.partition("/")[0], address=address, file=file,
+        group=group, device=device, point=f"/srv/{group}", programs=bin_dir,
+        nodes=format_priorities(nodes),
     )  # fmt: skip
 
 
-def checked_disk(path: str) -> str:
+def check_disk(path: str) -> str:
     """The disk, empty and unused, by the name that it has on every node. Raises :class:`Refused`."""
     number = devices.number_of(path)
     if not number:
         raise Refused(f"--disk {path}: no block device is there (lsblk shows them)")
     try:
-        used = devices.in_use(number)
+        is_used = devices.is_in_use(number)
         with open(path, "rb") as disk:
-            begun = any(disk.read(BEGINNING))
+            has_data = any(disk.read(EMPTY_PREFIX_BYTES))
     except OSError as e:
         raise Refused(f"--disk {path}: {e.strerror}") from None
-    if used:
+    if is_used:
         raise Refused(f"--disk {path} is in use on this machine (lsblk {path}): name an empty one")
-    signs = run("wipefs", "--no-act", "--parsable", path)
-    if begun or signs:
-        kinds = sorted({line.split(",")[-1] for line in signs.splitlines() if not line.startswith("#")})
-        what = ", ".join(kinds) or "data"
+    signatures = run_command("wipefs", "--no-act", "--parsable", path)
+    if has_data or signatures:
+        kinds = sorted({line.split(",")[-1] for line in signatures.splitlines() if not line.startswith("#")})
+        contents = ", ".join(kinds) or "data"
         raise Refused(
-            f"--disk {path} is not empty ({what}). If nobody needs what is on it, on any server:"
+            f"--disk {path} is not empty ({contents}). If nobody needs what is on it, on any server:"
             f" wipefs -a {path} && dd if=/dev/zero of={path} bs=1M count=1"
         )
     return stable_name(path, number)
 
 
 @contextmanager
-def made_disk(device: str) -> Iterator[Path]:
+def new_file_system(device: str) -> Iterator[Path]:
     """A new file system, mounted for as long as it is filled. What fails leaves the disk empty again."""
-    run("mkfs.ext4", "-q", device)
-    folder = Path(tempfile.mkdtemp(prefix="hasys-new-", dir="/run"))
+    run_command("mkfs.ext4", "-q", device)
+    directory = Path(tempfile.mkdtemp(prefix="hasys-new-", dir="/run"))
     try:
-        run("mount", device, str(folder))
+        run_command("mount", device, str(directory))
         try:
-            yield folder
+            yield directory
         finally:
-            run("umount", str(folder))
+            run_command("umount", str(directory))
     except BaseException:
         with open(device, "r+b") as disk:
-            disk.write(bytes(BEGINNING))
+            disk.write(bytes(EMPTY_PREFIX_BYTES))
         raise
     finally:
-        folder.rmdir()
+        directory.rmdir()
 
 
-def fill(folder: Path, programs: Path, password: str, settings: str) -> None:
-    """A database cluster in ``folder``/data. Raises :class:`Refused`."""
+def init_database(directory: Path, bin_dir: Path, password: str, settings: str) -> None:
+    """A database cluster in ``directory``/data. Raises :class:`Refused`."""
     owner = pwd.getpwnam("postgres")
-    os.chown(folder, owner.pw_uid, owner.pw_gid)
-    with tempfile.NamedTemporaryFile("w", dir="/run") as secret:
-        os.fchown(secret.fileno(), owner.pw_uid, owner.pw_gid)
-        secret.write(password)
-        secret.flush()
-        run(
+    os.chown(directory, owner.pw_uid, owner.pw_gid)
+    with tempfile.NamedTemporaryFile("w", dir="/run") as password_file:
+        os.fchown(password_file.fileno(), owner.pw_uid, owner.pw_gid)
+        password_file.write(password)
+        password_file.flush()
+        run_command(
             "setpriv", f"--reuid={owner.pw_uid}", f"--regid={owner.pw_gid}", "--init-groups", "--reset-env", "--",
-            f"{programs}/initdb", "-D", f"{folder}/data", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8",
-            "--auth-local=peer", "--auth-host=scram-sha-256", f"--pwfile={secret.name}",
+            f"{bin_dir}/initdb", "-D", f"{directory}/data", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8",
+            "--auth-local=peer", "--auth-host=scram-sha-256", f"--pwfile={password_file.name}",
         )  # fmt: skip
-    for name, text in (("postgresql.conf", settings), ("pg_hba.conf", _CLIENTS)):
-        with (folder / "data" / name).open("a", encoding="utf-8") as file:
+    for name, text in (("postgresql.conf", settings), ("pg_hba.conf", _PG_HBA_CONF)):
+        with (directory / "data" / name).open("a", encoding="utf-8") as file:
             file.write(text)

@@ -13,15 +13,15 @@ from pathlib import Path
 import click
 
 from hasys.cli.new import sites
-from hasys.cli.new.common import VirtualAddress, ask_servers, run
-from hasys.cli.session import Cluster, talk
-from hasys.cli.volume.asking import Found, the_volume
-from hasys.cli.volume.making import mounted
-from hasys.files import PUBLIC, replace_file, write_new
+from hasys.cli.new.common import VirtualAddress, check_servers, run_command
+from hasys.cli.session import ClusterClient, run_with_client
+from hasys.cli.volume.asking import VolumeInfo, get_volume
+from hasys.cli.volume.making import find_mount_point
+from hasys.files import PUBLIC_MODE, replace_file, write_new
 from hasys.model.errors import Refused
 
-SERVER = Path("/usr/sbin/mariadbd")
-_SETTINGS = """\
+MARIADBD = Path("/usr/sbin/mariadbd")
+_MY_CNF = """\
 # Written by 'hasys new mariadb'; read by the server alone, on the node that has the group.
 [mariadbd]
 datadir = {folder}/data
@@ -31,7 +31,7 @@ log-error = {folder}/log
 bind-address = {address}
 skip-name-resolve
 """
-_START = """\
+_START_SCRIPT = """\
 # Returns when the database serves, as hasys expects it of a start command.
 cd {folder} && rm -f sock
 {server} --defaults-file={folder}/my.cnf &
@@ -40,7 +40,7 @@ until mariadb-admin --no-defaults -S sock -u mysql --silent ping >/dev/null 2>&1
   sleep 0.1
 done
 """
-_USERS = """\
+_CREATE_ADMIN_SQL = """\
 flush privileges;
 create user admin@'%' identified by '{password}';
 grant all on *.* to admin@'%' with grant option;
@@ -67,69 +67,79 @@ spec:
 """
 
 
-def make(name: str, group: str, virtual: VirtualAddress, file: Path, elsewhere: Sequence[str] = ()) -> None:
-    """All of it, on the server that has the volume now. ``elsewhere``: addresses at other sites, as they were typed.
+def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_addresses: Sequence[str] = ()) -> None:
+    """All of it, on the server that has the volume now. ``site_addresses``: addresses at other sites, as they were typed.
     Raises :class:`Refused`."""
-    if not SERVER.exists():
+    if not MARIADBD.exists():
         raise Refused("MariaDB is not installed here: apt install mariadb-server, on both servers")
-    found = talk(lambda cluster: ready_volume(cluster, name, group))
-    folder = Path(found.spec.mount_point) / "mysql"
-    if mounted(found.spec.device) != found.spec.mount_point:
-        raise Refused(f"{name} is not mounted here: type it on the server that has the group {found.group}")
-    if folder.exists():
-        raise Refused(f"{folder} is there already: nothing is overwritten")
-    places = talk(lambda cluster: sites.places(cluster, found.nodes, virtual, elsewhere))
-    password = secrets.token_urlsafe(12)
-    fill(folder, "*" if places.far else str(virtual.ip), password)
-    write_new(file, manifest(file, found, folder, places), PUBLIC)
-    login = Path.home() / f".my.{found.group}.cnf"
-    earlier = b"".join(b"# " + line for line in login.read_bytes().splitlines(keepends=True)) if login.exists() else b""
-    replace_file(login, f"[client]\nhost = {virtual.ip}\nuser = admin\npassword = {password}\n".encode() + earlier)
-    click.echo(
-        f"{folder}: MariaDB with an empty database; {file}: its address and its server, for the group {found.group}"
+    volume = run_with_client(lambda cluster: check_volume_nodes(cluster, name, group))
+    directory = Path(volume.spec.mount_point) / "mysql"
+    if find_mount_point(volume.spec.device) != volume.spec.mount_point:
+        raise Refused(f"{name} is not mounted here: type it on the server that has the group {volume.group}")
+    if directory.exists():
+        raise Refused(f"{directory} is there already: nothing is overwritten")
+    addresses = run_with_client(
+        lambda cluster: sites.resolve_addresses(cluster, volume.nodes, virtual_ip, site_addresses)
     )
-    places.tell(file)
+    password = secrets.token_urlsafe(12)
+    init_database(directory, "*" if addresses.remote_nodes else str(virtual_ip.ip), password)
+    write_new(file, render_manifest(file, volume, directory, addresses), PUBLIC_MODE)
+    login_file = Path.home() / f".my.{volume.group}.cnf"
+    old_contents = (
+        b"".join(b"# " + line for line in login_file.read_bytes().splitlines(keepends=True))
+        if login_file.exists()
+        else b""
+    )
+    replace_file(
+        login_file, f"[client]\nhost = {virtual_ip.ip}\nuser = admin\npassword = {password}\n".encode() + old_contents
+    )
+    click.echo(
+        f"{directory}: MariaDB with an empty database; {file}: its address and its server, for the group {volume.group}"
+    )
+    addresses.print_hints(file)
     click.echo(f"  now: hasys apply -f {file} --wait")
-    click.echo(f"  then: mariadb --defaults-file={login}")
+    click.echo(f"  then: mariadb --defaults-file={login_file}")
 
 
-async def ready_volume(cluster: Cluster, name: str, group: str) -> Found:
+async def check_volume_nodes(cluster: ClusterClient, name: str, group: str) -> VolumeInfo:
     """Both of its nodes can run the database. Raises :class:`Refused`."""
-    found = await the_volume(cluster, name, group)
-    owner = pwd.getpwnam("mysql").pw_uid
-    await ask_servers(cluster, found.nodes, {
-        f"test -x {SERVER}": "MariaDB is not installed there: apt install mariadb-server",
-        f"sh -c 'test $(id -u mysql) = {owner}'":
-            f"the user mysql has another number there than here, {owner}: usermod -u {owner} mysql",
+    volume = await get_volume(cluster, name, group)
+    mysql_uid = pwd.getpwnam("mysql").pw_uid
+    await check_servers(cluster, volume.nodes, {
+        f"test -x {MARIADBD}": "MariaDB is not installed there: apt install mariadb-server",
+        f"sh -c 'test $(id -u mysql) = {mysql_uid}'":
+            f"the user mysql has another number there than here, {mysql_uid}: usermod -u {mysql_uid} mysql",
     })  # fmt: skip
-    return found
+    return volume
 
 
-def manifest(file: Path, found: Found, folder: Path, places: sites.Places) -> str:
+def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: sites.GroupAddresses) -> str:
     """What the group gets beside its volume."""
     text = _MANIFEST.format(
-        file=file, volume=found.name, group=found.group, folder=folder, host=places.address.ip, address=places.address,
-        only=places.only(found.nodes),
+        file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip, address=addresses.address,
+        only=addresses.nodes_clause(volume.nodes),
     )  # fmt: skip
-    return text + places.objects(found.group, found.nodes)
+    return text + addresses.render_site_objects(volume.group, volume.nodes)
 
 
-def fill(folder: Path, listens: str, password: str) -> None:
-    """A new database, whole or not there at all. ``listens``: at which address, ``*``: at all. Raises
+def init_database(directory: Path, bind_address: str, password: str) -> None:
+    """A new database, whole or not there at all. ``bind_address``: at which address, ``*``: at all. Raises
     :class:`Refused`."""
-    draft = folder.with_name(f".{folder.name}.new")
-    shutil.rmtree(draft, ignore_errors=True)
-    draft.mkdir()
-    (draft / "data").mkdir()
-    (draft / "my.cnf").write_text(_SETTINGS.format(folder=folder, address=listens))
-    (draft / "start").write_text(_START.format(folder=folder, server=SERVER))
-    for path in (draft, draft / "data"):
+    staging = directory.with_name(f".{directory.name}.new")
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir()
+    (staging / "data").mkdir()
+    (staging / "my.cnf").write_text(_MY_CNF.format(folder=directory, address=bind_address))
+    (staging / "start").write_text(_START_SCRIPT.format(folder=directory, server=MARIADBD))
+    for path in (staging, staging / "data"):
         shutil.chown(path, "mysql", "mysql")
-    install = ["mariadb-install-db", "--no-defaults", f"--datadir={draft}/data", "--user=mysql", "--skip-test-db"]
-    run(*install, "--force")  # also where nobody knows this machine by its name
-    first = [str(SERVER), "--no-defaults", "--bootstrap", f"--datadir={draft}/data", "--user=mysql"]
-    done = subprocess.run(first, input=_USERS.format(password=password), capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Refused(f"{SERVER} failed: {' '.join(done.stderr.split())[-500:]}")
+    install = ["mariadb-install-db", "--no-defaults", f"--datadir={staging}/data", "--user=mysql", "--skip-test-db"]
+    run_command(*install, "--force")  # also where nobody knows this machine by its name
+    bootstrap = [str(MARIADBD), "--no-defaults", "--bootstrap", f"--datadir={staging}/data", "--user=mysql"]
+    result = subprocess.run(
+        bootstrap, input=_CREATE_ADMIN_SQL.format(password=password), capture_output=True, text=True, check=False
+    )
+    if result.returncode:
+        raise Refused(f"{MARIADBD} failed: {' '.join(result.stderr.split())[-500:]}")
     os.sync()
-    draft.rename(folder)
+    staging.rename(directory)

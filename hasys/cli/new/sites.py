@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 
 import click
 
-from hasys.cli.new.common import VirtualAddress, virtual_address
-from hasys.cli.session import Cluster
+from hasys.cli.new.common import VirtualAddress, parse_virtual_address
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 
 OPTION = "--site-address"
 _Command = TypeVar("_Command", bound=Callable[..., Any])
-_ADDRESS = """\
+_SITE_ADDRESS_MANIFEST = """\
 ---
 # Here clients find it while it runs at {site}.
 apiVersion: hasys/v1
@@ -24,7 +24,7 @@ kind: VirtualIP
 metadata: {{name: {group}-ip-{site}, group: {group}}}
 spec: {{address: {address}, nodes: [{nodes}]{after}}}
 """
-_EXAMPLE = """\
+_SITE_ADDRESS_EXAMPLE = """\
 # {nodes}: at {site}, in another network than {address}. Take the '#' away, and write an address that is free there.
 #---
 #apiVersion: hasys/v1
@@ -32,7 +32,7 @@ _EXAMPLE = """\
 #metadata: {{name: {group}-ip-{site}, group: {group}}}
 #spec: {{address: 198.51.100.100/24, nodes: [{nodes}]{after}}}
 """
-_NAME = """\
+_DNS_NAME_EXAMPLE = """\
 # One name for all these addresses, if you have a name server that takes changes. Without one clients need each address:
 # hasys docs reference/names
 #---
@@ -50,77 +50,85 @@ def site_address_option(command: _Command) -> _Command:
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class GroupAddresses:
     """The addresses of one group."""
 
     address: VirtualAddress
-    far: Mapping[str, str] = field(default_factory=dict)
+    remote_nodes: Mapping[str, str] = field(default_factory=dict)
     """Node -> its site, of those that cannot have the address."""
-    elsewhere: Mapping[str, VirtualAddress] = field(default_factory=dict)
+    site_addresses: Mapping[str, VirtualAddress] = field(default_factory=dict)
     """Site -> the address there, as far as somebody has named one."""
 
-    def only(self, nodes: Sequence[str]) -> str:
+    def nodes_clause(self, nodes: Sequence[str]) -> str:
         """For the spec of the address: who can have it, where not all can."""
-        here = [node for node in nodes if node not in self.far]
-        return f", nodes: [{', '.join(here)}]" if len(here) < len(nodes) else ""
+        local = [node for node in nodes if node not in self.remote_nodes]
+        return f", nodes: [{', '.join(local)}]" if len(local) < len(nodes) else ""
 
-    def objects(self, group: str, nodes: Sequence[str], after: str = "") -> str:
+    def render_site_objects(self, group: str, nodes: Sequence[str], after: str = "") -> str:
         """The end of the manifest: the address of each other site, or an example of one; "" there is none."""
         text = ""
         for site in self.sites:
-            there = ", ".join(self.at(site))
-            known = self.elsewhere.get(site)
-            text += (_ADDRESS if known else _EXAMPLE).format(
-                site=site, nodes=there, group=group, address=known or self.address.ip,
+            site_nodes = ", ".join(self.nodes_at(site))
+            address = self.site_addresses.get(site)
+            text += (_SITE_ADDRESS_MANIFEST if address else _SITE_ADDRESS_EXAMPLE).format(
+                site=site, nodes=site_nodes, group=group, address=address or self.address.ip,
                 after=f", after: [{after}]" if after else "",
             )  # fmt: skip
-        return text + _NAME.format(group=group) if text else ""
+        return text + _DNS_NAME_EXAMPLE.format(group=group) if text else ""
 
-    def at(self, site: str) -> Sequence[str]:
+    def nodes_at(self, site: str) -> Sequence[str]:
         """Its nodes."""
-        return [node for node, where in self.far.items() if where == site]
+        return [node for node, node_site in self.remote_nodes.items() if node_site == site]
 
     @property
     def sites(self) -> Sequence[str]:
-        return tuple(dict.fromkeys(self.far.values()))
+        return tuple(dict.fromkeys(self.remote_nodes.values()))
 
-    def tell(self, file: object = "") -> None:
+    def print_hints(self, file: object = "") -> None:
         """Where clients go, and what is missing for that. ``file``: the manifest, which has an example."""
         for site in self.sites:
-            there = ", ".join(self.at(site))
-            if site in self.elsewhere:
-                click.echo(f"  at {site} clients find it at {self.elsewhere[site].ip}: tell them both addresses")
+            site_nodes = ", ".join(self.nodes_at(site))
+            if site in self.site_addresses:
+                click.echo(f"  at {site} clients find it at {self.site_addresses[site].ip}: tell them both addresses")
             else:
-                why = f"{there} at {site} cannot have {self.address.ip}"
-                click.echo(f"  before: {why}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file))
+                reason = f"{site_nodes} at {site} cannot have {self.address.ip}"
+                click.echo(
+                    f"  before: {reason}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file)
+                )
 
 
-async def places(cluster: Cluster, nodes: Sequence[str], address: VirtualAddress, words: Sequence[str]) -> Places:
-    """Of the group that gets these nodes; ``words``: what was typed for other sites. Raises :class:`Refused`."""
+async def resolve_addresses(
+    cluster: ClusterClient, nodes: Sequence[str], address: VirtualAddress, options: Sequence[str]
+) -> GroupAddresses:
+    """Of the group that gets these nodes; ``options``: what was typed for other sites. Raises :class:`Refused`."""
     status = await cluster.status()
-    far = {
+    remote_nodes = {
         node.name: node.site or "first"
         for node in status.nodes
         if node.name in nodes
         and node.site != status.cluster.home
-        and not any(_is_in(own, address) for own in node.addresses)
+        and not any(_is_in_network(node_address, address) for node_address in node.addresses)
     }
-    return Places(address, far, dict(_read(word, tuple(dict.fromkeys(far.values()))) for word in words))
+    return GroupAddresses(
+        address,
+        remote_nodes,
+        dict(_parse_site_address(option, tuple(dict.fromkeys(remote_nodes.values()))) for option in options),
+    )
 
 
-def _is_in(own: str, address: VirtualAddress) -> bool:
+def _is_in_network(node_address: str, address: VirtualAddress) -> bool:
     with suppress(ValueError):  # it may be a name
-        return ip_address(own) in address.network
+        return ip_address(node_address) in address.network
     return False
 
 
-def _read(word: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
-    site, _, text = word.partition("=")
+def _parse_site_address(option: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
+    site, _, text = option.partition("=")
     if site not in sites:
-        known = f"there is {', '.join(sites)}" if sites else "all servers of the group have the same network"
-        raise Refused(f"{OPTION} {word}: no server stands at a site {site!r} with a network of its own: {known}")
+        hint = f"there is {', '.join(sites)}" if sites else "all servers of the group have the same network"
+        raise Refused(f"{OPTION} {option}: no server stands at a site {site!r} with a network of its own: {hint}")
     try:
-        return site, virtual_address(text)
+        return site, parse_virtual_address(text)
     except Refused:
         example = f"{site}=198.51.100.120/24"
-        raise Refused(f"{OPTION} {word}: an address with the prefix of its network is needed: {example}") from None
+        raise Refused(f"{OPTION} {option}: an address with the prefix of its network is needed: {example}") from None

@@ -11,21 +11,21 @@ from textual.binding import Binding
 from textual.coordinate import Coordinate
 from textual.widgets import DataTable, Footer, Input, Static
 
-from hasys.cli.language import told
-from hasys.cli.operate import outcome, run_operation, telling, title
-from hasys.cli.output import styled
-from hasys.cli.session import Cluster
-from hasys.cli.top.details import details
-from hasys.cli.top.feed import Feed
-from hasys.cli.top.offers import COMMANDS, Offer, offer
-from hasys.cli.top.picture import COLUMNS, Row, Subject, headline, rows
+from hasys.cli.language import translate
+from hasys.cli.operate import describe_operation, format_outcome, operation_errors, run_operation
+from hasys.cli.output import styled_state
+from hasys.cli.session import ClusterClient
+from hasys.cli.top.details import render_details
+from hasys.cli.top.feed import SnapshotFeed
+from hasys.cli.top.offers import KEY_ACTIONS, ActionPrompt, prompt_for_key
+from hasys.cli.top.picture import COLUMNS, Row, Subject, build_rows, format_headline
 from hasys.cli.top.screens import AskScreen, DetailScreen
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
 
-_TIMEOUT = 90.0
+_OPERATION_TIMEOUT_SECONDS = 90.0
 """Seconds for the end of an action; it goes on afterwards, and is told to be under way."""
-_MEANING = ("PHASE", "STATE", "FAILOVER")
+_COLORED_COLUMNS = ("PHASE", "STATE", "FAILOVER")
 """Columns whose words are coloured by what they mean."""
 _HINT = "Tab: next table   Enter: all about a line   Escape: back"
 
@@ -51,55 +51,57 @@ OptionList > .option-list--option-highlighted { text-style: reverse; }
 """
 
 
-class Table(DataTable[Text]):
+class PanelTable(DataTable[Text]):
     """One table; its line stays chosen while the lines around it change."""
 
-    BINDINGS = [Binding("enter", "select_cursor", told("Details"))]  # noqa: RUF012
+    BINDINGS = [Binding("enter", "select_cursor", translate("Details"))]  # noqa: RUF012
 
     def __init__(self, panel: str) -> None:
         super().__init__(id=panel, cursor_type="row", zebra_stripes=False)
         self.panel = panel
-        self._shown: list[Row] = []
+        self._displayed_rows: list[Row] = []
 
     def on_mount(self) -> None:
-        self.add_columns(*map(told, COLUMNS[self.panel]))
+        self.add_columns(*map(translate, COLUMNS[self.panel]))
 
     @property
-    def chosen(self) -> str | None:
+    def selected_key(self) -> str | None:
         """Key of the chosen line."""
-        at = self.cursor_row
-        return self._shown[at].key if 0 <= at < len(self._shown) else None
+        index = self.cursor_row
+        return self._displayed_rows[index].key if 0 <= index < len(self._displayed_rows) else None
 
     @property
-    def cut_off(self) -> str:
+    def truncated_text(self) -> str:
         """The words of the chosen line, if the screen has no room for all of them; else empty."""
-        at = self.cursor_row
-        if not 0 <= at < len(self._shown) or self.virtual_size.width <= self.size.width:
+        index = self.cursor_row
+        if not 0 <= index < len(self._displayed_rows) or self.virtual_size.width <= self.size.width:
             return ""
         widths = [column.get_render_width(self) for column in self.ordered_columns[:-1]]
-        words = told(self._shown[at].cells[-1])
-        return words if sum(widths) + cell_len(words) > self.size.width else ""
+        text = translate(self._displayed_rows[index].cells[-1])
+        return text if sum(widths) + cell_len(text) > self.size.width else ""
 
-    def show(self, made: list[Row]) -> None:
+    def set_rows(self, new_rows: list[Row]) -> None:
         """These lines, from now on."""
-        if [row.key for row in made] != [row.key for row in self._shown]:
-            self._show_anew(made)
+        if [row.key for row in new_rows] != [row.key for row in self._displayed_rows]:
+            self._rebuild_rows(new_rows)
         else:
-            for n, (new, old) in enumerate(zip(made, self._shown, strict=True)):
-                for at, cell in enumerate(new.cells):
-                    if cell != old.cells[at]:
-                        self.update_cell_at(Coordinate(n, at), self._styled(at, cell), update_width=True)
-        self._shown = made
+            for row_index, (new, old) in enumerate(zip(new_rows, self._displayed_rows, strict=True)):
+                for column, cell in enumerate(new.cells):
+                    if cell != old.cells[column]:
+                        self.update_cell_at(
+                            Coordinate(row_index, column), self._format_cell(column, cell), update_width=True
+                        )
+        self._displayed_rows = new_rows
 
-    def _show_anew(self, made: list[Row]) -> None:
-        chosen = self.chosen
+    def _rebuild_rows(self, new_rows: list[Row]) -> None:
+        selected = self.selected_key
         self.clear()
-        for row in made:
-            self.add_row(*(self._styled(at, cell) for at, cell in enumerate(row.cells)), key=row.key)
-        self.move_cursor(row=next((n for n, row in enumerate(made) if row.key == chosen), 0), animate=False)
+        for row in new_rows:
+            self.add_row(*(self._format_cell(column, cell) for column, cell in enumerate(row.cells)), key=row.key)
+        self.move_cursor(row=next((n for n, row in enumerate(new_rows) if row.key == selected), 0), animate=False)
 
-    def _styled(self, at: int, cell: str) -> Text:
-        return styled(cell) if COLUMNS[self.panel][at] in _MEANING else Text(told(cell))
+    def _format_cell(self, column: int, cell: str) -> Text:
+        return styled_state(cell) if COLUMNS[self.panel][column] in _COLORED_COLUMNS else Text(translate(cell))
 
 
 class TopApp(App[None]):
@@ -108,72 +110,77 @@ class TopApp(App[None]):
     CSS = _CSS
     ENABLE_COMMAND_PALETTE = False
     BINDINGS = [  # noqa: RUF012
-        *(Binding(c.key, f"offer('{c.key}')", told(c.label)) for c in COMMANDS),
-        Binding("slash", "filter", told("Filter"), key_display="/"),
-        Binding("q,ctrl+c", "quit", told("Quit"), key_display="q"),
+        *(Binding(c.key, f"offer('{c.key}')", translate(c.label)) for c in KEY_ACTIONS),
+        Binding("slash", "filter", translate("Filter"), key_display="/"),
+        Binding("q,ctrl+c", "quit", translate("Quit"), key_display="q"),
     ]
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterClient) -> None:
         super().__init__(ansi_color=True)  # the terminal's own colours, and with NO_COLOR none
         self.theme = "ansi-dark"
-        self.feed = Feed(cluster, self._redraw_soon)
-        self._due = False
+        self.feed = SnapshotFeed(cluster, self._schedule_redraw)
+        self._redraw_pending = False
         self.failure: Exception | None = None
         self._cluster = cluster
-        self._words = ""
-        self._looked_at: Subject | None = None
+        self._filter_text = ""
+        self._highlighted_subject: Subject | None = None
 
     def compose(self) -> ComposeResult:
         yield Static(id="headline", markup=False)
         for panel in COLUMNS:
-            yield Table(panel)
-        yield Static(told(_HINT), id="note", markup=False)
-        yield Input(id="filter", placeholder=told("words to look for; Enter keeps them, Escape shows all"))
+            yield PanelTable(panel)
+        yield Static(translate(_HINT), id="note", markup=False)
+        yield Input(id="filter", placeholder=translate("words to look for; Enter keeps them, Escape shows all"))
         yield Footer()
 
     def on_mount(self) -> None:
         self.screen.set_focus(self.query_one("#groups"))
-        self.run_worker(self._follow(), exit_on_error=False)
+        self.run_worker(self._follow_feed(), exit_on_error=False)
         self.set_interval(1.0, self.redraw)
         self.redraw()
 
-    async def _follow(self) -> None:
+    async def _follow_feed(self) -> None:
         try:
             await self.feed.follow()
-        except* HasysError as several:
-            self.failure = several.exceptions[0]
+        except* HasysError as errors:
+            self.failure = errors.exceptions[0]
             self.exit()
 
     # -- showing
 
-    def _redraw_soon(self) -> None:
+    def _schedule_redraw(self) -> None:
         """Once for everything that is heard until then."""
-        if not self._due:
-            self._due = True
+        if not self._redraw_pending:
+            self._redraw_pending = True
             self.call_later(self.redraw)
 
     def redraw(self) -> None:
         """Show the picture as it is now."""
-        self._due = False
+        self._redraw_pending = False
         if not self.is_running or not self._screen_stack:
             return
-        base = self.screen_stack[0]
+        main_screen = self.screen_stack[0]
         for panel in COLUMNS:
-            for table in base.query(f"#{panel}").results(Table):
-                made = rows(self.feed.picture, panel, self._words)
-                table.display = panel != "monitors" or bool(made)
-                table.show(made)
-        for line in base.query("#headline").results(Static):
+            for table in main_screen.query(f"#{panel}").results(PanelTable):
+                panel_rows = build_rows(self.feed.snapshot, panel, self._filter_text)
+                table.display = panel != "monitors" or bool(panel_rows)
+                table.set_rows(panel_rows)
+        for line in main_screen.query("#headline").results(Static):
             line.update(self._headline())
         if isinstance(self.screen, DetailScreen) and self.screen.is_mounted:
             self.screen.redraw()
 
     def _headline(self) -> str:
-        filtered = "  " + told(f"[only: {self._words}]") if self._words else ""
-        return told(headline(self.feed.picture, asyncio.get_running_loop().time() - self.feed.heard)) + filtered
+        filtered = "  " + translate(f"[only: {self._filter_text}]") if self._filter_text else ""
+        return (
+            translate(
+                format_headline(self.feed.snapshot, asyncio.get_running_loop().time() - self.feed.last_response_at)
+            )
+            + filtered
+        )
 
-    def _say(self, text: str) -> None:
-        self.screen_stack[0].query_one("#note", Static).update(told(text))
+    def _show_note(self, text: str) -> None:
+        self.screen_stack[0].query_one("#note", Static).update(translate(text))
 
     # -- keys
 
@@ -181,9 +188,9 @@ class TopApp(App[None]):
     def subject(self) -> Subject | None:
         """What the chosen line is about."""
         table = self.focused
-        if not isinstance(table, Table) or table.chosen is None:
+        if not isinstance(table, PanelTable) or table.selected_key is None:
             return None
-        return Subject(table.panel, table.chosen)
+        return Subject(table.panel, table.selected_key)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Only the keys that say something about the chosen line are shown, and only on the tables' own screen."""
@@ -193,8 +200,8 @@ class TopApp(App[None]):
             return False
         if action == "filter":
             return not isinstance(self.focused, Input)
-        panels = {c.key: c.panel for c in COMMANDS}
-        return isinstance(self.focused, Table) and self.focused.panel == panels[str(parameters[0])]
+        panels = {c.key: c.panel for c in KEY_ACTIONS}
+        return isinstance(self.focused, PanelTable) and self.focused.panel == panels[str(parameters[0])]
 
     def on_descendant_focus(self) -> None:
         self.refresh_bindings()
@@ -202,45 +209,47 @@ class TopApp(App[None]):
     def on_data_table_row_highlighted(self, event: DataTable.RowHighlighted) -> None:
         """What does not fit beside a line stands at the foot as a whole."""
         table, subject = event.data_table, self.subject
-        if isinstance(table, Table) and table is self.focused and subject != self._looked_at:
-            self._looked_at = subject
-            self._say(table.cut_off or _HINT)
+        if isinstance(table, PanelTable) and table is self.focused and subject != self._highlighted_subject:
+            self._highlighted_subject = subject
+            self._show_note(table.truncated_text or _HINT)
 
     def on_data_table_row_selected(self) -> None:
         """Enter."""
         subject = self.subject
         if subject is not None:
-            self.push_screen(DetailScreen(self._headline, lambda: details(self.feed.picture, subject)))
+            self.push_screen(DetailScreen(self._headline, lambda: render_details(self.feed.snapshot, subject)))
 
     def action_offer(self, key: str) -> None:
-        made = offer(self.feed.picture, key, self.subject)
-        if isinstance(made, Offer):
-            self.push_screen(AskScreen(made), self._answered)
+        result = prompt_for_key(self.feed.snapshot, key, self.subject)
+        if isinstance(result, ActionPrompt):
+            self.push_screen(AskScreen(result), self._handle_choice)
         else:
-            self._say(made)
+            self._show_note(result)
 
-    def _answered(self, spec: pb.OperationSpec | None) -> None:
+    def _handle_choice(self, spec: pb.OperationSpec | None) -> None:
         if spec is None:
-            self._say("not confirmed: nothing was done")
+            self._show_note("not confirmed: nothing was done")
         else:
-            self.run_worker(self._carry_out(spec), exit_on_error=False)
+            self.run_worker(self._execute_operation(spec), exit_on_error=False)
 
-    async def _carry_out(self, spec: pb.OperationSpec) -> None:
-        self._say(f"{title(spec)} ...")
+    async def _execute_operation(self, spec: pb.OperationSpec) -> None:
+        self._show_note(f"{describe_operation(spec)} ...")
         try:
-            with telling(spec):
-                self._say(outcome(spec, await run_operation(self._cluster, spec, _TIMEOUT)))
+            with operation_errors(spec):
+                self._show_note(
+                    format_outcome(spec, await run_operation(self._cluster, spec, _OPERATION_TIMEOUT_SECONDS))
+                )
         except HasysError as error:
-            self._say(str(error))
+            self._show_note(str(error))
 
     def action_filter(self) -> None:
-        words = self.query_one("#filter", Input)
-        words.add_class("shown")
-        self.screen.set_focus(words)  # at once: the next key is for it
+        filter_input = self.query_one("#filter", Input)
+        filter_input.add_class("shown")
+        self.screen.set_focus(filter_input)  # at once: the next key is for it
 
     def on_input_changed(self, event: Input.Changed) -> None:
         if event.input.id == "filter":
-            self._words = event.value
+            self._filter_text = event.value
             self.redraw()
 
     def on_input_submitted(self, event: Input.Submitted) -> None:

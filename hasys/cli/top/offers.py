@@ -7,16 +7,16 @@ from dataclasses import dataclass
 
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.cli.top.picture import Picture, Subject
+from hasys.cli.top.picture import ClusterSnapshot, Subject
 from hasys.v1 import objects_pb2 as pb
 
 _Type = pb.OperationSpec.Type
 
-_FORCE = (
+_FORCE_WARNING = (
     "FORCED: conditions are skipped, the node that has it is fenced and not asked to stop in order."
     " What its programs had not written yet is lost. A planned move is 's'."
 )
-_OATH = (
+_FENCE_CONFIRM_WARNING = (
     "You swear that {node} is OFF and stays off. Its leases count as over at once: if it still runs, two nodes"
     " serve the same address and write the same data. Look at the machine first."
 )
@@ -31,127 +31,132 @@ class Choice:
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class ActionPrompt:
     """A question before anything is done."""
 
     question: str
     choices: tuple[Choice, ...]
     """Never empty."""
     warning: str = ""
-    typed: str = ""
+    confirmation_text: str = ""
     """The word that must be typed as a yes, where a slip of the finger could destroy data; empty: a key is enough."""
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class KeyAction:
     """A key, and what it is for."""
 
     key: str
     label: str
     panel: str
-    offer: Callable[[Picture, str], Offer | None]
+    build_prompt: Callable[[ClusterSnapshot, str], ActionPrompt | None]
     """Of the line with that name; None: it makes no sense there now."""
 
 
-def _switchover(picture: Picture, name: str) -> Offer | None:
-    others = _others(picture, name)
-    view = picture.group(name)
+def _switchover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    others = _other_nodes(snapshot, name)
+    view = snapshot.group(name)
     if view is None or not view.active or not others:
         return None
     best = Choice("the best other node", pb.OperationSpec(type=_Type.Switchover, group=name))
     named = [Choice(node, pb.OperationSpec(type=_Type.Switchover, group=name, node=node)) for node in others]
-    return Offer(f"Move {name} away from {view.active}, in order. Where to?", (best, *named))
+    return ActionPrompt(f"Move {name} away from {view.active}, in order. Where to?", (best, *named))
 
 
-def _force(picture: Picture, name: str) -> Offer | None:
+def _force_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     choices = [
         Choice(node, pb.OperationSpec(type=_Type.Failover, group=name, node=node, force=True))
-        for node in _others(picture, name)
+        for node in _other_nodes(snapshot, name)
     ]
     question = f"Force {name} to which node?"
-    return Offer(question, tuple(choices), _FORCE, typed=name) if choices else None
+    return ActionPrompt(question, tuple(choices), _FORCE_WARNING, confirmation_text=name) if choices else None
 
 
-def _pause(picture: Picture, name: str) -> Offer | None:
-    view = picture.group(name)
+def _pause_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    view = snapshot.group(name)
     if view is None:
         return None
     if view.stopped:
-        return Offer(f"Start {name} again?", (Choice("start", pb.OperationSpec(type=_Type.Start, group=name)),))
+        return ActionPrompt(f"Start {name} again?", (Choice("start", pb.OperationSpec(type=_Type.Start, group=name)),))
     stop = Choice("stop the group instead", pb.OperationSpec(type=_Type.Stop, group=name))
     if view.paused:
         resume = Choice("resume", pb.OperationSpec(type=_Type.Resume, group=name))
-        return Offer(f"Switch the automatic failover of {name} on again?", (resume, stop))
+        return ActionPrompt(f"Switch the automatic failover of {name} on again?", (resume, stop))
     pause = Choice("pause", pb.OperationSpec(type=_Type.Pause, group=name))
-    hours = pb.OperationSpec(type=_Type.Pause, group=name, lasts=Duration(seconds=2 * 3600))
+    timed_pause = pb.OperationSpec(type=_Type.Pause, group=name, lasts=Duration(seconds=2 * 3600))
     question = f"Switch the automatic failover of {name} off? What runs keeps running."
-    return Offer(question, (pause, Choice("pause for two hours", hours), stop))
+    return ActionPrompt(question, (pause, Choice("pause for two hours", timed_pause), stop))
 
 
-def _retry(picture: Picture, name: str) -> Offer | None:
-    view = picture.group(name)
+def _retry_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    view = snapshot.group(name)
     if view is None:
         return None
     failed = [r.name for r in view.resources if r.state == "Failed"]
-    whole = Choice("all that failed", pb.OperationSpec(type=_Type.Retry, group=name))
+    retry_all = Choice("all that failed", pb.OperationSpec(type=_Type.Retry, group=name))
     steps = [Choice(f"only {step}", pb.OperationSpec(type=_Type.Retry, group=name, step=step)) for step in failed]
-    return Offer(f"Run again what failed in {name}? What runs is not touched.", (whole, *steps))
+    return ActionPrompt(f"Run again what failed in {name}? What runs is not touched.", (retry_all, *steps))
 
 
-def _drain(picture: Picture, name: str) -> Offer | None:
-    view = picture.node(name)
+def _drain_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    view = snapshot.node(name)
     if view is None or view.role == "Witness":
         return None
     if view.state == "Drained":
         spec = pb.OperationSpec(type=_Type.Undrain, node=name)
-        return Offer(f"Let {name} be used again? Nothing moves back by itself.", (Choice("undrain", spec),))
+        return ActionPrompt(f"Let {name} be used again? Nothing moves back by itself.", (Choice("undrain", spec),))
     spec = pb.OperationSpec(type=_Type.Drain, node=name)
-    held = [g.name for g in picture.status.groups if g.active == name]
-    moved = f" {', '.join(held)} will move." if held else ""
-    return Offer(f"Move everything away from {name}, and give it nothing?{moved}", (Choice("drain", spec),))
+    active_groups = [g.name for g in snapshot.status.groups if g.active == name]
+    note = f" {', '.join(active_groups)} will move." if active_groups else ""
+    return ActionPrompt(f"Move everything away from {name}, and give it nothing?{note}", (Choice("drain", spec),))
 
 
-def _fence_confirm(picture: Picture, name: str) -> Offer | None:
-    view = picture.node(name)
+def _fence_confirm_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    view = snapshot.node(name)
     if view is None or view.role == "Witness":
         return None
     spec = pb.OperationSpec(type=_Type.FenceConfirm, node=name)
-    return Offer(f"Confirm that {name} is off?", (Choice("it is off", spec),), _OATH.format(node=name), typed=name)
+    return ActionPrompt(
+        f"Confirm that {name} is off?",
+        (Choice("it is off", spec),),
+        _FENCE_CONFIRM_WARNING.format(node=name),
+        confirmation_text=name,
+    )
 
 
-def _restart_process(picture: Picture, name: str) -> Offer | None:
-    view = picture.node(name)
+def _restart_process_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+    view = snapshot.node(name)
     roles = [p.role for p in view.figures.own if p.role != "supervisor"] if view else []
     choices = [Choice(role, pb.OperationSpec(type=_Type.RestartProcess, node=name, role=role)) for role in roles]
     question = f"Restart which of hasys's own processes on {name}? What the groups run is not touched."
-    return Offer(question, tuple(choices)) if choices else None
+    return ActionPrompt(question, tuple(choices)) if choices else None
 
 
-COMMANDS: Sequence[Command] = (
-    Command("s", "Switchover", "groups", _switchover),
-    Command("f", "Force", "groups", _force),
-    Command("p", "Pause/stop", "groups", _pause),
-    Command("r", "Retry", "groups", _retry),
-    Command("d", "Drain/undrain", "nodes", _drain),
-    Command("c", "Confirm it is off", "nodes", _fence_confirm),
-    Command("k", "Restart a process", "nodes", _restart_process),
+KEY_ACTIONS: Sequence[KeyAction] = (
+    KeyAction("s", "Switchover", "groups", _switchover_prompt),
+    KeyAction("f", "Force", "groups", _force_prompt),
+    KeyAction("p", "Pause/stop", "groups", _pause_prompt),
+    KeyAction("r", "Retry", "groups", _retry_prompt),
+    KeyAction("d", "Drain/undrain", "nodes", _drain_prompt),
+    KeyAction("c", "Confirm it is off", "nodes", _fence_confirm_prompt),
+    KeyAction("k", "Restart a process", "nodes", _restart_process_prompt),
 )
 
 
-def offer(picture: Picture, key: str, subject: Subject | None) -> Offer | str:
+def prompt_for_key(snapshot: ClusterSnapshot, key: str, subject: Subject | None) -> ActionPrompt | str:
     """What a key asks about a line, or why there is nothing to ask."""
-    command = next(c for c in COMMANDS if c.key == key)
-    if subject is None or subject.panel != command.panel:
-        return f"{command.label}: choose a line of the {command.panel} first (Tab)"
-    made = command.offer(picture, subject.key)
-    return made if made is not None else f"{command.label}: not possible for {subject.key} now"
+    action = next(c for c in KEY_ACTIONS if c.key == key)
+    if subject is None or subject.panel != action.panel:
+        return f"{action.label}: choose a line of the {action.panel} first (Tab)"
+    prompt = action.build_prompt(snapshot, subject.key)
+    return prompt if prompt is not None else f"{action.label}: not possible for {subject.key} now"
 
 
-def _others(picture: Picture, name: str) -> list[str]:
+def _other_nodes(snapshot: ClusterSnapshot, name: str) -> list[str]:
     """The nodes that could have it instead, ready ones first."""
-    view = picture.group(name)
+    view = snapshot.group(name)
     if view is None:
         return []
-    states = {node.name: node.state for node in picture.status.nodes}
+    states = {node.name: node.state for node in snapshot.status.nodes}
     names = sorted(node for node in view.nodes if node != view.active)
     return sorted(names, key=lambda node: states.get(node) != "Ready")

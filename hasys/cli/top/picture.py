@@ -8,17 +8,17 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.cli.language import told
-from hasys.cli.output import When, short_time
+from hasys.cli.language import translate
+from hasys.cli.output import TimeFormatter, format_short_time
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-EVENTS_KEPT = 200
+MAX_EVENTS = 200
 """Of the latest events; the store keeps more."""
-SILENCE = 2.5
+STALE_AFTER_SECONDS = 2.5
 """Seconds without an answer, which otherwise comes each second, after which the screen says so."""
 
-_CALM = ("Ok", "Waiting")
+_NORMAL_MONITOR_STATES = ("Ok", "Waiting")
 
 
 class Row(NamedTuple):
@@ -28,14 +28,14 @@ class Row(NamedTuple):
     """Stays the same while the line is about the same thing."""
     cells: tuple[str, ...]
 
-    def matches(self, words: str) -> bool:
+    def matches(self, filter_text: str) -> bool:
         """Is every word of the filter in this line, whatever the case?"""
-        line = " ".join((*self.cells, *map(told, self.cells))).lower()
-        return all(word in line for word in words.lower().split())
+        line = " ".join((*self.cells, *map(translate, self.cells))).lower()
+        return all(word in line for word in filter_text.lower().split())
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class ClusterSnapshot:
     """Everything that was heard so far."""
 
     status: api.StatusResponse = field(default_factory=api.StatusResponse)
@@ -44,39 +44,39 @@ class Picture:
     events: tuple[pb.Event, ...] = ()
     """Oldest first."""
 
-    def with_status(self, status: api.StatusResponse) -> Picture:
+    def with_status(self, status: api.StatusResponse) -> ClusterSnapshot:
         """The cluster looks like this now."""
         return replace(self, status=status)
 
-    def forgetting_objects(self) -> Picture:
+    def without_objects(self) -> ClusterSnapshot:
         """A watch begins anew, with all that there is."""
         return replace(self, objects={}, events=())
 
-    def with_changes(self, changes: Sequence[api.Change]) -> Picture:
+    def with_changes(self, changes: Sequence[api.Change]) -> ClusterSnapshot:
         """What a watch said."""
         objects, events = dict(self.objects), {e.metadata.name: e for e in self.events}
         for change in changes:
             if not change.object.WhichOneof("kind"):
                 continue
-            gone = change.type == api.WatchResponse.DELETED
+            is_deleted = change.type == api.WatchResponse.DELETED
             if change.object.HasField("event"):
                 event = change.object.event
-                if gone:
+                if is_deleted:
                     events.pop(event.metadata.name, None)
                 else:
                     events[event.metadata.name] = event
-            elif gone:
+            elif is_deleted:
                 objects.pop(ref_of(change.object), None)
             else:
                 objects[ref_of(change.object)] = change.object
-        latest = sorted(events.values(), key=lambda e: e.metadata.resource_version)[-EVENTS_KEPT:]
+        latest = sorted(events.values(), key=lambda e: e.metadata.resource_version)[-MAX_EVENTS:]
         return replace(self, objects=objects, events=tuple(latest))
 
-    def clock(self) -> When:
+    def time_formatter(self) -> TimeFormatter:
         """How times are written: briefly, as seen from the last answer."""
-        told = [self.status.cluster.time.seconds, *(event.time.seconds for event in self.events)]
-        now = datetime.fromtimestamp(max(told), UTC).astimezone()
-        return lambda value: short_time(value, now)
+        timestamps = [self.status.cluster.time.seconds, *(event.time.seconds for event in self.events)]
+        now = datetime.fromtimestamp(max(timestamps), UTC).astimezone()
+        return lambda value: format_short_time(value, now)
 
     def group(self, name: str) -> api.GroupView | None:
         """The group as the status has it."""
@@ -110,62 +110,70 @@ COLUMNS = {
 """The tables from top to bottom."""
 
 
-def rows(picture: Picture, panel: str, words: str = "") -> list[Row]:
+def build_rows(snapshot: ClusterSnapshot, panel: str, filter_text: str = "") -> list[Row]:
     """The lines of a table that the filter lets through."""
-    made = {"groups": _groups, "nodes": _nodes, "monitors": _monitors, "events": _events}[panel](picture)
-    return [row for row in made if row.matches(words)]
+    all_rows = {"groups": _group_rows, "nodes": _node_rows, "monitors": _monitor_rows, "events": _event_rows}[panel](
+        snapshot
+    )
+    return [row for row in all_rows if row.matches(filter_text)]
 
 
-def _groups(picture: Picture) -> list[Row]:
-    return [Row(group.name, _group_cells(group)) for group in picture.status.groups]
+def _group_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    return [Row(group.name, _group_cells(group)) for group in snapshot.status.groups]
 
 
 def _group_cells(group: api.GroupView) -> tuple[str, ...]:
     standby = ",".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
-    failed = [f"{m.name} {m.state}" for m in group.monitors if m.state not in _CALM]
-    stuck = [f"{r.name} {r.state}" for r in group.resources if r.state == "Failed"]
-    notes = [group.reason, *stuck, *failed, "" if group.redundant else "not redundant"]
+    monitor_notes = [f"{m.name} {m.state}" for m in group.monitors if m.state not in _NORMAL_MONITOR_STATES]
+    resource_notes = [f"{r.name} {r.state}" for r in group.resources if r.state == "Failed"]
+    notes = [group.reason, *resource_notes, *monitor_notes, "" if group.redundant else "not redundant"]
     mode = "paused" if group.paused else group.failover_mode
     return (group.name, group.phase, group.active or "-", standby or "-", mode, "; ".join(n for n in notes if n))
 
 
-def _nodes(picture: Picture) -> list[Row]:
-    known = bool(picture.status.cluster.leader)
-    return [Row(node.name, _node_cells(node, known=known)) for node in picture.status.nodes]
+def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
+    has_leader = bool(snapshot.status.cluster.leader)
+    return [Row(node.name, _node_cells(node, has_leader=has_leader)) for node in snapshot.status.nodes]
 
 
-def _node_cells(node: api.NodeView, *, known: bool) -> tuple[str, ...]:
-    """``known``: a leader answers, who hears the guards."""
-    silent = not known or node.role == "Witness" or node.state == "Lost"
-    lease = "-" if silent else f"epoch {node.lease.epoch}" if node.lease.valid else "none"
+def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
+    """``has_leader``: a leader answers, who hears the guards."""
+    guard_unknown = not has_leader or node.role == "Witness" or node.state == "Lost"
+    lease = "-" if guard_unknown else f"epoch {node.lease.epoch}" if node.lease.valid else "none"
     cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
-    guard = "guard must run" if not silent and not node.guard.armed else ""
-    notes = [guard, node.message or node.guard.message, *(f"{i}: {why}" for i, why in sorted(node.networks.items()))]
+    guard = "guard must run" if not guard_unknown and not node.guard.armed else ""
+    notes = [
+        guard,
+        node.message or node.guard.message,
+        *(f"{i}: {fault}" for i, fault in sorted(node.networks.items())),
+    ]
     return (node.name, node.role, node.state, lease, cpu, memory, "; ".join(n for n in notes if n))
 
 
-def _monitors(picture: Picture) -> list[Row]:
+def _monitor_rows(snapshot: ClusterSnapshot) -> list[Row]:
     return [
         Row(f"{group.name}/{m.name}", (f"{group.name}/{m.name}", m.state, m.watches, m.node or "-", m.message))
-        for group in picture.status.groups
+        for group in snapshot.status.groups
         for m in group.monitors
     ]
 
 
-def _events(picture: Picture) -> list[Row]:
+def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
     """The latest first: the screen has room for few."""
-    when = picture.clock()
-    return [Row(e.metadata.name, (when(e.time), e.reason, e.message)) for e in reversed(picture.events)]
+    format_time = snapshot.time_formatter()
+    return [Row(e.metadata.name, (format_time(e.time), e.reason, e.message)) for e in reversed(snapshot.events)]
 
 
-def headline(picture: Picture, silent: float) -> str:
-    """The cluster in one line. ``silent``: seconds since a server answered."""
-    cluster = picture.status.cluster
-    if silent > SILENCE:
-        return f"{cluster.name}: no server has answered for {silent:.0f} s; trying on (this is what was known then)"
+def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
+    """The cluster in one line. ``response_age``: seconds since a server answered."""
+    cluster = snapshot.status.cluster
+    if response_age > STALE_AFTER_SECONDS:
+        return (
+            f"{cluster.name}: no server has answered for {response_age:.0f} s; trying on (this is what was known then)"
+        )
     if not cluster.quorum:
-        held = "nodes keep what they hold" if cluster.policy else "leases are not renewed"
-        return f"{cluster.name}: no quorum: nothing can be changed, {held}"
-    leads = f"leader {cluster.leader} (term {cluster.term})"
+        consequence = "nodes keep what they hold" if cluster.policy else "leases are not renewed"
+        return f"{cluster.name}: no quorum: nothing can be changed, {consequence}"
+    leader = f"leader {cluster.leader} (term {cluster.term})"
     policy = f"  policy {cluster.policy}" if cluster.policy else ""
-    return f"{cluster.name}  {leads}  quorum  {cluster.voters} voters  profile {cluster.profile}{policy}"
+    return f"{cluster.name}  {leader}  quorum  {cluster.voters} voters  profile {cluster.profile}{policy}"

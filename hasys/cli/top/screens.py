@@ -10,20 +10,23 @@ from textual.containers import Vertical, VerticalScroll
 from textual.screen import ModalScreen, Screen
 from textual.widgets import Footer, Input, OptionList, Static
 
-from hasys.cli.language import told
-from hasys.cli.output import folded
-from hasys.cli.top.offers import Offer
+from hasys.cli.language import translate
+from hasys.cli.output import wrap_lines
+from hasys.cli.top.offers import ActionPrompt
 from hasys.v1 import objects_pb2 as pb
 
 
 class DetailScreen(Screen[None]):
     """Live text about one line; Escape leads back."""
 
-    BINDINGS = [Binding("escape,enter", "app.pop_screen", told("Back")), Binding("q", "app.quit", told("Quit"))]  # noqa: RUF012
+    BINDINGS = [
+        Binding("escape,enter", "app.pop_screen", translate("Back")),
+        Binding("q", "app.quit", translate("Quit")),
+    ]  # noqa: RUF012
 
-    def __init__(self, heading: Callable[[], str], text: Callable[[], str]) -> None:
+    def __init__(self, get_heading: Callable[[], str], get_text: Callable[[], str]) -> None:
         super().__init__()
-        self._heading, self._text = heading, text
+        self._get_heading, self._get_text = get_heading, get_text
 
     def compose(self) -> ComposeResult:
         yield Static(id="headline", markup=False)
@@ -37,30 +40,34 @@ class DetailScreen(Screen[None]):
 
     def redraw(self) -> None:
         """Show what is known now."""
-        self.query_one("#headline", Static).update(self._heading())
-        self.query_one("#details", Static).update("\n".join(folded(told(self._text()), self.size.width - 2)))
+        self.query_one("#headline", Static).update(self._get_heading())
+        self.query_one("#details", Static).update(
+            "\n".join(wrap_lines(translate(self._get_text()), self.size.width - 2))
+        )
 
 
 class AskScreen(ModalScreen[pb.OperationSpec | None]):
     """The question before an action: gives the operation, or nothing on a no."""
 
-    BINDINGS = [Binding("escape", "no", told("No, leave it"), priority=True)]  # noqa: RUF012
+    BINDINGS = [Binding("escape", "no", translate("No, leave it"), priority=True)]  # noqa: RUF012
 
-    def __init__(self, offer: Offer) -> None:
+    def __init__(self, prompt: ActionPrompt) -> None:
         super().__init__()
-        self._offer = offer
-        self._chosen: pb.OperationSpec | None = None
+        self._prompt = prompt
+        self._chosen_spec: pb.OperationSpec | None = None
 
     def compose(self) -> ComposeResult:
         with Vertical(id="ask"):
-            yield Static(told(self._offer.question), markup=False, classes="question")
-            if self._offer.warning:
-                yield Static(told(self._offer.warning), markup=False, classes="warning")
-            yes = (told(f"Yes: {choice.label}") for choice in self._offer.choices)
-            yield OptionList(told("No, leave it"), *yes, markup=False)
-            if self._offer.typed:
-                yield Input(placeholder=told(f"type {self._offer.typed} and Enter to confirm"), id="typed")
-            yield Static(told("Up/Down, Enter: choose    Escape: no"), markup=False)
+            yield Static(translate(self._prompt.question), markup=False, classes="question")
+            if self._prompt.warning:
+                yield Static(translate(self._prompt.warning), markup=False, classes="warning")
+            options = (translate(f"Yes: {choice.label}") for choice in self._prompt.choices)
+            yield OptionList(translate("No, leave it"), *options, markup=False)
+            if self._prompt.confirmation_text:
+                yield Input(
+                    placeholder=translate(f"type {self._prompt.confirmation_text} and Enter to confirm"), id="typed"
+                )
+            yield Static(translate("Up/Down, Enter: choose    Escape: no"), markup=False)
 
     def on_mount(self) -> None:
         choices = self.query_one(OptionList)
@@ -74,15 +81,15 @@ class AskScreen(ModalScreen[pb.OperationSpec | None]):
         if event.option_index == 0:
             self.dismiss(None)
             return
-        self._chosen = self._offer.choices[event.option_index - 1].spec
-        if not self._offer.typed:
-            self.dismiss(self._chosen)
+        self._chosen_spec = self._prompt.choices[event.option_index - 1].spec
+        if not self._prompt.confirmation_text:
+            self.dismiss(self._chosen_spec)
             return
-        typed = self.query_one(Input)
-        typed.add_class("shown")
-        self.set_focus(typed)
+        text_input = self.query_one(Input)
+        text_input.add_class("shown")
+        self.set_focus(text_input)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Anything but the very word is a no."""
         event.stop()
-        self.dismiss(self._chosen if event.value.strip() == self._offer.typed else None)
+        self.dismiss(self._chosen_spec if event.value.strip() == self._prompt.confirmation_text else None)

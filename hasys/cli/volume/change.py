@@ -7,55 +7,68 @@ from collections.abc import Sequence
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.cli.new.common import running_nodes
-from hasys.cli.output import say
-from hasys.cli.session import Cluster
-from hasys.cli.volume.asking import LONGEST, Found, ask, volumes
-from hasys.cli.volume.plan import from_json, show_size
-from hasys.cli.volume.status import states
-from hasys.cli.waiting import until_gone
+from hasys.cli.new.common import eligible_nodes
+from hasys.cli.output import print_message
+from hasys.cli.session import ClusterClient
+from hasys.cli.volume.asking import MAX_STEP_SECONDS, VolumeInfo, list_volumes, run_remote_step
+from hasys.cli.volume.plan import format_size, from_json
+from hasys.cli.volume.status import query_states
+from hasys.cli.waiting import wait_until_gone
 from hasys.model.drbd import PRIMARY, UP_TO_DATE
 from hasys.model.errors import NotFound, Refused
 
-PATIENCE = 90.0
+RELEASE_TIMEOUT_SECONDS = 90.0
 """Seconds for a group to let go of its volume."""
 
 
-async def grow(cluster: Cluster, one: Found, size: int) -> None:
+async def grow(cluster: ClusterClient, volume: VolumeInfo, size: int) -> None:
     """More room for the file system, while it is in use. ``size``: what the copies are to have; 0: they have it."""
-    about, told = f"grow {one.name}", await states(cluster, one)
-    for state in told.values():
+    description, by_node = f"grow {volume.name}", await query_states(cluster, volume)
+    for state in by_node.values():
         if "down" in state or state["disk"] != UP_TO_DATE or any(p["disk"] != UP_TO_DATE for p in state["peers"]):
-            raise Refused(f"{one.name} is not UpToDate on both nodes: hasys volume status {one.name}")
-    active = next((node for node, state in told.items() if state["role"] == PRIMARY), "")
+            raise Refused(f"{volume.name} is not UpToDate on both nodes: hasys volume status {volume.name}")
+    active = next((node for node, state in by_node.items() if state["role"] == PRIMARY), "")
     if not active:
-        raise Refused(f"{one.name} is mounted on no node: start its group first")
+        raise Refused(f"{volume.name} is mounted on no node: start its group first")
     for step in ("may_extend", "extend") if size else ():
         await asyncio.gather(
-            *(ask(cluster, node, step, about, name=one.name, node=node, size=size) for node in one.nodes)
+            *(
+                run_remote_step(cluster, node, step, description, name=volume.name, node=node, size=size)
+                for node in volume.nodes
+            )
         )
-    done = await ask(cluster, active, "grow", about, LONGEST, resource=one.spec.drbd_resource, device=one.spec.device)
-    if done["after"] <= done["before"]:
-        raise Refused(f"{one.name} stays at {show_size(done['after'])}: make the disk larger on both nodes first")
-    say(f"{one.name} has {show_size(done['after'])} now, {show_size(done['before'])} before")
+    reply = await run_remote_step(
+        cluster,
+        active,
+        "grow",
+        description,
+        MAX_STEP_SECONDS,
+        resource=volume.spec.drbd_resource,
+        device=volume.spec.device,
+    )
+    if reply["after"] <= reply["before"]:
+        raise Refused(f"{volume.name} stays at {format_size(reply['after'])}: make the disk larger on both nodes first")
+    print_message(f"{volume.name} has {format_size(reply['after'])} now, {format_size(reply['before'])} before")
 
 
-async def remove(cluster: Cluster, name: str, group: str, *, erase: bool) -> None:
+async def remove(cluster: ClusterClient, name: str, group: str, *, erase: bool) -> None:
     """The object, then the resource of DRBD on each node. The data stay unless they are to be erased."""
-    about, found = f"remove {name}", await volumes(cluster, name, group)
-    nodes: Sequence[str] = found[0].nodes if found else await running_nodes(cluster)
-    answers = await asyncio.gather(*(ask(cluster, node, "known", about, name=name) for node in nodes))
-    plans = {node: from_json(answer["plan"]) for node, answer in zip(nodes, answers, strict=True) if "plan" in answer}
-    if not plans and not found:
+    description, matches = f"remove {name}", await list_volumes(cluster, name, group)
+    nodes: Sequence[str] = matches[0].nodes if matches else await eligible_nodes(cluster)
+    replies = await asyncio.gather(*(run_remote_step(cluster, node, "known", description, name=name) for node in nodes))
+    plans = {node: from_json(reply["plan"]) for node, reply in zip(nodes, replies, strict=True) if "plan" in reply}
+    if not plans and not matches:
         raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
-    for one in found:
-        ref = Ref("ReplicatedVolume", one.group, one.name)
+    for volume in matches:
+        ref = Ref("ReplicatedVolume", volume.group, volume.name)
         try:
             await cluster.delete(ref)
-        except Invalid as refused:
-            raise Refused("; ".join(fault.message for fault in refused.faults) or str(refused)) from None
-        await until_gone(cluster, [ref], PATIENCE)
+        except Invalid as error:
+            raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
+        await wait_until_gone(cluster, [ref], RELEASE_TIMEOUT_SECONDS)
     for node in plans:
-        left = (await ask(cluster, node, "unmake", about, name=name, node=node, erase=erase))["left"]
-        say(f"{node}: its data stay on {left}" if left else f"{node}: erased")
-    say(f"{name} is removed")
+        data_path = (await run_remote_step(cluster, node, "unmake", description, name=name, node=node, erase=erase))[
+            "left"
+        ]
+        print_message(f"{node}: its data stay on {data_path}" if data_path else f"{node}: erased")
+    print_message(f"{name} is removed")

@@ -7,15 +7,15 @@ from typing import Any
 
 import click
 
-from hasys.api.schema.formats import label as label_fault
+from hasys.api.schema.formats import check_label as label_fault
 from hasys.cli.context import context_option
-from hasys.cli.names import GROUP, NODE, known
+from hasys.cli.names import GROUP, NODE, fetch_object_names
 from hasys.cli.output import output_option
-from hasys.cli.session import Seconds, talk
-from hasys.cli.volume.plan import FILE_SYSTEMS, RECONNECT
+from hasys.cli.session import DurationParam, run_with_client
+from hasys.cli.volume.plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 
-class Size(click.ParamType[int]):
+class SizeType(click.ParamType[int]):
     """``10G``, ``500M``, ``1T``: as lvcreate and truncate have it."""
 
     name = "size"
@@ -29,7 +29,7 @@ class Size(click.ParamType[int]):
         return int(text[:-1]) * (1 << 10 * unit)
 
 
-class VolumeName(click.ParamType[str]):
+class VolumeNameType(click.ParamType[str]):
     """Completed from the cluster."""
 
     name = "volume"
@@ -39,23 +39,29 @@ class VolumeName(click.ParamType[str]):
     ) -> list[click.shell_completion.CompletionItem]:
         from click.shell_completion import CompletionItem
 
-        return [CompletionItem(name) for name in known(ctx, ["ReplicatedVolume"]) if name.startswith(incomplete)]
+        return [
+            CompletionItem(name)
+            for name in fetch_object_names(ctx, ["ReplicatedVolume"])
+            if name.startswith(incomplete)
+        ]
 
 
-VOLUME = VolumeName()
-ASIDE = "/var/lib/hasys/set-aside"
-_GROUP = click.option("-g", "--group", type=GROUP, default="", metavar="GROUP", help="Its group, if several have one.")
+VOLUME = VolumeNameType()
+DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
+_GROUP_OPTION = click.option(
+    "-g", "--group", type=GROUP, default="", metavar="GROUP", help="Its group, if several have one."
+)
 
 
-def _by_node(option: str, words: Sequence[str]) -> dict[str, str]:
+def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
     """``n1=/dev/sdb1`` as name and value; without a name it is for every node."""
-    found = {}
-    for word in words:
-        node, equals, value = word.partition("=")
-        found[node if equals else ""] = value if equals else word
-    if len(found) < len(words) or "" in found.values():
+    values = {}
+    for argument in arguments:
+        node, equals, value = argument.partition("=")
+        values[node if equals else ""] = value if equals else argument
+    if len(values) < len(arguments) or "" in values.values():
         raise click.UsageError(f"{option}: once for both nodes, or once for each as in n1=...")
-    return found
+    return values
 
 
 @click.group("volume")
@@ -75,13 +81,13 @@ def volume() -> None:
 @click.option(
     "--disk", "disks", multiple=True, metavar="[NODE=]PATH", help="An empty partition, disk or logical volume."
 )
-@click.option("--size", type=Size(), metavar="SIZE", help="Instead: a file of this size on each node.")
+@click.option("--size", type=SizeType(), metavar="SIZE", help="Instead: a file of this size on each node.")
 @click.option("--fs", type=click.Choice(FILE_SYSTEMS), default="ext4", show_default=True, help="File system.")
 @click.option(
     "--address", "addresses", multiple=True, metavar="NODE=IP", help="For the replication: a network of its own."
 )
 @click.option(
-    "--reconnect", type=Seconds(), default=f"{RECONNECT}s", show_default=True, metavar="DURATION",
+    "--reconnect", type=DurationParam(), default=f"{DEFAULT_RECONNECT_SECONDS}s", show_default=True, metavar="DURATION",
     help="Between two attempts to find a lost copy; there is no last one.",
 )  # fmt: skip
 @context_option
@@ -99,7 +105,7 @@ def create(
     hasys volume create data -g shop --mount /srv/shop --disk n1=/dev/sdb1 --disk n2=/dev/vg0/data
     hasys volume create data -g shop --mount /srv/shop --size 10G
     """
-    from hasys.cli.volume.create import Wanted
+    from hasys.cli.volume.create import VolumeRequest
     from hasys.cli.volume.create import create as make
 
     if fault := label_fault(name) or label_fault(group):
@@ -108,16 +114,18 @@ def create(
         raise click.UsageError("name the disks (--disk /dev/sdb1), or the size of a file on each node (--size 10G)")
     if not 1 <= reconnect <= 120:
         raise click.UsageError("--reconnect: between 1s and 2m")
-    by_node = _by_node("--address", addresses)
+    by_node = _parse_per_node("--address", addresses)
     if "" in by_node:
         raise click.UsageError("--address: one for each node, as in n1=192.0.2.11")
-    wanted = Wanted(name, group, mount, fs, _by_node("--disk", disks), size or 0, by_node, int(reconnect))
-    talk(lambda cluster: make(cluster, wanted))
+    request = VolumeRequest(
+        name, group, mount, fs, _parse_per_node("--disk", disks), size or 0, by_node, int(reconnect)
+    )
+    run_with_client(lambda cluster: make(cluster, request))
 
 
 @volume.command()
 @click.argument("name", type=VOLUME, default="")
-@_GROUP
+@_GROUP_OPTION
 @output_option("table", "json")
 @context_option
 def status(name: str, group: str, output: str) -> None:
@@ -127,14 +135,16 @@ def status(name: str, group: str, output: str) -> None:
     """
     from hasys.cli.volume import status as view
 
-    talk(lambda cluster: view.status(cluster, name, group, output))
+    run_with_client(lambda cluster: view.print_status(cluster, name, group, output))
 
 
 @volume.command()
 @click.argument("name", type=VOLUME)
-@_GROUP
+@_GROUP_OPTION
 @click.option("--tries", type=click.IntRange(1, 100), default=3, show_default=True, help="How often.")
-@click.option("--every", type=Seconds(), default="10s", show_default=True, metavar="DURATION", help="Time of each.")
+@click.option(
+    "--every", type=DurationParam(), default="10s", show_default=True, metavar="DURATION", help="Time of each."
+)
 @context_option
 def connect(name: str, group: str, tries: int, every: float) -> None:
     """Let both nodes look for each other again after DRBD gave up (StandAlone).
@@ -142,16 +152,18 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     After a lost network DRBD connects by itself: 'hasys volume create --reconnect' says how often it tries.
     """
     from hasys.cli.volume import repair
-    from hasys.cli.volume.asking import on_volume
+    from hasys.cli.volume.asking import with_volume
 
-    talk(lambda cluster: on_volume(cluster, name, group, lambda one: repair.connect(cluster, one, tries, every)))
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: repair.connect(cluster, info, tries, every))
+    )
 
 
 @volume.command()
 @click.argument("name", type=VOLUME)
-@_GROUP
+@_GROUP_OPTION
 @click.option("--victim", type=NODE, required=True, metavar="NODE", help="Whose changes are set aside.")
-@click.option("--aside", default=ASIDE, show_default=True, metavar="FOLDER", help="Where, on that node.")
+@click.option("--aside", default=DEFAULT_BACKUP_DIR, show_default=True, metavar="FOLDER", help="Where, on that node.")
 @context_option
 def resolve(name: str, group: str, victim: str, aside: str) -> None:
     """After a split brain: go on with one node's data, and keep those of the other in an image.
@@ -159,30 +171,36 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     Nothing is thrown away before the image is whole; without room for it nothing happens.
     """
     from hasys.cli.volume import repair
-    from hasys.cli.volume.asking import on_volume
+    from hasys.cli.volume.asking import with_volume
 
     if not aside.startswith("/"):
         raise click.UsageError(f"--aside {aside}: write the whole path")
-    talk(lambda cluster: on_volume(cluster, name, group, lambda one: repair.resolve(cluster, one, victim, aside)))
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside))
+    )
 
 
 @volume.command()
 @click.argument("name", type=VOLUME)
-@_GROUP
+@_GROUP_OPTION
 @click.option("--repair", is_flag=True, help="Take the blocks that differ from the Active.")
 @context_option
 def verify(name: str, group: str, repair: bool) -> None:
     """Compare all blocks of both copies, while the volume is in use. Exit status 1: some differ."""
-    from hasys.cli.volume import repair as mend
-    from hasys.cli.volume.asking import on_volume
+    from hasys.cli.volume import repair as repair_module
+    from hasys.cli.volume.asking import with_volume
 
-    talk(lambda cluster: on_volume(cluster, name, group, lambda one: mend.verify(cluster, one, repair=repair)))
+    run_with_client(
+        lambda cluster: with_volume(
+            cluster, name, group, lambda info: repair_module.verify(cluster, info, repair=repair)
+        )
+    )
 
 
 @volume.command()
 @click.argument("name", type=VOLUME)
-@_GROUP
-@click.option("--size", type=Size(), metavar="SIZE", help="New size of its files or logical volumes.")
+@_GROUP_OPTION
+@click.option("--size", type=SizeType(), metavar="SIZE", help="New size of its files or logical volumes.")
 @context_option
 def grow(name: str, group: str, size: int | None) -> None:
     """Let the file system have more room, while it is in use.
@@ -190,14 +208,16 @@ def grow(name: str, group: str, size: int | None) -> None:
     Partitions and disks are made larger first, on both nodes; then leave --size out.
     """
     from hasys.cli.volume import change
-    from hasys.cli.volume.asking import on_volume
+    from hasys.cli.volume.asking import with_volume
 
-    talk(lambda cluster: on_volume(cluster, name, group, lambda one: change.grow(cluster, one, size or 0)))
+    run_with_client(
+        lambda cluster: with_volume(cluster, name, group, lambda info: change.grow(cluster, info, size or 0))
+    )
 
 
 @volume.command()
 @click.argument("name", type=VOLUME)
-@_GROUP
+@_GROUP_OPTION
 @click.option("--erase", default="", metavar="NAME", help="Its data too, on both nodes: type its name once more.")
 @context_option
 def remove(name: str, group: str, erase: str) -> None:
@@ -211,4 +231,4 @@ def remove(name: str, group: str, erase: str) -> None:
 
     if erase not in ("", name):
         raise click.UsageError(f"--erase {erase}: to erase the data of {name} type --erase {name}")
-    talk(lambda cluster: change.remove(cluster, name, group, erase=bool(erase)))
+    run_with_client(lambda cluster: change.remove(cluster, name, group, erase=bool(erase)))

@@ -9,23 +9,31 @@ from typing import Any
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.cli.new.common import running_nodes
-from hasys.cli.output import say
-from hasys.cli.session import Cluster
-from hasys.cli.volume.asking import LONGEST, ask, volumes
-from hasys.cli.volume.machine import IMAGES
-from hasys.cli.volume.plan import Plan, Side, differences, free_numbers, from_json, loop_of, show_size
+from hasys.cli.new.common import eligible_nodes
+from hasys.cli.output import print_message
+from hasys.cli.session import ClusterClient
+from hasys.cli.volume.asking import MAX_STEP_SECONDS, list_volumes, run_remote_step
+from hasys.cli.volume.machine import IMAGE_DIR
+from hasys.cli.volume.plan import (
+    ReplicaPlan,
+    VolumePlan,
+    allocate_numbers,
+    find_conflicts,
+    format_size,
+    from_json,
+    loop_device,
+)
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 
-UNUSED = 1 << 26
+SIZE_TOLERANCE_BYTES = 1 << 26
 """Bytes by which one copy may be larger without a word."""
-ANY_MINOR = (1 << 20) - 1
+PLACEHOLDER_MINOR = (1 << 20) - 1
 """The last number that a device can have, in the place of one that is not chosen yet."""
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class VolumeRequest:
     """What was typed."""
 
     name: str
@@ -40,145 +48,173 @@ class Wanted:
     reconnect: int
 
 
-async def create(cluster: Cluster, wanted: Wanted) -> None:
+async def create(cluster: ClusterClient, request: VolumeRequest) -> None:
     """All of it; what an interrupted command has done is not done again. Raises ``HasysError``."""
-    about = f"create {wanted.name}"
-    group, nodes = await _group(cluster, wanted)
-    if any(one.group == wanted.group for one in await volumes(cluster, wanted.name)):
-        say(f"{wanted.name} is there already: hasys volume status {wanted.name}")
+    description = f"create {request.name}"
+    group, nodes = await _resolve_group(cluster, request)
+    if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
+        print_message(f"{request.name} is there already: hasys volume status {request.name}")
         return
-    await _apply(cluster, objects(wanted, ANY_MINOR, group), dry_run=True)
-    told = await checked(cluster, wanted, nodes, about)
-    plan = planned(wanted, await addresses(cluster, wanted, nodes), told)
-    source = (await _active(cluster, wanted.group) if group is None else "") or nodes[0]
-    await made(cluster, plan, nodes, source, about)
-    await _apply(cluster, objects(wanted, plan.minor, group))
-    say(f"{wanted.name} is made, for the group {wanted.group} at {wanted.mount}")
+    await _apply(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
+    replies = await check_nodes(cluster, request, nodes, description)
+    plan = build_plan(request, await replication_addresses(cluster, request, nodes), replies)
+    source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
+    await provision_replicas(cluster, plan, nodes, source, description)
+    await _apply(cluster, build_objects(request, plan.minor, group))
+    print_message(f"{request.name} is made, for the group {request.group} at {request.mount}")
     other = next(node for node in nodes if node != source)
-    say(f"  {other} gets its copy now, while {source} can be used: hasys volume status {wanted.name}")
+    print_message(f"  {other} gets its copy now, while {source} can be used: hasys volume status {request.name}")
 
 
-async def made(cluster: Cluster, plan: Plan, nodes: Sequence[str], source: str, about: str) -> None:
+async def provision_replicas(
+    cluster: ClusterClient, plan: VolumePlan, nodes: Sequence[str], source: str, description: str
+) -> None:
     """A copy on each node; that of ``source`` counts, and has a file system. Raises :class:`Refused`."""
     for node in nodes:
-        side = plan.side(node)
-        say(f"{node}: {side.image or side.disk}")
-    text = plan.to_json()
-    await asyncio.gather(*(ask(cluster, node, "make", about, LONGEST, text=text, node=node) for node in nodes))
-    await ask(cluster, source, "first", about, LONGEST, text=text)
+        replica = plan.replica_on(node)
+        print_message(f"{node}: {replica.image or replica.disk}")
+    plan_json = plan.to_json()
+    await asyncio.gather(
+        *(
+            run_remote_step(cluster, node, "make", description, MAX_STEP_SECONDS, text=plan_json, node=node)
+            for node in nodes
+        )
+    )
+    await run_remote_step(cluster, source, "first", description, MAX_STEP_SECONDS, text=plan_json)
 
 
-async def checked(cluster: Cluster, wanted: Wanted, nodes: Sequence[str], about: str) -> dict[str, Any]:
+async def check_nodes(
+    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str], description: str
+) -> dict[str, Any]:
     """What each node says of itself, by node. Raises :class:`Refused` with all that is in the way on either."""
-    asked = [
-        ask(cluster, node, "check", about, name=wanted.name, disk=disk_of(wanted, node), size=wanted.size, fs=wanted.fs)
+    calls = [
+        run_remote_step(
+            cluster,
+            node,
+            "check",
+            description,
+            name=request.name,
+            disk=requested_disk(request, node),
+            size=request.size,
+            fs=request.fs,
+        )
         for node in nodes
     ]
-    answers = await asyncio.gather(*asked, return_exceptions=True)
-    if faults := [str(answer) for answer in answers if isinstance(answer, Refused)]:
+    replies = await asyncio.gather(*calls, return_exceptions=True)
+    if faults := [str(reply) for reply in replies if isinstance(reply, Refused)]:
         raise Refused("\n".join(faults))
-    for answer in answers:
-        if isinstance(answer, BaseException):
-            raise answer
-    return dict(zip(nodes, answers, strict=True))
+    for reply in replies:
+        if isinstance(reply, BaseException):
+            raise reply
+    return dict(zip(nodes, replies, strict=True))
 
 
-def disk_of(wanted: Wanted, node: str) -> str:
-    return wanted.disks.get(node) or wanted.disks.get("", "")
+def requested_disk(request: VolumeRequest, node: str) -> str:
+    return request.disks.get(node) or request.disks.get("", "")
 
 
-def planned(wanted: Wanted, addresses: Mapping[str, str], told: Mapping[str, Any]) -> Plan:
+def build_plan(request: VolumeRequest, addresses: Mapping[str, str], replies: Mapping[str, Any]) -> VolumePlan:
     """The plan of an earlier, interrupted command if there is one, else a new one. Raises :class:`Refused`."""
-    versions = {node: answer["drbd"] for node, answer in told.items()}
+    versions = {node: reply["drbd"] for node, reply in replies.items()}
     if len(set(versions.values())) > 1:
-        known = ", ".join(f"{node} has DRBD {version}" for node, version in versions.items())
-        raise Refused(f"{known}: install the same on both")
-    if len({answer["host"] for answer in told.values()}) < len(told):
+        summary = ", ".join(f"{node} has DRBD {version}" for node, version in versions.items())
+        raise Refused(f"{summary}: install the same on both")
+    if len({reply["host"] for reply in replies.values()}) < len(replies):
         raise Refused("both nodes call themselves the same (hostname): DRBD needs two names")
-    begun = [from_json(answer["plan"]) for answer in told.values() if "plan" in answer]
-    minor, port = free_numbers(
-        {n for answer in told.values() for n in answer["minors"]},
-        {n for answer in told.values() for n in answer["ports"]},
+    existing = [from_json(reply["plan"]) for reply in replies.values() if "plan" in reply]
+    minor, port = allocate_numbers(
+        {n for reply in replies.values() for n in reply["minors"]},
+        {n for reply in replies.values() for n in reply["ports"]},
     )
-    image = "" if wanted.disks else str(IMAGES / f"{wanted.name}.img")
-    sides = tuple(
-        Side(node, answer["host"], addresses[node], answer.get("disk") or _device(wanted, node, minor), image)
-        for node, answer in told.items()
+    image = "" if request.disks else str(IMAGE_DIR / f"{request.name}.img")
+    replicas = tuple(
+        ReplicaPlan(
+            node, reply["host"], addresses[node], reply.get("disk") or _backing_device(request, node, minor), image
+        )
+        for node, reply in replies.items()
     )
-    plan = Plan(
-        wanted.name, minor, port, wanted.fs, wanted.reconnect, next(iter(versions.values())), wanted.size, sides
+    plan = VolumePlan(
+        request.name, minor, port, request.fs, request.reconnect, next(iter(versions.values())), request.size, replicas
     )
-    if begun:
-        if why := [*differences(plan, begun[0])]:
+    if existing:
+        if conflicts := [*find_conflicts(plan, existing[0])]:
             raise Refused(
-                f"{wanted.name} was begun as another volume: {', '.join(why)}: hasys volume remove {wanted.name}"
+                f"{request.name} was begun as another volume: {', '.join(conflicts)}: hasys volume remove {request.name}"
             )
-        return begun[0]
-    sizes = {node: answer["size"] for node, answer in told.items() if "size" in answer}
-    if sizes and max(sizes.values()) - min(sizes.values()) > UNUSED:
-        large = max(sizes, key=lambda node: sizes[node])
-        say(f"{large} has the larger disk: {show_size(max(sizes.values()) - min(sizes.values()))} of it stay unused")
+        return existing[0]
+    sizes = {node: reply["size"] for node, reply in replies.items() if "size" in reply}
+    if sizes and max(sizes.values()) - min(sizes.values()) > SIZE_TOLERANCE_BYTES:
+        largest = max(sizes, key=lambda node: sizes[node])
+        print_message(
+            f"{largest} has the larger disk: {format_size(max(sizes.values()) - min(sizes.values()))} of it stay unused"
+        )
     return plan
 
 
-def _device(wanted: Wanted, node: str, minor: int) -> str:
-    return disk_of(wanted, node) or loop_of(minor)
+def _backing_device(request: VolumeRequest, node: str, minor: int) -> str:
+    return requested_disk(request, node) or loop_device(minor)
 
 
-def objects(wanted: Wanted, minor: int, group: pb.Group | None) -> Sequence[pb.Object]:
+def build_objects(request: VolumeRequest, minor: int, group: pb.Group | None) -> Sequence[pb.Object]:
     """What the cluster gets to know; ``group``: one that is new."""
     volume = pb.ReplicatedVolume()
-    volume.metadata.name, volume.metadata.group = wanted.name, wanted.group
-    volume.spec.drbd_resource, volume.spec.device = wanted.name, f"/dev/drbd{minor}"
-    volume.spec.mount_point, volume.spec.fs_type = wanted.mount, wanted.fs
+    volume.metadata.name, volume.metadata.group = request.name, request.group
+    volume.spec.drbd_resource, volume.spec.device = request.name, f"/dev/drbd{minor}"
+    volume.spec.mount_point, volume.spec.fs_type = request.mount, request.fs
     return [*([wrap(group)] if group is not None else []), wrap(volume)]
 
 
-async def _apply(cluster: Cluster, wanted: Sequence[pb.Object], *, dry_run: bool = False) -> None:
+async def _apply(cluster: ClusterClient, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
     try:
-        await cluster.apply(wanted, dry_run=dry_run)
-    except Invalid as refused:
-        raise Refused("; ".join(fault.message for fault in refused.faults) or str(refused)) from None
+        await cluster.apply(objects, dry_run=dry_run)
+    except Invalid as error:
+        raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
 
 
-async def _group(cluster: Cluster, wanted: Wanted) -> tuple[pb.Group | None, Sequence[str]]:
+async def _resolve_group(cluster: ClusterClient, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
     """The group if it must be made, and the two nodes, the preferred one first. Raises :class:`Refused`."""
-    known = [one.group for one in (await cluster.list("Group")).objects if one.group.metadata.name == wanted.group]
-    if known:
-        nodes = [node.name for node in sorted(known[0].spec.nodes, key=lambda node: -node.priority)]
+    existing = [
+        item.group for item in (await cluster.list("Group")).objects if item.group.metadata.name == request.group
+    ]
+    if existing:
+        nodes = [node.name for node in sorted(existing[0].spec.nodes, key=lambda node: -node.priority)]
     else:
-        named = [node for node in wanted.disks if node]
-        nodes = named if len(named) == 2 else list(await _pair(cluster))
-    if strange := {node for node in (*wanted.disks, *wanted.addresses) if node} - set(nodes):
-        raise Refused(f"{', '.join(sorted(strange))} is no node of {wanted.group}: use {', '.join(nodes)}")
+        named = [node for node in request.disks if node]
+        nodes = named if len(named) == 2 else list(await _default_nodes(cluster))
+    if unknown := {node for node in (*request.disks, *request.addresses) if node} - set(nodes):
+        raise Refused(f"{', '.join(sorted(unknown))} is no node of {request.group}: use {', '.join(nodes)}")
     if len(nodes) != 2:
         raise Refused(
             f"a replicated volume has two nodes, not {len(nodes)}: {', '.join(nodes)};"
             " a ReplicatedDirectory has a copy on each, also at another site"
         )
-    if known:
+    if existing:
         return None, nodes
     group = pb.Group()
-    group.metadata.name = wanted.group
+    group.metadata.name = request.group
     for number, node in enumerate(nodes):
         group.spec.nodes.add(name=node, priority=100 - 10 * number)
     return group, nodes
 
 
-async def _pair(cluster: Cluster) -> Sequence[str]:
+async def _default_nodes(cluster: ClusterClient) -> Sequence[str]:
     """The nodes for a new group: of several sites those of the one that has two."""
-    sites = {one.node.metadata.name: one.node.spec.site for one in (await cluster.list("Node")).objects}
-    nodes = await running_nodes(cluster)
-    together = [[node for node in nodes if sites[node] == site] for site in dict.fromkeys(sites.values())]
-    pairs = [names for names in together if len(names) == 2]
+    sites = {item.node.metadata.name: item.node.spec.site for item in (await cluster.list("Node")).objects}
+    nodes = await eligible_nodes(cluster)
+    by_site = [[node for node in nodes if sites[node] == site] for site in dict.fromkeys(sites.values())]
+    pairs = [names for names in by_site if len(names) == 2]
     return pairs[0] if len(pairs) == 1 else nodes
 
 
-async def addresses(cluster: Cluster, wanted: Wanted, nodes: Sequence[str]) -> Mapping[str, str]:
-    known = {one.node.metadata.name: one.node.spec.addresses for one in (await cluster.list("Node")).objects}
-    return {node: wanted.addresses.get(node) or known[node][0] for node in nodes}
+async def replication_addresses(
+    cluster: ClusterClient, request: VolumeRequest, nodes: Sequence[str]
+) -> Mapping[str, str]:
+    node_addresses = {
+        item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
+    }
+    return {node: request.addresses.get(node) or node_addresses[node][0] for node in nodes}
 
 
-async def _active(cluster: Cluster, group: str) -> str:
+async def _active_node(cluster: ClusterClient, group: str) -> str:
     """The node that runs the group; "" none."""
-    return next((one.active for one in (await cluster.status(group)).groups if one.name == group), "")
+    return next((view.active for view in (await cluster.status(group)).groups if view.name == group), "")

@@ -11,140 +11,147 @@ from typing import Any, TypeAlias
 
 import click
 
-from hasys.cli.localnode import local_node
+from hasys.cli.localnode import load_local_config
 from hasys.cli.volume import changing, machine, making, mending, moving, plan
 from hasys.disks.device import number_of
 from hasys.disks.names import stable_name
-from hasys.drbd import Down
+from hasys.drbd import VolumeDown
 from hasys.model.drbd import Volume
 from hasys.model.errors import Refused
 from hasys.quarantine import Origin, Quarantine
 
-Answer: TypeAlias = dict[str, Any]
+Reply: TypeAlias = dict[str, Any]
 
 
-def check(name: str, disk: str, size: int, fs: str) -> Answer:
+def check(name: str, disk: str, size: int, fs: str) -> Reply:
     """Can this node have a copy? Nothing is changed, but that DRBD is loaded."""
-    if not shutil.which(making.MAKE[fs][0]):
+    if not shutil.which(making.MKFS_COMMANDS[fs][0]):
         package = "xfsprogs" if fs == "xfs" else "e2fsprogs"
-        raise Refused(f"{making.MAKE[fs][0]} is missing: apt install {package}")
-    version = machine.version()
-    begun = machine.plan_of(name)
-    minors, ports = machine.taken()
-    answer: Answer = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
-    if begun is not None:
-        known = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # as the plan has it
-        return {**answer, **known, "plan": begun.to_json()}
+        raise Refused(f"{making.MKFS_COMMANDS[fs][0]} is missing: apt install {package}")
+    version = machine.drbd_version()
+    existing = machine.read_plan(name)
+    minors, ports = machine.numbers_in_use()
+    reply: Reply = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
+    if existing is not None:
+        disk_field = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # as the plan has it
+        return {**reply, **disk_field, "plan": existing.to_json()}
     if disk:
-        answer["disk"], answer["size"] = machine.free_disk(disk)
+        reply["disk"], reply["size"] = machine.check_free_disk(disk)
     else:
-        making.new_image(str(machine.IMAGES / f"{name}.img"), size)
-    return answer
+        making.check_new_image(str(machine.IMAGE_DIR / f"{name}.img"), size)
+    return reply
 
 
-def make(text: str, node: str) -> Answer:
-    making.make(plan.from_json(text), node)
+def make(text: str, node: str) -> Reply:
+    making.provision_replica(plan.from_json(text), node)
     return {}
 
 
-def first(text: str) -> Answer:
-    making.first(plan.from_json(text))
+def first(text: str) -> Reply:
+    making.initialize_first_replica(plan.from_json(text))
     return {}
 
 
-def used(folder: str) -> Answer:
-    return {"bytes": moving.used(folder)}
+def used(folder: str) -> Reply:
+    return {"bytes": moving.disk_usage(folder)}
 
 
-def fill(text: str, folder: str) -> Answer:
-    return {"filled": moving.fill(plan.from_json(text), folder)}
+def fill(text: str, folder: str) -> Reply:
+    return {"filled": moving.import_directory(plan.from_json(text), folder)}
 
 
-def state(resource: str, device: str) -> Answer:
+def state(resource: str, device: str) -> Reply:
     """As DRBD tells it here."""
     try:
-        volume = machine.look(resource, device)
-    except Down as e:
+        volume = machine.read_status(resource, device)
+    except VolumeDown as e:
         return {"down": str(e)}
-    return told(volume)
+    return serialize_volume(volume)
 
 
-def told(volume: Volume) -> Answer:
+def serialize_volume(volume: Volume) -> Reply:
     """A volume in words for the other side; amounts in KiB."""
     peers = [
-        {"name": p.name, "state": p.state, "role": p.role, "disk": p.disk, "behind": p.out_of_sync, "left": p.left}
-        for p in volume.copies
+        {
+            "name": p.name,
+            "state": p.state,
+            "role": p.role,
+            "disk": p.disk,
+            "behind": p.out_of_sync,
+            "left": p.seconds_left,
+        }
+        for p in volume.replicas
     ]
     return {"role": volume.role, "disk": volume.disk, "size": volume.size, "peers": peers}
 
 
-def connect(resource: str, device: str, tries: int, every: float) -> Answer:
+def connect(resource: str, device: str, tries: int, every: float) -> Reply:
     return {"why": mending.connect(resource, device, tries, every)}
 
 
-def let_go(resource: str, device: str) -> Answer:
-    mending.let_go(resource, device)
+def let_go(resource: str, device: str) -> Reply:
+    mending.isolate_victim(resource, device)
     return {}
 
 
-def set_aside(resource: str, device: str, folder: str, offset: int) -> Answer:
-    done, size, image = mending.set_aside(resource, device, folder, offset, making.LONG)
+def set_aside(resource: str, device: str, folder: str, offset: int) -> Reply:
+    done, size, image = mending.back_up_replica(resource, device, folder, offset, making.LONG_TIMEOUT_SECONDS)
     return {"done": done, "size": size, "image": image}
 
 
-def quarantine(group: str, name: str, device: str, image: str) -> Answer:
+def quarantine(group: str, name: str, device: str, image: str) -> Reply:
     """List the image of a split-brain victim in this node's quarantine."""
     origin = Origin("ReplicatedVolume", group, name, device, "this replica lost a split brain")
-    return {"id": Quarantine(local_node().quarantine_index).register(origin, Path(image)).id}
+    return {"id": Quarantine(load_local_config().quarantine_index).register(origin, Path(image)).id}
 
 
-def discard(resource: str) -> Answer:
-    mending.discard(resource)
+def discard(resource: str) -> Reply:
+    mending.discard_changes(resource)
     return {}
 
 
-def verify(resource: str, device: str) -> Answer:
-    return told(mending.verify(resource, device, making.LONG))
+def verify(resource: str, device: str) -> Reply:
+    return serialize_volume(mending.verify(resource, device, making.LONG_TIMEOUT_SECONDS))
 
 
-def renew(resource: str, device: str) -> Answer:
-    return told(mending.renew(resource, device, making.LONG))
+def renew(resource: str, device: str) -> Reply:
+    return serialize_volume(mending.resync_differences(resource, device, making.LONG_TIMEOUT_SECONDS))
 
 
-def known(name: str) -> Answer:
+def known(name: str) -> Reply:
     """The plan of what hasys made here under this name."""
-    found = machine.plan_of(name) if machine.CONFIG.is_dir() else None
-    return {} if found is None else {"plan": found.to_json()}
+    existing = machine.read_plan(name) if machine.DRBD_CONFIG_DIR.is_dir() else None
+    return {} if existing is None else {"plan": existing.to_json()}
 
 
-def may_extend(name: str, node: str, size: int) -> Answer:
-    changing.may_extend(_planned(name).side(node), size)
+def may_extend(name: str, node: str, size: int) -> Reply:
+    changing.check_can_extend(_require_plan(name).replica_on(node), size)
     return {}
 
 
-def extend(name: str, node: str, size: int) -> Answer:
-    changing.extend(_planned(name).side(node), size)
+def extend(name: str, node: str, size: int) -> Reply:
+    changing.extend_backing_storage(_require_plan(name).replica_on(node), size)
     return {}
 
 
-def grow(resource: str, device: str) -> Answer:
-    before, after = changing.grow(resource, device)
+def grow(resource: str, device: str) -> Reply:
+    before, after = changing.grow_file_system(resource, device)
     return {"before": before, "after": after}
 
 
-def unmake(name: str, node: str, erase: bool) -> Answer:
-    return {"left": changing.unmake(_planned(name), node, erase=erase)}
+def unmake(name: str, node: str, erase: bool) -> Reply:
+    return {"left": changing.remove_replica(_require_plan(name), node, erase=erase)}
 
 
-def _planned(name: str) -> plan.Plan:
+def _require_plan(name: str) -> plan.VolumePlan:
     """Raises :class:`Refused`."""
-    found = machine.plan_of(name)
-    if found is None:
+    existing = machine.read_plan(name)
+    if existing is None:
         raise Refused(f"{name} was not made by hasys: change it with the tools that made it")
-    return found
+    return existing
 
 
-STEPS: dict[str, Callable[..., Answer]] = {
+STEPS: dict[str, Callable[..., Reply]] = {
     step.__name__: step
     for step in (
         check, make, first, used, fill, state, connect, let_go, set_aside, quarantine, discard, verify, renew, known,
@@ -153,17 +160,17 @@ STEPS: dict[str, Callable[..., Answer]] = {
 }  # fmt: skip
 
 
-def here(step: str, arguments: str) -> None:
+def run_step(step: str, arguments: str) -> None:
     """Do it and print the answer. Raises ``HasysError``."""
     if os.geteuid() != 0:
         raise Refused("only root can do this: type it as root, or with sudo")
     if step not in STEPS:
         raise Refused(f"{step}: this node has another version of hasys: install the same on all")
     try:
-        known = json.loads(arguments)
-        answer = STEPS[step](**known)
+        kwargs = json.loads(arguments)
+        reply = STEPS[step](**kwargs)
     except (TypeError, ValueError) as e:
         raise Refused(f"{step}: this node has another version of hasys: install the same on all") from e
     except OSError as e:
         raise Refused(f"{e.filename or step}: {e.strerror or e}") from None
-    click.echo(json.dumps(answer))
+    click.echo(json.dumps(reply))

@@ -8,70 +8,73 @@ import tempfile
 from pathlib import Path
 
 from hasys.cli.volume import machine, making
-from hasys.cli.volume.plan import Plan
-from hasys.files import sync_names
+from hasys.cli.volume.plan import VolumePlan
+from hasys.files import sync_directory
 from hasys.model import mounts
 from hasys.model.errors import Refused
 
-POINT = "/run/hasys-volume-"
+TEMP_MOUNT_PREFIX = "/run/hasys-volume-"
 """Where the volume is mounted meanwhile."""
-BEGUN = ".hasys-copying"
+COPY_MARKER = ".hasys-copying"
 """On the volume until everything is there. One that has files without it was in use: nothing is copied over them."""
-_OF_EXT4 = "lost+found"
+_LOST_AND_FOUND = "lost+found"
 """Databases take it for one of theirs; fsck(8) makes it anew when it needs one."""
 
 
-def used(folder: str) -> int:
+def disk_usage(directory: str) -> int:
     """Bytes that it takes on a disk; 0: there is none. Raises :class:`Refused` where a disk has the volume's place."""
-    there = mounts.at(mounts.parse(Path(mounts.TABLE).read_text("utf-8", "surrogateescape")), os.path.realpath(folder))
-    if there is not None and there.type != "autofs":
+    mount = mounts.mount_at(
+        mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")),
+        os.path.realpath(directory),
+    )
+    if mount is not None and mount.type != "autofs":
         raise Refused(
-            f"{folder} is a disk of its own ({there.source}), and the volume is to be mounted there:"
-            f" mount that disk elsewhere, also in /etc/fstab, and copy its files into {folder}"
+            f"{directory} is a disk of its own ({mount.source}), and the volume is to be mounted there:"
+            f" mount that disk elsewhere, also in /etc/fstab, and copy its files into {directory}"
         )
-    if not os.path.isdir(folder):
+    if not os.path.isdir(directory):
         return 0
-    return int(machine.run("du", "-s", "-B1", folder, limit=making.LONG).split()[0])
+    return int(machine.run("du", "-s", "-B1", directory, timeout=making.LONG_TIMEOUT_SECONDS).split()[0])
 
 
-def fill(plan: Plan, folder: str) -> bool:
+def import_directory(plan: VolumePlan, directory: str) -> bool:
     """Copy what is in the folder, which stays as it is. Returns False when the volume had files already. Begins anew
     after an interruption. Raises :class:`Refused`."""
-    left = making.mounted(plan.device)
-    if left.startswith(POINT):
-        machine.run("umount", left)
-    elif left:
-        raise Refused(f"{plan.device} is in use at {left}")
+    current_mount = making.find_mount_point(plan.device)
+    if current_mount.startswith(TEMP_MOUNT_PREFIX):
+        machine.run("umount", current_mount)
+    elif current_mount:
+        raise Refused(f"{plan.device} is in use at {current_mount}")
     machine.run("drbdadm", "primary", plan.name)
-    point = tempfile.mkdtemp(prefix=POINT)
-    machine.run("mount", "-t", plan.fs, plan.device, point)
+    mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
+    machine.run("mount", "-t", plan.fs, plan.device, mount_point)
     try:
-        return filled(Path(point), folder)
+        return copy_unless_used(Path(mount_point), directory)
     finally:
-        machine.run("umount", point, limit=making.LONG)
-        os.rmdir(point)  # never with what is in it: it may still be mounted
-        making.step_back(plan)
+        machine.run("umount", mount_point, timeout=making.LONG_TIMEOUT_SECONDS)
+        os.rmdir(mount_point)  # never with what is in it: it may still be mounted
+        making.demote(plan)
 
 
-def filled(point: Path, folder: str) -> bool:
+def copy_unless_used(mount_point: Path, directory: str) -> bool:
     """Copy it onto the mounted volume, unless that was in use."""
-    begun = point / BEGUN
-    there = [path for path in point.iterdir() if path.name not in (BEGUN, _OF_EXT4)]
-    if there and not begun.exists():
+    marker = mount_point / COPY_MARKER
+    existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]
+    if existing and not marker.exists():
         return False
-    for path in point.rglob("*"):
-        name = path.relative_to(point)
-        if path != begun and not path.is_dir() and not os.path.lexists(Path(folder, name)):
-            raise Refused(f"{name} is on the volume but not in {folder}: move it back or delete it, and try again")
-    begun.touch()
-    sync_names(point)
-    for path in there:
+    for path in mount_point.rglob("*"):
+        name = path.relative_to(mount_point)
+        if path != marker and not path.is_dir() and not os.path.lexists(Path(directory, name)):
+            raise Refused(f"{name} is on the volume but not in {directory}: move it back or delete it, and try again")
+    marker.touch()
+    sync_directory(mount_point)
+    for path in existing:
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
-    if os.path.isdir(folder):
-        machine.run("cp", "-a", f"{folder}/.", str(point), limit=making.LONG)
-    if (point / _OF_EXT4).is_dir() and not any((point / _OF_EXT4).iterdir()):
-        (point / _OF_EXT4).rmdir()
-    machine.run("sync", "-f", str(point), limit=making.LONG)
-    begun.unlink()
-    sync_names(point)
+    if os.path.isdir(directory):
+        machine.run("cp", "-a", f"{directory}/.", str(mount_point), timeout=making.LONG_TIMEOUT_SECONDS)
+    if (mount_point / _LOST_AND_FOUND).is_dir() and not any((mount_point / _LOST_AND_FOUND).iterdir()):
+        (mount_point / _LOST_AND_FOUND).rmdir()
+    machine.run("sync", "-f", str(mount_point), timeout=making.LONG_TIMEOUT_SECONDS)
+    marker.unlink()
+    sync_directory(mount_point)
     return True

@@ -15,19 +15,19 @@ from hasys.model.errors import Refused
 
 FIRST_PORT, LAST_PORT = 7788, 7988
 """TCP ports for replication; DRBD's own manual begins there too."""
-LAST_MINOR = 200
-FIRST_LOOP = 1000
+MINOR_LIMIT = 200
+FIRST_LOOP_NUMBER = 1000
 """Of the loop devices below volumes in files: far above those that are given out by themselves."""
-APPEARS = 30
+DEVICE_WAIT_SECONDS = 30
 """Seconds at boot for a disk that comes late: logical volumes are activated beside everything else."""
-RECONNECT = 10
+DEFAULT_RECONNECT_SECONDS = 10
 """Seconds between two attempts to find a lost copy, if nobody says more."""
 FILE_SYSTEMS = ("ext4", "xfs")
-_MARK = "# plan: "
+_PLAN_PREFIX = "# plan: "
 
 
 @dataclass(frozen=True, slots=True)
-class Side:
+class ReplicaPlan:
     """One copy."""
 
     node: str
@@ -42,7 +42,7 @@ class Side:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class VolumePlan:
     name: str
     """Of the volume, of its ReplicatedVolume and of its resource in DRBD."""
     minor: int
@@ -54,75 +54,78 @@ class Plan:
     """8 or 9: the file is written in its words."""
     size: int
     """Bytes of each image; 0: the copies lie on devices."""
-    sides: tuple[Side, ...]
+    sides: tuple[ReplicaPlan, ...]
 
     @property
     def device(self) -> str:
         return f"/dev/drbd{self.minor}"
 
-    def side(self, node: str) -> Side:
-        return next(side for side in self.sides if side.node == node)
+    def replica_on(self, node: str) -> ReplicaPlan:
+        return next(replica for replica in self.sides if replica.node == node)
 
     def to_json(self) -> str:
         return json.dumps(asdict(self), separators=(",", ":"))
 
 
-def from_json(text: str) -> Plan:
+def from_json(text: str) -> VolumePlan:
     """Raises :class:`Refused` for what no plan of ours looks like."""
     try:
-        known = json.loads(text)
-        return Plan(**{**known, "sides": tuple(Side(**side) for side in known["sides"])})
+        fields = json.loads(text)
+        return VolumePlan(**{**fields, "sides": tuple(ReplicaPlan(**replica) for replica in fields["sides"])})
     except (ValueError, TypeError, KeyError):
         raise Refused("the plan in the resource file of DRBD cannot be read: somebody changed it") from None
 
 
-def in_file(text: str) -> Plan | None:
+def from_resource_file(text: str) -> VolumePlan | None:
     """The plan that a resource file carries; None: hasys did not write it. Raises :class:`Refused`."""
-    line = next((line for line in text.splitlines() if line.startswith(_MARK)), "")
-    return from_json(line.removeprefix(_MARK)) if line else None
+    line = next((line for line in text.splitlines() if line.startswith(_PLAN_PREFIX)), "")
+    return from_json(line.removeprefix(_PLAN_PREFIX)) if line else None
 
 
-def loop_of(minor: int) -> str:
-    return f"/dev/loop{FIRST_LOOP + minor}"
+def loop_device(minor: int) -> str:
+    return f"/dev/loop{FIRST_LOOP_NUMBER + minor}"
 
 
-def free_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[int, int]:
+def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[int, int]:
     """A minor number and a port that neither node uses. Raises :class:`Refused`."""
-    minor = next((n for n in range(LAST_MINOR) if n not in minors), None)
+    minor = next((n for n in range(MINOR_LIMIT) if n not in minors), None)
     port = next((n for n in range(FIRST_PORT, LAST_PORT) if n not in ports), None)
     if minor is None or port is None:
-        raise Refused(f"no number is free for another volume ({LAST_MINOR} devices, ports {FIRST_PORT} to {LAST_PORT})")
+        raise Refused(
+            f"no number is free for another volume ({MINOR_LIMIT} devices, ports {FIRST_PORT} to {LAST_PORT})"
+        )
     return minor, port
 
 
-def differences(wanted: Plan, made: Plan) -> Iterable[str]:
+def find_conflicts(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
     """In what the volume that was begun is another one than the one that is asked for now."""
-    if made.fs != wanted.fs:
-        yield f"its file system is {made.fs}"
-    if sorted(side.node for side in made.sides) != sorted(side.node for side in wanted.sides):
-        yield f"its nodes are {' and '.join(side.node for side in made.sides)}"
+    if existing.fs != requested.fs:
+        yield f"its file system is {existing.fs}"
+    if sorted(replica.node for replica in existing.sides) != sorted(replica.node for replica in requested.sides):
+        yield f"its nodes are {' and '.join(replica.node for replica in existing.sides)}"
         return
-    for side in wanted.sides:
-        known = made.side(side.node)
-        if (known.image or known.disk) != (side.image or side.disk):
-            yield f"on {side.node} it is on {known.image or known.disk}"
+    for replica in requested.sides:
+        current = existing.replica_on(replica.node)
+        if (current.image or current.disk) != (replica.image or replica.disk):
+            yield f"on {replica.node} it is on {current.image or current.disk}"
 
 
-def resource_file(plan: Plan) -> str:
+def render_resource_file(plan: VolumePlan) -> str:
     """For ``/etc/drbd.d``: drbd.conf(5). Nothing in it lets DRBD promote, or throw changes away, by itself.
 
     ``c-min-rate``: by default a copy that follows gets 250 KiB/s while programs write, and would need days.
     ``ping-int``, ``ping-timeout`` (3 s and 1 s; by default 10 s and half a one): so long do writes wait when the other
     node is lost, and a takeover too.
     """
-    nine = plan.drbd >= 9
-    options = "  options {\n    auto-promote no;\n  }\n" if nine else ""
-    sides = "".join(
-        _on(plan, side, f"    node-id {number};\n" if nine else "") for number, side in enumerate(plan.sides)
+    is_drbd9 = plan.drbd >= 9
+    options = "  options {\n    auto-promote no;\n  }\n" if is_drbd9 else ""
+    host_sections = "".join(
+        _render_host_section(plan, replica, f"    node-id {number};\n" if is_drbd9 else "")
+        for number, replica in enumerate(plan.sides)
     )
     return f"""\
 # Made by 'hasys volume create'; 'hasys volume remove {plan.name}' removes it.
-{_MARK}{plan.to_json()}
+{_PLAN_PREFIX}{plan.to_json()}
 resource {plan.name} {{
 {options}  net {{
     protocol C;
@@ -145,32 +148,32 @@ resource {plan.name} {{
     degr-wfc-timeout 5;
     outdated-wfc-timeout 5;
   }}
-{sides}}}
+{host_sections}}}
 """
 
 
-def _on(plan: Plan, side: Side, number: str) -> str:
-    six = ":" in side.address
-    address = f"ipv6 [{side.address}]" if six else f"ipv4 {side.address}"
+def _render_host_section(plan: VolumePlan, replica: ReplicaPlan, node_id_line: str) -> str:
+    is_ipv6 = ":" in replica.address
+    address = f"ipv6 [{replica.address}]" if is_ipv6 else f"ipv4 {replica.address}"
     return f"""\
-  on {side.host} {{
-{number}    device {plan.device};
-    disk "{side.disk}";
+  on {replica.host} {{
+{node_id_line}    device {plan.device};
+    disk "{replica.disk}";
     meta-disk internal;
     address {address}:{plan.port};
   }}
 """
 
 
-def unit(plan: Plan, side: Side) -> str:
+def render_unit(plan: VolumePlan, replica: ReplicaPlan) -> str:
     """The service that brings the volume up at boot, Secondary. Before remote-fs.target: at a shutdown the node's own
     unit, which comes after that target, has handed its groups over when this one ends."""
-    found = shlex.quote(f"until test -b {shlex.quote(side.disk)}; do sleep 0.2; done")
-    below = f"ExecStart=-timeout {APPEARS} /bin/sh -c {found}\n"
-    if side.image:
-        attach = f"losetup {side.disk} >/dev/null 2>&1 || exec losetup {side.disk} {shlex.quote(side.image)}"
-        below = f"ExecStart=/bin/sh -c {shlex.quote(attach)}\n"
-    detach = f"ExecStop=-losetup -d {side.disk}\n" if side.image else ""
+    wait_script = shlex.quote(f"until test -b {shlex.quote(replica.disk)}; do sleep 0.2; done")
+    prepare_device = f"ExecStart=-timeout {DEVICE_WAIT_SECONDS} /bin/sh -c {wait_script}\n"
+    if replica.image:
+        attach = f"losetup {replica.disk} >/dev/null 2>&1 || exec losetup {replica.disk} {shlex.quote(replica.image)}"
+        prepare_device = f"ExecStart=/bin/sh -c {shlex.quote(attach)}\n"
+    detach = f"ExecStop=-losetup -d {replica.disk}\n" if replica.image else ""
     return f"""\
 # Made by 'hasys volume create'.
 [Unit]
@@ -183,7 +186,7 @@ Before=remote-fs.target drbd.service
 Type=oneshot
 RemainAfterExit=yes
 ExecStart=-modprobe drbd
-{below}ExecStart=drbdadm adjust {plan.name}
+{prepare_device}ExecStart=drbdadm adjust {plan.name}
 ExecStop=-drbdadm down {plan.name}
 {detach}
 [Install]
@@ -195,10 +198,10 @@ def unit_name(name: str) -> str:
     return f"drbd-volume-{name}.service"
 
 
-def show_size(count: float) -> str:
+def format_size(count: float) -> str:
     """``12.3GiB``."""
-    for name in ("B", "KiB", "MiB", "GiB"):
+    for unit in ("B", "KiB", "MiB", "GiB"):
         if count < 1000:
-            return f"{count:.3g}{name}"
+            return f"{count:.3g}{unit}"
         count /= 1024
     return f"{count:.3g}TiB"

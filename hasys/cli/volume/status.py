@@ -6,67 +6,69 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from hasys.cli.output import print_json, print_table, say
-from hasys.cli.session import Cluster
-from hasys.cli.volume.asking import Found, ask, volumes
-from hasys.cli.volume.plan import show_size
+from hasys.cli.output import print_json, print_message, print_table
+from hasys.cli.session import ClusterClient
+from hasys.cli.volume.asking import VolumeInfo, list_volumes, run_remote_step
+from hasys.cli.volume.plan import format_size
 from hasys.model.drbd import STAND_ALONE
 from hasys.model.errors import NotFound, Refused
 
 COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT")
 
 
-async def status(cluster: Cluster, name: str, group: str, output: str) -> None:
+async def print_status(cluster: ClusterClient, name: str, group: str, output: str) -> None:
     """Print it. Raises :class:`NotFound`."""
-    found = await volumes(cluster, name, group)
-    if name and not found:
+    matches = await list_volumes(cluster, name, group)
+    if name and not matches:
         raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
-    told = await asyncio.gather(*(states(cluster, one) for one in found))
+    reports = await asyncio.gather(*(query_states(cluster, volume) for volume in matches))
     if output == "json":
-        print_json([document(one, states) for one, states in zip(found, told, strict=True)])
+        print_json([json_document(volume, by_node) for volume, by_node in zip(matches, reports, strict=True)])
         return
-    if not found:
-        say("no replicated volumes: hasys volume create makes one")
+    if not matches:
+        print_message("no replicated volumes: hasys volume create makes one")
         return
-    print_table(COLUMNS, [row for one, states in zip(found, told, strict=True) for row in rows(one, states)])
-    for one, states_ in zip(found, told, strict=True):
-        for line in advice(one, states_):
-            say(line)
+    print_table(
+        COLUMNS, [row for volume, by_node in zip(matches, reports, strict=True) for row in table_rows(volume, by_node)]
+    )
+    for volume, report in zip(matches, reports, strict=True):
+        for line in hint_lines(volume, report):
+            print_message(line)
 
 
-async def states(cluster: Cluster, one: Found) -> dict[str, Any]:
+async def query_states(cluster: ClusterClient, volume: VolumeInfo) -> dict[str, Any]:
     """What each node says; a node that says nothing tells ``down``."""
 
-    async def state(node: str) -> Any:
+    async def query_node(node: str) -> Any:
         try:
-            return await ask(
+            return await run_remote_step(
                 cluster,
                 node,
                 "state",
-                f"status {one.name}",
+                f"status {volume.name}",
                 30,
-                resource=one.spec.drbd_resource,
-                device=one.spec.device,
+                resource=volume.spec.drbd_resource,
+                device=volume.spec.device,
             )
         except Refused as e:
             return {"down": str(e).removeprefix(f"{node}: ")}
 
-    return dict(zip(one.nodes, await asyncio.gather(*map(state, one.nodes)), strict=True))
+    return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
 
 
-def rows(one: Found, told: dict[str, Any]) -> Iterator[Sequence[str]]:
+def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence[str]]:
     """One for each node."""
-    for node, state in told.items():
+    for node, state in by_node.items():
         if "down" in state:
-            yield one.name, node, "-", "-", "-", "-", "-"
+            yield volume.name, node, "-", "-", "-", "-", "-"
             continue
         for peer in state["peers"]:
-            amount = show_size(peer["behind"] * 1024) if peer["behind"] else "-"
-            left = "-" if peer["left"] is None else show_left(peer["left"])
-            yield one.name, node, state["role"], state["disk"], peer["state"], amount, left
+            amount = format_size(peer["behind"] * 1024) if peer["behind"] else "-"
+            time_left = "-" if peer["left"] is None else format_time_left(peer["left"])
+            yield volume.name, node, state["role"], state["disk"], peer["state"], amount, time_left
 
 
-def show_left(seconds: int) -> str:
+def format_time_left(seconds: int) -> str:
     """``1h12m``, ``3m20s``, ``8s``."""
     minutes, rest = divmod(seconds, 60)
     if minutes >= 60:
@@ -74,20 +76,22 @@ def show_left(seconds: int) -> str:
     return f"{minutes}m{rest}s" if minutes else f"{rest}s"
 
 
-def advice(one: Found, told: dict[str, Any]) -> Iterator[str]:
+def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
     """What to do, where there is something."""
-    for node, state in told.items():
+    for node, state in by_node.items():
         if "down" in state:
-            yield f"{one.name} on {node}: {state['down']}"
-    alone = [node for node, state in told.items() if any(p["state"] == STAND_ALONE for p in state.get("peers", ()))]
-    if alone:
-        yield f"{one.name} is not replicated: {', '.join(alone)} gave up: hasys volume connect {one.name}"
+            yield f"{volume.name} on {node}: {state['down']}"
+    standalone = [
+        node for node, state in by_node.items() if any(p["state"] == STAND_ALONE for p in state.get("peers", ()))
+    ]
+    if standalone:
+        yield f"{volume.name} is not replicated: {', '.join(standalone)} gave up: hasys volume connect {volume.name}"
 
 
-def document(one: Found, told: dict[str, Any]) -> dict[str, Any]:
+def json_document(volume: VolumeInfo, by_node: dict[str, Any]) -> dict[str, Any]:
     """For scripts: amounts in bytes, times in seconds."""
     nodes: list[dict[str, Any]] = []
-    for node, state in told.items():
+    for node, state in by_node.items():
         if "down" in state:
             nodes.append({"name": node, "message": state["down"]})
             continue
@@ -96,4 +100,4 @@ def document(one: Found, told: dict[str, Any]) -> dict[str, Any]:
             "name": node, "role": state["role"], "disk": state["disk"], "connection": peer["state"],
             "size": state["size"] * 1024, "outOfSync": peer["behind"] * 1024, "secondsLeft": peer["left"],
         })  # fmt: skip
-    return {"name": one.name, "group": one.group, "nodes": nodes}
+    return {"name": volume.name, "group": volume.group, "nodes": nodes}

@@ -5,51 +5,63 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hasys.importing.keepalived import director, lines
-from hasys.importing.keepalived.balancing import Balancing
+from hasys.importing.keepalived.balancing import VirtualServerTranslator
 from hasys.importing.keepalived.blocks import parse
-from hasys.importing.keepalived.groups import Groups, together
-from hasys.importing.keepalived.ledger import Ledger
+from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
+from hasys.importing.keepalived.ledger import SettingTracker
 from hasys.importing.keepalived.shutdown import ScriptReader, read_nothing
-from hasys.importing.result import Imported
+from hasys.importing.result import ImportResult
 
 __all__ = ["translate"]
 
-LONGEST = 160
+MAX_QUOTED_CHARS = 160
 """Characters of a line that are repeated when it is named."""
 
 
-def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_nothing) -> Imported:
+def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_nothing) -> ImportResult:
     """The manifests for this file, which is that of the first node. Never raises for a strange file: each line of it is
     carried over or named."""
-    made = Imported()
+    result = ImportResult()
     names = [node.partition("=")[0] for node in nodes]
-    read = lines.read(text, names[0])
-    entries, faults = parse(read.counting)
-    ledger = Ledger(entries)
-    others = {name: Ledger(parse(lines.read(text, name).counting)[0]) for name in names[1:] if read.conditional}
-    groups = Groups(made, ledger, others, nodes, read_script)
-    units = together(ledger)
-    for one in units:
-        groups.add(one, [unit.instances[0] for unit in units])
-    if ledger.blocks("virtual_server") and not ledger.blocks("vrrp_instance"):
-        director.add_group(made, ledger, nodes, groups.interface)
-    if ledger.blocks("virtual_server"):
-        Balancing(made, ledger, groups.user, read_script).add()
-    if made.objects:
-        made.note("keepalived must not run beside it: 'systemctl disable --now keepalived' on every node first")
+    preprocessed = lines.preprocess(text, names[0])
+    entries, faults = parse(preprocessed.effective)
+    settings = SettingTracker(entries)
+    other_settings = {
+        name: SettingTracker(parse(lines.preprocess(text, name).effective)[0])
+        for name in names[1:]
+        if preprocessed.has_conditions
+    }
+    groups = GroupTranslator(result, settings, other_settings, nodes, read_script)
+    failover_units = find_failover_units(settings)
+    for item in failover_units:
+        groups.add(item, [unit.instances[0] for unit in failover_units])
+    if settings.blocks("virtual_server") and not settings.blocks("vrrp_instance"):
+        director.add_group(result, settings, nodes, groups.default_interface)
+    if settings.blocks("virtual_server"):
+        VirtualServerTranslator(result, settings, groups.script_user, read_script).translate()
+    if result.objects:
+        result.note("keepalived must not run beside it: 'systemctl disable --now keepalived' on every node first")
 
-    left = [(number, f"line {number}: {what}") for number, what in faults]
-    named = [*ledger.left(), *((line.number, line.text, why) for line, why in read.left)]
-    elsewhere = {number for other in others.values() for number in other.lines}
-    named += [
-        (line.number, line.text, _for(host, names)) for line, host in read.elsewhere if line.number not in elsewhere
+    skipped = [(number, f"line {number}: {message}") for number, message in faults]
+    untranslated = [
+        *settings.untranslated(),
+        *((line.number, line.text, reason) for line, reason in preprocessed.skipped),
     ]
-    left += [(number, f"line {number}: {' '.join(what.split())[:LONGEST]}: {why}") for number, what, why in named]
-    made.left = [text for _, text in sorted(left, key=lambda one: one[0])]
-    return made
+    used_by_others = {number for other in other_settings.values() for number in other.used_lines}
+    untranslated += [
+        (line.number, line.text, _other_host_reason(host, names))
+        for line, host in preprocessed.for_other_hosts
+        if line.number not in used_by_others
+    ]
+    skipped += [
+        (number, f"line {number}: {' '.join(message.split())[:MAX_QUOTED_CHARS]}: {reason}")
+        for number, message, reason in untranslated
+    ]
+    result.skipped = [text for _, text in sorted(skipped, key=lambda item: item[0])]
+    return result
 
 
-def _for(host: str, names: Sequence[str]) -> str:
+def _other_host_reason(host: str, names: Sequence[str]) -> str:
     if host in names:
         return f"it is for {host} alone, and a group is the same on every node"
     return f"it is for a machine that keepalived calls {host}: write @{names[0]} there if {names[0]} is meant"

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from hasys.importing.keepalived.lines import Line
+from hasys.importing.keepalived.lines import SourceLine
 
 _TOKEN = re.compile(
     r""" "(?:[^"\\]|\\.)*"?                                      # a quote that does not end takes the rest of its line
@@ -15,32 +15,32 @@ _TOKEN = re.compile(
        | [{}]""",
     re.VERBOSE,
 )
-DEEPEST = 32
+MAX_BLOCK_DEPTH = 32
 """Blocks inside blocks, more than any real file has."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Entry:
+class ConfigEntry:
     """One setting: its words, and the settings in its block, if it has one."""
 
     line: int
     words: tuple[str, ...]
     text: str
     """As it stands in the file, quotes and all."""
-    block: tuple[Entry, ...] | None = None
+    block: tuple[ConfigEntry, ...] | None = None
 
     @property
     def name(self) -> str:
         return self.words[0] if self.words else "{"
 
     @property
-    def inside(self) -> tuple[Entry, ...]:
+    def children(self) -> tuple[ConfigEntry, ...]:
         return self.block or ()
 
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    line: Line
+    line: SourceLine
     start: int
     end: int
 
@@ -54,52 +54,52 @@ class _Token:
 
 
 @dataclass
-class _Reader:
+class _Parser:
     """A setting ends with its line; a block's brace may stand on the next one."""
 
     tokens: list[_Token]
-    faults: list[tuple[int, str]] = field(default_factory=list)
+    errors: list[tuple[int, str]] = field(default_factory=list)
     position: int = 0
 
-    def entries(self, depth: int = 0) -> Iterator[Entry]:
+    def parse_entries(self, depth: int = 0) -> Iterator[ConfigEntry]:
         while self.position < len(self.tokens):
             token = self.tokens[self.position]
             if token.is_brace("}"):
                 self.position += 1
                 if depth:
                     return
-                self.faults.append((token.line.number, "a '}' too many"))
+                self.errors.append((token.line.number, "a '}' too many"))
                 continue
-            yield self._entry(token, depth)
+            yield self._parse_entry(token, depth)
         if depth:
-            self.faults.append((self.tokens[-1].line.number, "a '}' is missing at the end"))
+            self.errors.append((self.tokens[-1].line.number, "a '}' is missing at the end"))
 
-    def _entry(self, first: _Token, depth: int) -> Entry:
+    def _parse_entry(self, first: _Token, depth: int) -> ConfigEntry:
         words: list[str] = []
         end = first.start
         while self.position < len(self.tokens):
             token = self.tokens[self.position]
             if token.is_brace("{"):
                 self.position += 1
-                block = self._block(token, depth)
-                return Entry(first.line.number, tuple(words), first.line.text[first.start : end], block)
+                block = self._parse_block(token, depth)
+                return ConfigEntry(first.line.number, tuple(words), first.line.text[first.start : end], block)
             if token.is_brace("}") or token.line is not first.line:
                 break
             words.append(token.word)
             end = token.end
             self.position += 1
-        return Entry(first.line.number, tuple(words), first.line.text[first.start : end])
+        return ConfigEntry(first.line.number, tuple(words), first.line.text[first.start : end])
 
-    def _block(self, brace: _Token, depth: int) -> tuple[Entry, ...]:
-        if depth >= DEEPEST:
-            self.faults.append((brace.line.number, "blocks are nested too deep"))
+    def _parse_block(self, brace: _Token, depth: int) -> tuple[ConfigEntry, ...]:
+        if depth >= MAX_BLOCK_DEPTH:
+            self.errors.append((brace.line.number, "blocks are nested too deep"))
             self.position = len(self.tokens)
             return ()
-        return tuple(self.entries(depth + 1))
+        return tuple(self.parse_entries(depth + 1))
 
 
-def parse(lines: Sequence[Line]) -> tuple[tuple[Entry, ...], list[tuple[int, str]]]:
+def parse(lines: Sequence[SourceLine]) -> tuple[tuple[ConfigEntry, ...], list[tuple[int, str]]]:
     """The settings, and what is wrong with the text: line and words."""
     tokens = [_Token(line, *match.span()) for line in lines for match in _TOKEN.finditer(line.text)]
-    reader = _Reader(tokens)
-    return tuple(reader.entries()), reader.faults
+    parser = _Parser(tokens)
+    return tuple(parser.parse_entries()), parser.errors

@@ -7,52 +7,54 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from hasys.api.schema import formats
-from hasys.importing.keepalived.addresses import device as device_of
+from hasys.importing.keepalived.addresses import explicit_device as device_of
 from hasys.importing.keepalived.addresses import interface_fault
-from hasys.importing.keepalived.blocks import Entry
-from hasys.importing.keepalived.ledger import Ledger
-from hasys.importing.result import Imported, label, nodes_of
+from hasys.importing.keepalived.blocks import ConfigEntry
+from hasys.importing.keepalived.ledger import SettingTracker
+from hasys.importing.result import ImportResult, parse_nodes, to_label
 
-_GROUP = "load-balancer"
+_GROUP_NAME = "load-balancer"
 
 
-def add_group(made: Imported, ledger: Ledger, nodes: Sequence[str], interface: str) -> None:
+def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[str], interface: str) -> None:
     """A group with the addresses of the virtual servers; without any, each of them is left with what to do about it."""
-    servers = ledger.blocks("virtual_server")
-    found = {address: entry for server in servers for address, entry in _addresses(ledger, server)}
-    if not found:
-        for one in (*servers, *ledger.blocks("virtual_server_group")):
-            ledger.take_whole(one)
-            ledger.leave(
-                one, "it names no address: add a vrrp_instance with the one that clients use, and import again"
+    servers = settings.blocks("virtual_server")
+    by_address = {address: entry for server in servers for address, entry in _virtual_addresses(settings, server)}
+    if not by_address:
+        for item in (*servers, *settings.blocks("virtual_server_group")):
+            settings.mark_block_used(item)
+            settings.skip(
+                item, "it names no address: add a vrrp_instance with the one that clients use, and import again"
             )
         return
-    group = made.add("Group", _GROUP, {"nodes": nodes_of(nodes)})
-    static = {entry.name: entry for block in ledger.blocks("static_ipaddress") for entry in block.inside}
-    for address, entry in found.items():
-        own = next((one for text, one in static.items() if text.partition("/")[0] == address), None)
-        whole, device = f"{address}/{ipaddress.ip_address(address).max_prefixlen}", interface
-        if own is not None:
-            ledger.take(own)
-            whole = whole if formats.ip_prefix(own.name) else own.name
-            device = device_of(own) or interface
+    group = result.add("Group", _GROUP_NAME, {"nodes": parse_nodes(nodes)})
+    static = {entry.name: entry for block in settings.blocks("static_ipaddress") for entry in block.children}
+    for address, entry in by_address.items():
+        static_entry = next((item for text, item in static.items() if text.partition("/")[0] == address), None)
+        cidr, device = f"{address}/{ipaddress.ip_address(address).max_prefixlen}", interface
+        if static_entry is not None:
+            settings.mark_used(static_entry)
+            cidr = cidr if formats.check_ip_prefix(static_entry.name) else static_entry.name
+            device = device_of(static_entry) or interface
         device = "eth0" if interface_fault(device) else device
-        made.add("VirtualIP", label(f"ip-{address}", "ip"), {"address": whole, "interface": device}, group)
-        made.note(
+        result.add("VirtualIP", to_label(f"ip-{address}", "ip"), {"address": cidr, "interface": device}, group)
+        result.note(
             f"{address} has no vrrp_instance: from now on it is on the Active node alone, on {device}: change"
             " that if it is wrong. Take it out of the machines' own network settings",
             entry.line,
         )
 
 
-def _addresses(ledger: Ledger, server: Entry) -> Iterator[tuple[str, Entry]]:
+def _virtual_addresses(settings: SettingTracker, server: ConfigEntry) -> Iterator[tuple[str, ConfigEntry]]:
     """Of one virtual server, or of the list that it names."""
-    named = [(server.words[1:], server)]
+    candidates = [(server.words[1:], server)]
     if server.words[1:2] == ("group",):
-        lists = [one for one in ledger.blocks("virtual_server_group") if one.words[1:2] == server.words[2:3]]
-        named = [(line.words, line) for one in lists[-1:] for line in one.inside]
-    for words, entry in named:
+        server_groups = [
+            block for block in settings.blocks("virtual_server_group") if block.words[1:2] == server.words[2:3]
+        ]
+        candidates = [(line.words, line) for block in server_groups[-1:] for line in block.children]
+    for words, entry in candidates:
         with suppress(ValueError):
             address = ipaddress.ip_address(words[0] if words else "")
-            if not formats.ip_prefix(f"{address}/{address.max_prefixlen}"):
+            if not formats.check_ip_prefix(f"{address}/{address.max_prefixlen}"):
                 yield str(address), entry

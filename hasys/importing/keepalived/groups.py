@@ -7,141 +7,158 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 
 from hasys.importing.keepalived import addresses
-from hasys.importing.keepalived.addresses import Addresses
-from hasys.importing.keepalived.blocks import Entry
-from hasys.importing.keepalived.ledger import Ledger, same_instance
-from hasys.importing.keepalived.notifying import Notifying
-from hasys.importing.keepalived.preference import Preference
+from hasys.importing.keepalived.addresses import AddressTranslator
+from hasys.importing.keepalived.blocks import ConfigEntry
+from hasys.importing.keepalived.ledger import SettingTracker, find_same_instance
+from hasys.importing.keepalived.notifying import NotifyTranslator
+from hasys.importing.keepalived.preference import PriorityTranslator
 from hasys.importing.keepalived.shutdown import ScriptReader
-from hasys.importing.keepalived.tracking import Tracking, seconds
-from hasys.importing.result import Imported, label
+from hasys.importing.keepalived.tracking import TrackTranslator, clamped_duration
+from hasys.importing.result import ImportResult, to_label
 
 _DEFAULT_INTERFACE = "eth0"
-_MOST_AFTER = 64
+_MAX_AFTER_ENTRIES = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Together:
+class FailoverUnit:
     """What moves as one: a sync group with its instances, or an instance alone."""
 
     name: str
-    instances: Sequence[Entry]
-    sync: Entry | None = None
+    instances: Sequence[ConfigEntry]
+    sync_group: ConfigEntry | None = None
 
 
-def together(ledger: Ledger) -> list[Together]:
+def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
     """The groups of a file; what belongs to none is named."""
-    instances = ledger.named("vrrp_instance")
-    free, found = {name: ledger.take(entry) for name, entry in instances.items()}, []
-    for name, sync in ledger.named("vrrp_sync_group").items():
-        listed = ledger.first(ledger.take(sync), "group")
-        for more in (entry for entry in sync.inside if entry.name == "group" and entry is not listed):
-            ledger.leave_whole(more, "keepalived takes the first list alone")
+    instances = settings.blocks_by_name("vrrp_instance")
+    unassigned, units = {name: settings.mark_used(entry) for name, entry in instances.items()}, []
+    for name, sync_group in settings.blocks_by_name("vrrp_sync_group").items():
+        member_list = settings.use_first(settings.mark_used(sync_group), "group")
+        for extra in (entry for entry in sync_group.children if entry.name == "group" and entry is not member_list):
+            settings.skip_block(extra, "keepalived takes the first list alone")
         members = [
-            free.pop(word)
-            for entry in (listed.inside if listed is not None else ())
+            unassigned.pop(word)
+            for entry in (member_list.children if member_list is not None else ())
             for word in entry.words
-            if _is_free(ledger, entry, word, free, instances)
+            if _is_unassigned(settings, entry, word, unassigned, instances)
         ]
         if members:
-            found.append(Together(name, members, sync))
-        elif listed is None:
-            ledger.leave_whole(sync, "keepalived looks for its instances in a block 'group { ... }'")
+            units.append(FailoverUnit(name, members, sync_group))
+        elif member_list is None:
+            settings.skip_block(sync_group, "keepalived looks for its instances in a block 'group { ... }'")
         else:
-            ledger.leave_whole(sync, "there is no instance left that it could move")
-    return found + [Together(name, [entry]) for name, entry in free.items()]
+            settings.skip_block(sync_group, "there is no instance left that it could move")
+    return units + [FailoverUnit(name, [entry]) for name, entry in unassigned.items()]
 
 
-def _is_free(
-    ledger: Ledger, entry: Entry, name: str, free: Mapping[str, Entry], instances: Mapping[str, Entry]
+def _is_unassigned(
+    settings: SettingTracker, entry: ConfigEntry, name: str, unassigned: Mapping[str, ConfigEntry], instances: Mapping[str, ConfigEntry]
 ) -> bool:  # fmt: skip
-    ledger.take(entry)
-    if name in free:
+    settings.mark_used(entry)
+    if name in unassigned:
         return True
     if name in instances:
-        ledger.leave(entry, f"{name} moves with a sync group already")
+        settings.skip(entry, f"{name} moves with a sync group already")
         return False
-    close = get_close_matches(name, list(free), n=1)
-    hint = f"; did you mean {close[0]}?" if close else ""
-    ledger.leave(entry, f"no vrrp_instance is called {name}; one that is not listed moves alone{hint}")
+    similar = get_close_matches(name, list(unassigned), n=1)
+    hint = f"; did you mean {similar[0]}?" if similar else ""
+    settings.skip(entry, f"no vrrp_instance is called {name}; one that is not listed moves alone{hint}")
     return False
 
 
-class Groups:
+class GroupTranslator:
     """Makes the groups of a file."""
 
     def __init__(
         self,
-        made: Imported,
-        ledger: Ledger,
-        others: Mapping[str, Ledger],
+        result: ImportResult,
+        settings: SettingTracker,
+        other_settings: Mapping[str, SettingTracker],
         nodes: Sequence[str],
         read_script: ScriptReader,
     ) -> None:
-        """``others``: the file as other nodes read it, where that differs; ``nodes``: as on the command line."""
-        self._made, self._ledger, self._others, self._nodes = made, ledger, others, nodes
+        """``other_settings``: the file as other nodes read it, where that differs; ``nodes``: as on the command line."""
+        self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
         self._read_script = read_script
-        self._addresses = Addresses(made, ledger)
-        self._preference = Preference(made, ledger, others, nodes)
-        defaults = next(iter(ledger.blocks("global_defs")), Entry(0, (), ""))
-        self.user = ledger.value(defaults, "script_user")
-        self._notifying = Notifying(made, ledger, self.user)
-        self.interface = ledger.value(defaults, "default_interface") or _DEFAULT_INTERFACE
-        self._refresh = seconds(ledger.value(defaults, "vrrp_garp_master_refresh"), 1)
+        self._addresses = AddressTranslator(result, settings)
+        self._priorities = PriorityTranslator(result, settings, other_settings, nodes)
+        defaults = next(iter(settings.blocks("global_defs")), ConfigEntry(0, (), ""))
+        self.script_user = settings.use_value(defaults, "script_user")
+        self._notify_scripts = NotifyTranslator(result, settings, self.script_user)
+        self.default_interface = settings.use_value(defaults, "default_interface") or _DEFAULT_INTERFACE
+        self._garp_refresh = clamped_duration(settings.use_value(defaults, "vrrp_garp_master_refresh"), 1)
 
-    def add(self, one: Together, leading: Sequence[Entry]) -> None:
-        """Add the group and its resources. ``leading`` has the first instance of each group of the file."""
-        nodes = self._preference.nodes(one.instances[0], leading)
-        self._preference.agree(one.instances)
-        back = self._preference.failback(one.instances)
-        spec: dict[str, object] = {"nodes": nodes, **({"failover": {"failback": {"quiet": back}}} if back else {})}
-        ignoring = [self._ledger.find(instance, "dont_track_primary") for instance in one.instances]
-        if any(ignoring):
+    def add(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
+        """Add the group and its resources. ``first_instances`` has the first instance of each group of the file."""
+        nodes = self._priorities.node_priorities(unit.instances[0], first_instances)
+        self._priorities.report_conflicts(unit.instances)
+        quiet_time = self._priorities.failback_delay(unit.instances)
+        spec: dict[str, object] = {
+            "nodes": nodes,
+            **({"failover": {"failback": {"quiet": quiet_time}}} if quiet_time else {}),
+        }
+        untracked = [self._settings.use_last(instance, "dont_track_primary") for instance in unit.instances]
+        if any(untracked):
             spec["network"] = {"lost": "Never"}
-        group = self._made.add("Group", label(one.name, "vrrp"), spec)
-        made = [name for instance in one.instances for name in self._addresses_of(instance, group)]
-        after = made[-_MOST_AFTER:]
-        for instance in one.instances:
+        group = self._result.add("Group", to_label(unit.name, "vrrp"), spec)
+        address_names = [name for instance in unit.instances for name in self._add_addresses(instance, group)]
+        after = address_names[-_MAX_AFTER_ENTRIES:]
+        for instance in unit.instances:
             for kind in ("route", "rule"):
-                for block in (entry for entry in instance.inside if entry.name == f"virtual_{kind}s"):
-                    for entry in block.inside:
-                        addresses.kernel_command(self._made, self._ledger, entry, kind, group, after)
+                for block in (entry for entry in instance.children if entry.name == f"virtual_{kind}s"):
+                    for entry in block.children:
+                        addresses.add_ip_command(self._result, self._settings, entry, kind, group, after)
         priority = nodes[0]["priority"]
-        told: list[str] = []
-        tracking = Tracking(self._made, self._ledger, group, self.user, self._read_script)
-        own = frozenset(name for instance in one.instances for name in self._interfaces(instance))
-        for instance in one.instances:
-            told += self._notifying.add(instance, group, after, priority)
-            tracking.add(instance, own)
-        if one.sync is not None:
-            self._notifying.add(one.sync, group, (told or after)[-_MOST_AFTER:], priority)
-            tracking.add(one.sync, own)
+        notify_names: list[str] = []
+        track_rules = TrackTranslator(self._result, self._settings, group, self.script_user, self._read_script)
+        own_interfaces = frozenset(name for instance in unit.instances for name in self._address_interfaces(instance))
+        for instance in unit.instances:
+            notify_names += self._notify_scripts.add(instance, group, after, priority)
+            track_rules.add(instance, own_interfaces)
+        if unit.sync_group is not None:
+            self._notify_scripts.add(unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority)
+            track_rules.add(unit.sync_group, own_interfaces)
 
-    def _addresses_of(self, instance: Entry, group: str) -> list[str]:
-        refresh = seconds(self._ledger.value(instance, "garp_master_refresh"), 1) or self._refresh
-        self._ledger.find(instance, "interface")
-        made = [
-            self._addresses.add(entry, group, lambda entry: self._interface_of(instance, entry), refresh)
-            for block in instance.inside
-            if block.name in addresses.BLOCKS
-            for entry in self._ledger.take(block).inside
+    def _add_addresses(self, instance: ConfigEntry, group: str) -> list[str]:
+        refresh = clamped_duration(self._settings.use_value(instance, "garp_master_refresh"), 1) or self._garp_refresh
+        self._settings.use_last(instance, "interface")
+        names = [
+            self._addresses.add(entry, group, lambda entry: self._interface_for(instance, entry), refresh)
+            for block in instance.children
+            if block.name in addresses.ADDRESS_BLOCKS
+            for entry in self._settings.mark_used(block).children
         ]
-        return [name for name in made if name]
+        return [name for name in names if name]
 
-    def _interface_of(self, instance: Entry, entry: Entry) -> object:
+    def _interface_for(self, instance: ConfigEntry, entry: ConfigEntry) -> object:
         """One name, or one for each node where they differ."""
-        own = addresses.device(entry) or self._ledger.value(instance, "interface") or self.interface
-        names = {self._nodes[0].partition("=")[0]: own}
-        for node, ledger in self._others.items():
-            there = same_instance(ledger, instance)
-            lines = [e for b in there.inside if b.name in addresses.BLOCKS for e in b.inside] if there else []
+        local = (
+            addresses.explicit_device(entry)
+            or self._settings.use_value(instance, "interface")
+            or self.default_interface
+        )
+        names = {self._nodes[0].partition("=")[0]: local}
+        for node, settings in self._other_settings.items():
+            counterpart = find_same_instance(settings, instance)
+            lines = (
+                [e for b in counterpart.children if b.name in addresses.ADDRESS_BLOCKS for e in b.children]
+                if counterpart
+                else []
+            )
             line = next((e for e in lines if e.name == entry.name), None)
-            device = addresses.device(ledger.take(line)) if line is not None else ""
-            names[node] = device or (ledger.value(there, "interface") if there else "") or self.interface
-        return own if set(names.values()) == {own} else names
+            device = addresses.explicit_device(settings.mark_used(line)) if line is not None else ""
+            names[node] = (
+                device
+                or (settings.use_value(counterpart, "interface") if counterpart else "")
+                or self.default_interface
+            )
+        return local if set(names.values()) == {local} else names
 
-    def _interfaces(self, instance: Entry) -> list[str]:
+    def _address_interfaces(self, instance: ConfigEntry) -> list[str]:
         """Those that carry its addresses on this node."""
-        own = self._ledger.value(instance, "interface") or self.interface
-        lines = [entry for block in instance.inside if block.name in addresses.BLOCKS for entry in block.inside]
-        return [addresses.device(entry) or own for entry in lines]
+        default = self._settings.use_value(instance, "interface") or self.default_interface
+        lines = [
+            entry for block in instance.children if block.name in addresses.ADDRESS_BLOCKS for entry in block.children
+        ]
+        return [addresses.explicit_device(entry) or default for entry in lines]

@@ -5,126 +5,128 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from hasys.importing.keepalived import reasons
-from hasys.importing.keepalived.blocks import Entry
+from hasys.importing.keepalived.blocks import ConfigEntry
 
 
-class Ledger:
+class SettingTracker:
     """The settings of one file as one machine reads it."""
 
-    def __init__(self, entries: Sequence[Entry]) -> None:
+    def __init__(self, entries: Sequence[ConfigEntry]) -> None:
         self.entries = entries
-        self._blocks: dict[str, list[Entry]] = {}
+        self._blocks: dict[str, list[ConfigEntry]] = {}
         for entry in entries:
             self._blocks.setdefault(entry.name, []).append(entry)
-        self._around: dict[Entry, Entry] = {inner: outer for outer in _all(entries) for inner in outer.inside}
-        self._read: set[Entry] = set()
-        self._left: dict[Entry, str] = {}
+        self._parents: dict[ConfigEntry, ConfigEntry] = {
+            inner: outer for outer in _walk(entries) for inner in outer.children
+        }
+        self._used: set[ConfigEntry] = set()
+        self._skip_reasons: dict[ConfigEntry, str] = {}
 
-    def blocks(self, name: str) -> list[Entry]:
+    def blocks(self, name: str) -> list[ConfigEntry]:
         """The blocks at the top that have this name."""
         return self._blocks.get(name, [])
 
-    def named(self, kind: str) -> dict[str, Entry]:
+    def blocks_by_name(self, kind: str) -> dict[str, ConfigEntry]:
         """The blocks of this kind by their names. keepalived takes the first of each name, and none without one."""
-        found: dict[str, Entry] = {}
+        by_name: dict[str, ConfigEntry] = {}
         for entry in self.blocks(kind):
             name = entry.words[1] if len(entry.words) > 1 else ""
             if not name or entry.block is None:
-                self.leave_whole(entry, f"keepalived skips a {kind} without a name or a block")
-            elif name in found:
-                self.leave_whole(entry, f"{name} stands on line {found[name].line} already: keepalived skips this one")
+                self.skip_block(entry, f"keepalived skips a {kind} without a name or a block")
+            elif name in by_name:
+                self.skip_block(entry, f"{name} stands on line {by_name[name].line} already: keepalived skips this one")
             else:
-                found[name] = entry
-        return found
+                by_name[name] = entry
+        return by_name
 
-    def take(self, entry: Entry) -> Entry:
+    def mark_used(self, entry: ConfigEntry) -> ConfigEntry:
         """It is carried over; what stands in its block is not thereby."""
-        self._read.add(entry)
+        self._used.add(entry)
         return entry
 
-    def take_whole(self, entry: Entry) -> None:
+    def mark_block_used(self, entry: ConfigEntry) -> None:
         """It is carried over with all that stands in it."""
-        self._read.update(_all([entry]))
+        self._used.update(_walk([entry]))
 
-    def leave(self, entry: Entry, why: str) -> None:
+    def skip(self, entry: ConfigEntry, reason: str) -> None:
         """It is not carried over, for a reason that only the reader of it knows."""
-        self._left.setdefault(entry, why)
+        self._skip_reasons.setdefault(entry, reason)
 
-    def leave_whole(self, entry: Entry, why: str) -> None:
+    def skip_block(self, entry: ConfigEntry, reason: str) -> None:
         """Neither it nor anything in it is carried over."""
-        for one in _all([entry]):
-            self.leave(one, why)
+        for descendant in _walk([entry]):
+            self.skip(descendant, reason)
 
-    def first(self, block: Entry, name: str) -> Entry | None:
+    def use_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
         """The first setting with this name: of scripts it is the one that counts."""
-        found = next((entry for entry in block.inside if entry.name == name), None)
-        return None if found is None else self.take(found)
+        setting = next((entry for entry in block.children if entry.name == name), None)
+        return None if setting is None else self.mark_used(setting)
 
-    def find(self, block: Entry, *names: str) -> Entry | None:
+    def use_last(self, block: ConfigEntry, *names: str) -> ConfigEntry | None:
         """The last setting with one of these names, which is the one that counts."""
-        found = next((entry for entry in reversed(block.inside) if entry.name in names), None)
-        return None if found is None else self.take(found)
+        setting = next((entry for entry in reversed(block.children) if entry.name in names), None)
+        return None if setting is None else self.mark_used(setting)
 
-    def value(self, block: Entry, *names: str) -> str:
+    def use_value(self, block: ConfigEntry, *names: str) -> str:
         """The word behind a setting's name; "" when there is none."""
-        found = self.find(block, *names)
-        if found is None:
+        setting = self.use_last(block, *names)
+        if setting is None:
             return ""
-        if len(found.words) < 2:
-            self.leave(found, "a value is missing")
+        if len(setting.words) < 2:
+            self.skip(setting, "a value is missing")
             return ""
-        if len(found.words) > 2:
-            rest = " ".join(found.words[2:])[:60]
-            self.leave(found, reasons.several(found) or f"carried over without {rest!r}")
-        return found.words[1]
+        if len(setting.words) > 2:
+            rest = " ".join(setting.words[2:])[:60]
+            self.skip(setting, reasons.same_line_reason(setting) or f"carried over without {rest!r}")
+        return setting.words[1]
 
     @property
-    def lines(self) -> frozenset[int]:
+    def used_lines(self) -> frozenset[int]:
         """Numbers of the lines that were read."""
-        return frozenset(entry.line for entry in self._read)
+        return frozenset(entry.line for entry in self._used)
 
-    def left(self) -> Iterator[tuple[int, str, str]]:
+    def untranslated(self) -> Iterator[tuple[int, str, str]]:
         """Line, text and reason of everything that is not carried over."""
-        for entry in _all(self.entries):
-            if entry in self._left:
-                yield entry.line, self._text(entry), self._left[entry]
-            elif entry not in self._read and not self._is_heading(entry):
-                yield entry.line, self._text(entry), self._reason(entry)
+        for entry in _walk(self.entries):
+            if entry in self._skip_reasons:
+                yield entry.line, self._display_text(entry), self._skip_reasons[entry]
+            elif entry not in self._used and not self._is_heading(entry):
+                yield entry.line, self._display_text(entry), self._unused_reason(entry)
 
-    def _is_heading(self, entry: Entry) -> bool:
+    def _is_heading(self, entry: ConfigEntry) -> bool:
         """A block whose name is repeated with each thing in it."""
-        return len(entry.words) == 1 and bool(entry.inside)
+        return len(entry.words) == 1 and bool(entry.children)
 
-    def _text(self, entry: Entry) -> str:
-        around = self._around.get(entry)
-        before = f"{around.name}: " if around is not None and self._is_heading(around) else ""
-        text = f"{entry.name} ..." if entry.name in reasons.SECRETS else entry.text or "{"
-        return f"{before}{text}"
+    def _display_text(self, entry: ConfigEntry) -> str:
+        parent = self._parents.get(entry)
+        prefix = f"{parent.name}: " if parent is not None and self._is_heading(parent) else ""
+        text = f"{entry.name} ..." if entry.name in reasons.SECRET_SETTINGS else entry.text or "{"
+        return f"{prefix}{text}"
 
-    def _reason(self, entry: Entry) -> str:
-        around = self._around.get(entry)
-        others = around.inside if around is not None else ()
-        counting = next((e for e in others if e is not entry and e.name == entry.name and e in self._read), None)
-        if counting is not None and entry.block is None and len(entry.words) > 1:
-            return f"keepalived takes the one on line {counting.line} alone"
-        outer = ""
-        while around is not None and not outer:
-            outer = "" if around in self._read else reasons.of_block(around)
-            outer = f"see line {around.line}" if around in self._left else outer
-            around = self._around.get(around)
-        return reasons.why(entry, outer)
+    def _unused_reason(self, entry: ConfigEntry) -> str:
+        parent = self._parents.get(entry)
+        siblings = parent.children if parent is not None else ()
+        effective = next((e for e in siblings if e is not entry and e.name == entry.name and e in self._used), None)
+        if effective is not None and entry.block is None and len(entry.words) > 1:
+            return f"keepalived takes the one on line {effective.line} alone"
+        inherited = ""
+        while parent is not None and not inherited:
+            inherited = "" if parent in self._used else reasons.block_reason(parent)
+            inherited = f"see line {parent.line}" if parent in self._skip_reasons else inherited
+            parent = self._parents.get(parent)
+        return reasons.skip_reason(entry, inherited)
 
 
-def _all(entries: Sequence[Entry]) -> Iterator[Entry]:
+def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
     """Every setting, in the order of the file."""
-    waiting = list(reversed(entries))
-    while waiting:
-        entry = waiting.pop()
+    stack = list(reversed(entries))
+    while stack:
+        entry = stack.pop()
         yield entry
-        waiting += reversed(entry.inside)
+        stack += reversed(entry.children)
 
 
-def same_instance(ledger: Ledger, instance: Entry) -> Entry | None:
+def find_same_instance(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
     """The instance of this name as another node reads the file."""
-    found = (entry for entry in ledger.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
-    return next(found, None)
+    matches = (entry for entry in settings.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
+    return next(matches, None)

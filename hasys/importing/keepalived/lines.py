@@ -9,17 +9,17 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-_PIECE = re.compile(r'"(?:[^"\\]|\\.)*"?|\\.|[#!]|[^"\\#!]+|\\')
+_FRAGMENT = re.compile(r'"(?:[^"\\]|\\.)*"?|\\.|[#!]|[^"\\#!]+|\\')
 _CONDITION = re.compile(r"@(\^?)(\S+)\s+(\S.*)")
 _DEFINITION = re.compile(r"\$([A-Za-z_]\w*)\s*=\s*(.*)", re.ASCII)
-_USE = re.compile(r"\$(?:\{([A-Za-z_]\w*)\}|([A-Za-z_]\w*)(?=[\s,)]|$))", re.ASCII)
+_REFERENCE = re.compile(r"\$(?:\{([A-Za-z_]\w*)\}|([A-Za-z_]\w*)(?=[\s,)]|$))", re.ASCII)
 _INCLUDE = re.compile(r"include[rmwba]?\s+\S.*")
-DEEPEST, LONGEST, MOST = 32, 4096, 20_000
+MAX_SUBSTITUTION_DEPTH, MAX_LINE_CHARS, MAX_SUBSTITUTIONS = 32, 4096, 20_000
 """Definitions inside definitions; characters of a line that comes out of them; how often one is put in."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class SourceLine:
     """Text of the file, under the number of the line on which it is used."""
 
     number: int
@@ -27,103 +27,103 @@ class Line:
 
 
 @dataclass(slots=True)
-class Lines:
+class PreprocessedFile:
     """What a file says on one machine."""
 
-    counting: list[Line] = field(default_factory=list)
-    elsewhere: list[tuple[Line, str]] = field(default_factory=list)
+    effective: list[SourceLine] = field(default_factory=list)
+    for_other_hosts: list[tuple[SourceLine, str]] = field(default_factory=list)
     """Lines for other machines, and what these are called."""
-    conditional: bool = False
+    has_conditions: bool = False
     """Some lines depend on the machine."""
-    left: list[tuple[Line, str]] = field(default_factory=list)
+    skipped: list[tuple[SourceLine, str]] = field(default_factory=list)
     """What cannot be read from this file alone, and why."""
 
 
-def read(text: str, host: str) -> Lines:
+def preprocess(text: str, host: str) -> PreprocessedFile:
     """``host``: what keepalived calls this machine, its name unless ``-i`` says otherwise."""
-    reader = _Reader(host)
+    preprocessor = _Preprocessor(host)
     for number, line in enumerate(text.split("\n"), start=1):
-        reader.take(number, uncommented(line))
-    reader.end()
-    return reader.lines
+        preprocessor.feed(number, strip_comment(line))
+    preprocessor.finish()
+    return preprocessor.result
 
 
-def uncommented(line: str) -> str:
+def strip_comment(line: str) -> str:
     """``#`` and ``!`` begin a comment wherever they stand, but not between double quotes or behind a backslash."""
-    kept: list[str] = []
-    for match in _PIECE.finditer(line):
-        piece = match[0]
-        if piece in ("#", "!"):
+    fragments: list[str] = []
+    for match in _FRAGMENT.finditer(line):
+        fragment = match[0]
+        if fragment in ("#", "!"):
             break
-        kept.append(piece[1] if piece in ("\\#", "\\!") else piece)
-    return "".join(kept).strip()
+        fragments.append(fragment[1] if fragment in ("\\#", "\\!") else fragment)
+    return "".join(fragments).strip()
 
 
-class _Reader:
+class _Preprocessor:
     def __init__(self, host: str) -> None:
-        self.lines = Lines()
+        self.result = PreprocessedFile()
         self._host = host
-        self._values: dict[str, list[str]] = {"_HASH": ["#"], "_BANG": ["!"], "_INSTANCE": [host]}
-        self._unused: dict[str, Line] = {}
-        self._open = ""
+        self._definitions: dict[str, list[str]] = {"_HASH": ["#"], "_BANG": ["!"], "_INSTANCE": [host]}
+        self._unused: dict[str, SourceLine] = {}
+        self._open_definition = ""
         """The definition that goes on in the next line."""
-        self._put_in = 0
+        self._substitutions = 0
 
-    def take(self, number: int, text: str, depth: int = 0) -> None:
+    def feed(self, number: int, text: str, depth: int = 0) -> None:
         """One line of the file, or of a definition that is used there."""
-        if self._open:
-            self._go_on(text)
+        if self._open_definition:
+            self._continue_definition(text)
             return
         condition = _CONDITION.fullmatch(text)
         if condition:
-            self.lines.conditional = True
-            unless, host, rest = condition.groups()
-            if (host == self._host) == bool(unless):
-                self.lines.elsewhere.append((Line(number, text), host))
+            self.result.has_conditions = True
+            negated, host, rest = condition.groups()
+            if (host == self._host) == bool(negated):
+                self.result.for_other_hosts.append((SourceLine(number, text), host))
                 return
             text = rest
         definition = _DEFINITION.fullmatch(text)
         if definition:
             name, value = definition.groups()
-            self._values[name] = []
-            self._unused[name] = Line(number, text)
-            self._open = name
-            self._go_on(value)
+            self._definitions[name] = []
+            self._unused[name] = SourceLine(number, text)
+            self._open_definition = name
+            self._continue_definition(value)
         elif text.startswith(("~SEQ", "~LST")):
-            self._leave(number, text, "write out the lines that it stands for")
+            self._skip(number, text, "write out the lines that it stands for")
         elif _INCLUDE.fullmatch(text):
-            self._leave(number, text, "no other file is read: put its text here, or import it too")
+            self._skip(number, text, "no other file is read: put its text here, or import it too")
         elif text:
-            self._use(number, text, depth)
+            self._substitute(number, text, depth)
 
-    def end(self) -> None:
+    def finish(self) -> None:
         for name, line in self._unused.items():
-            self.lines.left.append((line, f"nothing uses ${name}"))
+            self.result.skipped.append((line, f"nothing uses ${name}"))
 
-    def _go_on(self, text: str) -> None:
+    def _continue_definition(self, text: str) -> None:
         """A definition has one line more; without a backslash at the end it is the last one."""
         value = text.removesuffix("\\").rstrip()
         if value or not text.endswith("\\"):
-            self._values[self._open].append(value)
+            self._definitions[self._open_definition].append(value)
         if not text.endswith("\\"):
-            self._open = ""
+            self._open_definition = ""
 
-    def _use(self, number: int, text: str, depth: int) -> None:
+    def _substitute(self, number: int, text: str, depth: int) -> None:
         """Put definitions in; what comes out may be a condition or a definition again."""
-        found = next((m for m in _USE.finditer(text) if (m[1] or m[2]) in self._values), None)
-        if found is None:
-            self.lines.counting.append(Line(number, text))
+        reference = next((m for m in _REFERENCE.finditer(text) if (m[1] or m[2]) in self._definitions), None)
+        if reference is None:
+            self.result.effective.append(SourceLine(number, text))
             return
-        name = found[1] or found[2]
+        name = reference[1] or reference[2]
         self._unused.pop(name, None)
-        first, *more = self._values[name] or [""]
-        put_in = text[: found.start()] + first + ("" if more else text[found.end() :])
-        self._put_in += 1
-        if depth >= DEEPEST or len(put_in) > LONGEST or self._put_in > MOST:
-            self._leave(number, text[:LONGEST], f"${name} goes on without end")
+        first, *rest = self._definitions[name] or [""]
+        expanded = text[: reference.start()] + first + ("" if rest else text[reference.end() :])
+        self._substitutions += 1
+        if depth >= MAX_SUBSTITUTION_DEPTH or len(expanded) > MAX_LINE_CHARS or self._substitutions > MAX_SUBSTITUTIONS:
+            self._skip(number, text[:MAX_LINE_CHARS], f"${name} goes on without end")
             return
-        for line in (put_in, *more):
-            self.take(number, line.strip(), depth + 1)
+        for line in (expanded, *rest):
+            self.feed(number, line.strip(), depth + 1)
 
-    def _leave(self, number: int, text: str, why: str) -> None:
-        self.lines.left.append((Line(number, text), why))
+    def _skip(self, number: int, text: str, reason: str) -> None:
+        self.result.skipped.append((SourceLine(number, text), reason))

@@ -6,105 +6,118 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hasys.importing.keepalived import reasons
-from hasys.importing.keepalived.blocks import Entry
-from hasys.importing.keepalived.ledger import Ledger, same_instance
-from hasys.importing.keepalived.tracking import seconds
-from hasys.importing.result import Imported, nodes_of
+from hasys.importing.keepalived.blocks import ConfigEntry
+from hasys.importing.keepalived.ledger import SettingTracker, find_same_instance
+from hasys.importing.keepalived.tracking import clamped_duration
+from hasys.importing.result import ImportResult, parse_nodes
 
-_STEP = 50
+_PRIORITY_STEP = 50
 """Between the priorities of nodes of which the file does not speak; keepalived's manual advises it."""
 
 
-class Preference:
-    """``others``: the file as other nodes read it, where that differs; ``nodes``: as on the command line."""
+class PriorityTranslator:
+    """``other_settings``: the file as other nodes read it, where that differs; ``node_priorities``: as on the command line."""
 
-    def __init__(self, made: Imported, ledger: Ledger, others: Mapping[str, Ledger], nodes: Sequence[str]) -> None:
-        self._made, self._ledger, self._others, self._nodes = made, ledger, others, nodes
+    def __init__(
+        self,
+        result: ImportResult,
+        settings: SettingTracker,
+        other_settings: Mapping[str, SettingTracker],
+        nodes: Sequence[str],
+    ) -> None:
+        self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
 
-    def nodes(self, instance: Entry, leading: Sequence[Entry]) -> list[dict[str, Any]]:
+    def node_priorities(self, instance: ConfigEntry, first_instances: Sequence[ConfigEntry]) -> list[dict[str, Any]]:
         """The file's priority is that of the first node. Others have what the file says for them; else they come after
-        it, or before it when the file is that of a backup which is to give the group back. ``leading`` has the
+        it, or before it when the file is that of a backup which is to give the group back. ``first_instances`` has the
         first instance of each group of the file."""
-        listed = nodes_of(self._nodes)
-        own = _priority(self._ledger, instance)
-        is_backup = self._ledger.value(instance, "state").upper() == "BACKUP"
-        if own is None or "=" in self._nodes[0]:
-            return listed
-        said = {name: _there(ledger, instance, own) for name, ledger in self._others.items()}
-        if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.inside):
+        nodes = parse_nodes(self._nodes)
+        own_priority = _read_priority(self._settings, instance)
+        is_backup = self._settings.use_value(instance, "state").upper() == "BACKUP"
+        if own_priority is None or "=" in self._nodes[0]:
+            return nodes
+        explicit = {
+            name: _host_specific_priority(settings, instance, own_priority)
+            for name, settings in self._other_settings.items()
+        }
+        if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.children):
             is_backup = False  # both want the state BACKUP on every node
-        highest = self._highest_of_active_active(leading)
+        highest = self._highest_of_active_active(first_instances)
         if highest is not None:
-            is_backup = own < highest
-        for number, node in enumerate(listed):
-            guess = own + number * (_STEP if is_backup else -_STEP)
-            if "=" not in self._nodes[number]:
-                node["priority"] = said.get(node["name"]) or max(0, guess)
-        guessed = len(listed) > 1 and not any(said.values())
+            is_backup = own_priority < highest
+        for index, node in enumerate(nodes):
+            guess = own_priority + index * (_PRIORITY_STEP if is_backup else -_PRIORITY_STEP)
+            if "=" not in self._nodes[index]:
+                node["priority"] = explicit.get(node["name"]) or max(0, guess)
+        guessed = len(nodes) > 1 and not any(explicit.values())
         if guessed and highest is not None:
-            self._made.note(
-                f"all instances have state BACKUP, so {listed[0]['name']} is preferred only where its priority is"
+            self._result.note(
+                f"all instances have state BACKUP, so {nodes[0]['name']} is preferred only where its priority is"
                 f" {highest}, the highest in the file; compare the priorities with the other nodes' files",
                 instance.line,
             )
         elif guessed and is_backup:
-            self._made.note(
-                f"its state is BACKUP, so the other nodes come before {listed[0]['name']}; --node NAME=PRIORITY says it"
+            self._result.note(
+                f"its state is BACKUP, so the other nodes come before {nodes[0]['name']}; --node NAME=PRIORITY says it"
                 " otherwise",
                 instance.line,
             )
-        return listed
+        return nodes
 
-    def _highest_of_active_active(self, leading: Sequence[Entry]) -> int | None:
+    def _highest_of_active_active(self, first_instances: Sequence[ConfigEntry]) -> int | None:
         """Return the highest priority if all groups start as BACKUP and only their priorities tell them apart."""
-        if any(self._ledger.value(instance, "state").upper() == "MASTER" for instance in leading):
+        if any(self._settings.use_value(instance, "state").upper() == "MASTER" for instance in first_instances):
             return None
-        priorities = {found for instance in leading if (found := _priority(self._ledger, instance)) is not None}
+        priorities = {
+            priority
+            for instance in first_instances
+            if (priority := _read_priority(self._settings, instance)) is not None
+        }
         return max(priorities) if len(priorities) > 1 else None
 
-    def agree(self, instances: Sequence[Entry]) -> None:
+    def report_conflicts(self, instances: Sequence[ConfigEntry]) -> None:
         """Of instances that move together the first one decides."""
         first, *rest = instances
-        own = _priority(self._ledger, first)
+        priority = _read_priority(self._settings, first)
         for instance in rest:
-            self._ledger.value(instance, "state")
-            if _priority(self._ledger, instance) not in (None, own):
-                found = self._ledger.find(instance, "priority")
-                assert found is not None, "it has a value"
-                self._ledger.leave(found, f"they move together: the priority of {first.words[1]} counts")
+            self._settings.use_value(instance, "state")
+            if _read_priority(self._settings, instance) not in (None, priority):
+                setting = self._settings.use_last(instance, "priority")
+                assert setting is not None, "it has a value"
+                self._settings.skip(setting, f"they move together: the priority of {first.words[1]} counts")
 
-    def failback(self, instances: Sequence[Entry]) -> str:
+    def failback_delay(self, instances: Sequence[ConfigEntry]) -> str:
         """After how much quiet the group returns to the preferred node; "": it stays where it is."""
-        quiet, stays = "", False
+        quiet, no_preempt = "", False
         for instance in instances:
-            delay = seconds(self._ledger.value(instance, "preempt_delay"), 1)
-            at_once = "1s" if self._ledger.find(instance, "preempt") is not None else ""
-            quiet = quiet or delay or at_once
-            stays = self._ledger.find(instance, "nopreempt") is not None or stays
-        if not quiet and not stays:
-            self._made.note(
+            delay = clamped_duration(self._settings.use_value(instance, "preempt_delay"), 1)
+            immediate = "1s" if self._settings.use_last(instance, "preempt") is not None else ""
+            quiet = quiet or delay or immediate
+            no_preempt = self._settings.use_last(instance, "nopreempt") is not None or no_preempt
+        if not quiet and not no_preempt:
+            self._result.note(
                 "keepalived goes back to the preferred node as soon as it is there; a group stays where it is, unless"
                 " its spec.failover has failback: {quiet: 10m}",
                 instances[0].line,
             )
-        return "" if stays else quiet
+        return "" if no_preempt else quiet
 
 
-def _there(ledger: Ledger, instance: Entry, own: int) -> int | None:
+def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:
     """The priority that another node reads, if the file has one for it alone."""
-    there = same_instance(ledger, instance)
-    if there is None:
+    counterpart = find_same_instance(settings, instance)
+    if counterpart is None:
         return None
-    ledger.value(there, "state")
-    found = _priority(ledger, there)
-    return None if found == own else found
+    settings.use_value(counterpart, "state")
+    priority = _read_priority(settings, counterpart)
+    return None if priority == own_priority else priority
 
 
-def _priority(ledger: Ledger, instance: Entry) -> int | None:
-    text = ledger.value(instance, "priority")
+def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | None:
+    text = settings.use_value(instance, "priority")
     if text.isascii() and text.isdecimal() and len(text) < 4 and 1 <= int(text) <= 255:
         return int(text)
-    found = ledger.find(instance, "priority")
-    if found is not None:
-        ledger.leave(found, reasons.placeholder(found) or "expected a number from 1 to 255")
+    setting = settings.use_last(instance, "priority")
+    if setting is not None:
+        settings.skip(setting, reasons.placeholder_reason(setting) or "expected a number from 1 to 255")
     return None

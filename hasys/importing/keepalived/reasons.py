@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from difflib import get_close_matches
 
-from hasys.importing.keepalived.blocks import Entry
+from hasys.importing.keepalived.blocks import ConfigEntry
 
-SECRETS = ("auth_pass", "key")
+SECRET_SETTINGS = ("auth_pass", "key")
 """Their values are repeated nowhere."""
 _PLACEHOLDER = re.compile(r"\{\{|\{%|\$\{?\w|<[A-Za-z_]+>|__[A-Z]\w*__")
 
@@ -66,40 +66,40 @@ _NAMES_BY_REASON = {
     "write it to commonStop in node.yaml": "shutdown_script shutdown_script_timeout",
     "settings of keepalived itself": "global_defs",
 }  # fmt: skip
-_SAID = {name: reason for reason, names in _NAMES_BY_REASON.items() for name in names.split()}
+_REASON_BY_NAME = {name: reason for reason, names in _NAMES_BY_REASON.items() for name in names.split()}
 """By name, wherever it stands; what stands in a block has the block's reason unless it has one of its own."""
-_CARRIED = """
+_TRANSLATED_NAMES = """
     state priority interface nopreempt preempt preempt_delay dont_track_primary group vrrp_instance vrrp_sync_group
     virtual_ipaddress virtual_ipaddress_excluded virtual_routes virtual_rules notify notify_master notify_backup
     track_script track_interface track_process script interval timeout weight fall user real_server lb_algo lvs_sched
     lb_kind lvs_method protocol persistence_timeout delay_loop retry nb_get_retry connect_timeout connect_port url path
     status_code misc_path misc_timeout TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK MISC_CHECK"""
 """What is carried over; here only to be known."""
-_KNOWN = frozenset(_CARRIED.split()) | _SAID.keys()
+_KNOWN_NAMES = frozenset(_TRANSLATED_NAMES.split()) | _REASON_BY_NAME.keys()
 
 
-def of_block(block: Entry) -> str:
+def block_reason(block: ConfigEntry) -> str:
     """The reason that holds for all that stands in a block, or ""."""
-    return _SAID.get(block.name, "")
+    return _REASON_BY_NAME.get(block.name, "")
 
 
-def placeholder(entry: Entry) -> str:
+def placeholder_reason(entry: ConfigEntry) -> str:
     """What to do about a text that a template was to fill in, or a definition that is in another file; else ""."""
     return "a placeholder stands there: fill it in first" if _PLACEHOLDER.search(entry.text) else ""
 
 
-def several(entry: Entry) -> str:
+def same_line_reason(entry: ConfigEntry) -> str:
     """What to do about a second setting on the same line, which keepalived does not see; "" when there is none."""
-    second = next((word for word in entry.words[2:] if word in _KNOWN), "")
+    second = next((word for word in entry.words[2:] if word in _KNOWN_NAMES), "")
     return f"keepalived reads one setting a line: write {second!r} on a line of its own" if second else ""
 
 
-def why(entry: Entry, around: str) -> str:
-    """Why this setting is left; ``around``: the reason of the block in which it stands, or ""."""
-    said = placeholder(entry) or several(entry) or _SAID.get(entry.name) or around
-    if said:
-        return said
-    close = get_close_matches(entry.name[:64], sorted(_KNOWN), n=1, cutoff=0.75)
-    if close and close[0] != entry.name:
-        return f"keepalived has no such setting: did you mean {close[0]}?"
-    return "cannot be read" if close else "is not known here"
+def skip_reason(entry: ConfigEntry, inherited: str) -> str:
+    """Why this setting is left; ``inherited``: the reason of the block in which it stands, or ""."""
+    reason = placeholder_reason(entry) or same_line_reason(entry) or _REASON_BY_NAME.get(entry.name) or inherited
+    if reason:
+        return reason
+    similar = get_close_matches(entry.name[:64], sorted(_KNOWN_NAMES), n=1, cutoff=0.75)
+    if similar and similar[0] != entry.name:
+        return f"keepalived has no such setting: did you mean {similar[0]}?"
+    return "cannot be read" if similar else "is not known here"

@@ -9,65 +9,67 @@ from dataclasses import dataclass
 
 from hasys.api.schema import formats
 from hasys.importing.keepalived import reasons
-from hasys.importing.keepalived.blocks import Entry
+from hasys.importing.keepalived.blocks import ConfigEntry
 
 _WORD = re.compile(r""" (?: "(?:[^"\\]|\\.)*"? | '(?:[^'\\]|\\.)*'? | \\. | [^\s"'\\]+ )+ """, re.VERBOSE)
 _QUOTES = re.compile(r""" "((?:[^"\\]|\\.)*)"? | '((?:[^'\\]|\\.)*)'? | (\\.) """, re.VERBOSE)
-_FOR_A_SHELL = re.compile(r"[;&|<>`]|\$\(")
-MOST = 250
+_SHELL_SYNTAX = re.compile(r"[;&|<>`]|\$\(")
+MAX_ARGUMENTS = 250
 """Arguments; a manifest takes 256."""
 
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """``trouble``: why it cannot be carried over; ``notes``: what works differently."""
+    """``error``: why it cannot be carried over; ``notes``: what works differently."""
 
     command: tuple[str, ...] = ()
     user: str = ""
     notes: tuple[str, ...] = ()
-    trouble: str = ""
-    ignored: str = ""
+    error: str = ""
+    ignored_hint: str = ""
     """What to do about words of the line that keepalived does not see."""
 
-    def run(self, *more: str) -> dict[str, object]:
+    def to_spec(self, *extra_args: str) -> dict[str, object]:
         """As a manifest has it."""
-        return {"command": [*self.command, *more], **({"user": self.user} if self.user else {})}
+        return {"command": [*self.command, *extra_args], **({"user": self.user} if self.user else {})}
 
 
-def read(setting: Entry, default_user: str = "", *, names_user: bool = True) -> Script:
-    """The script behind the setting's name. ``names_user``: user and group may follow, as behind ``notify_master``."""
-    words = [_unquoted(match[0]) for match in _WORD.finditer(setting.text)][1:]
+def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: bool = True) -> Script:
+    """The script behind the setting's name. ``accepts_user``: user and group may follow, as behind ``notify_master``."""
+    words = [_unquote(match[0]) for match in _WORD.finditer(setting.text)][1:]
     if not words or not words[0].strip():
-        return Script(trouble="no script is named")
+        return Script(error="no script is named")
     text, *rest = words
-    in_quotes = "put script and arguments in quotes"
-    if not names_user:
-        ignored = reasons.several(setting) or f"keepalived runs its first word alone: {in_quotes}" if rest else ""
-        return _script(text, default_user, (), ignored)
+    quoting_hint = "put script and arguments in quotes"
+    if not accepts_user:
+        ignored_hint = (
+            reasons.same_line_reason(setting) or f"keepalived runs its first word alone: {quoting_hint}" if rest else ""
+        )
+        return _build_script(text, default_user, (), ignored_hint)
     user, group = (*rest, "", "")[:2]
-    if len(rest) > 2 or (user and formats.user(user)):
-        return Script(trouble=f"keepalived takes {rest[0][:40]!r} for the user that runs it: {in_quotes}")
+    if len(rest) > 2 or (user and formats.check_system_user(user)):
+        return Script(error=f"keepalived takes {rest[0][:40]!r} for the user that runs it: {quoting_hint}")
     notes = (f"the groups of {user} count, not {group} alone",) if group and group != user else ()
-    return _script(text, user or default_user, notes)
+    return _build_script(text, user or default_user, notes)
 
 
-def _script(text: str, user: str, notes: tuple[str, ...], ignored: str = "") -> Script:
-    command = _split(text)
-    if _FOR_A_SHELL.search(_QUOTES.sub("", text)):
+def _build_script(text: str, user: str, notes: tuple[str, ...], ignored_hint: str = "") -> Script:
+    command = _split_arguments(text)
+    if _SHELL_SYNTAX.search(_QUOTES.sub("", text)):
         command = ["/bin/bash" if "/dev/tcp/" in text or "[[" in text else "/bin/sh", "-c", text]
         notes = (*notes, "it is given to a shell, as keepalived did before version 2")
-    if not command or not command[0] or len(command) > MOST:
-        return Script(trouble=f"expected a script with at most {MOST} arguments")
-    return Script(tuple(command), user, notes, ignored=ignored)
+    if not command or not command[0] or len(command) > MAX_ARGUMENTS:
+        return Script(error=f"expected a script with at most {MAX_ARGUMENTS} arguments")
+    return Script(tuple(command), user, notes, ignored_hint=ignored_hint)
 
 
-def _split(text: str) -> Sequence[str]:
+def _split_arguments(text: str) -> Sequence[str]:
     try:
         return shlex.split(text)
     except ValueError:  # a quote that does not end
         return text.split()
 
 
-def _unquoted(word: str) -> str:
+def _unquote(word: str) -> str:
     """Without its outer quotes; what is escaped stays so until the text is split into arguments."""
     return _QUOTES.sub(lambda m: next(part for part in m.groups() if part is not None), word)

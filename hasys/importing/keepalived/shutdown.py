@@ -11,7 +11,7 @@ ScriptReader: TypeAlias = Callable[[str], str | None]
 """Returns the text of a file on this machine, "" for a compiled program, or None if the file cannot be read."""
 
 _STOP = re.compile(r"\b(stop|kill|pkill|killall|killproc)\b")
-_MOST_FILES = 8
+_MAX_FILES = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,9 +27,9 @@ def read_nothing(path: str) -> str | None:
     return None
 
 
-def inspect(command: Sequence[str], read: ScriptReader) -> Inspection:
+def inspect_command(command: Sequence[str], read: ScriptReader) -> Inspection:
     """Look for a statement that stops keepalived, in the command itself and in its script files."""
-    paths = [word for position, word in enumerate(command) if _is_script(word, position)][:_MOST_FILES]
+    paths = [word for position, word in enumerate(command) if _is_script(word, position)][:_MAX_FILES]
     texts = {path: read(path) for path in paths}
     stops = any(_stops_keepalived(text) for text in (" ".join(command), *filter(None, texts.values())))
     return Inspection(stops, tuple(path for path, text in texts.items() if text is None))

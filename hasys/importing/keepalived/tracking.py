@@ -9,148 +9,159 @@ from typing import TypeAlias
 from hasys.api.schema import formats
 from hasys.importing.keepalived import scripts, shutdown
 from hasys.importing.keepalived.addresses import interface_fault
-from hasys.importing.keepalived.blocks import Entry
-from hasys.importing.keepalived.ledger import Ledger
-from hasys.importing.result import Imported, label
+from hasys.importing.keepalived.blocks import ConfigEntry
+from hasys.importing.keepalived.ledger import SettingTracker
+from hasys.importing.result import ImportResult, to_label
 
-_SECONDS = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
-_Make: TypeAlias = Callable[[Entry], dict[str, object]]
-_ACTION = {"on": "All", "action": "Failover"}
+_SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
+_SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
+_FAILOVER_ACTION = {"on": "All", "action": "Failover"}
 """A node on which it fails gives the group up, and is taken last."""
 
 
-def seconds(text: str, least: float, most: float = 3600.0) -> str:
+def clamped_duration(text: str, minimum: float, maximum: float = 3600.0) -> str:
     """A number of seconds as a duration within these bounds; "" for anything else."""
-    return f"{min(most, max(least, float(text))):.6g}s" if _SECONDS.fullmatch(text) else ""
+    return f"{min(maximum, max(minimum, float(text))):.6g}s" if _SECONDS_PATTERN.fullmatch(text) else ""
 
 
-class Tracking:
+class TrackTranslator:
     """The monitors of one group; what several instances of it track is watched once."""
 
     def __init__(
-        self, made: Imported, ledger: Ledger, group: str, script_user: str, read_script: shutdown.ScriptReader
+        self,
+        result: ImportResult,
+        settings: SettingTracker,
+        group: str,
+        script_user: str,
+        read_script: shutdown.ScriptReader,
     ) -> None:
-        self._made, self._ledger, self._group, self._user = made, ledger, group, script_user
+        self._result, self._settings, self._group, self._user = result, settings, group, script_user
         self._read_script = read_script
-        self._scripts = ledger.named("vrrp_script")
-        self._processes = ledger.named("vrrp_track_process")
-        self._watched: set[tuple[str, str]] = set()
+        self._scripts = settings.blocks_by_name("vrrp_script")
+        self._processes = settings.blocks_by_name("vrrp_track_process")
+        self._monitored: set[tuple[str, str]] = set()
 
-    def add(self, owner: Entry, own_interfaces: frozenset[str]) -> None:
+    def add(self, owner: ConfigEntry, own_interfaces: frozenset[str]) -> None:
         """``owner``: an instance or a sync group. Interfaces that carry the group's addresses are watched anyway."""
-        for block in owner.inside:
-            for tracked in block.inside:
+        for block in owner.children:
+            for tracked in block.children:
                 match block.name:
                     case "track_script":
-                        self._one(tracked, self._scripts, self._script)
+                        self._add_tracked(tracked, self._scripts, self._script_spec)
                     case "track_process":
-                        self._one(tracked, self._processes, self._process)
+                        self._add_tracked(tracked, self._processes, self._process_spec)
                     case "track_interface" if tracked.name in own_interfaces:
-                        self._ledger.take(tracked)
+                        self._settings.mark_used(tracked)
                     case "track_interface":
-                        self._interface(tracked)
+                        self._add_interface(tracked)
 
-    def _one(self, tracked: Entry, known: Mapping[str, Entry], make: _Make) -> None:
-        definition = known.get(tracked.name)
+    def _add_tracked(
+        self, tracked: ConfigEntry, definitions: Mapping[str, ConfigEntry], build_spec: _SpecBuilder
+    ) -> None:
+        definition = definitions.get(tracked.name)
         if definition is None:
-            self._ledger.leave(tracked, "nothing in this file has that name: keepalived ignores it")
-        elif self._is_reversed(tracked) or self._is_reversed(self._ledger.find(definition, "weight")):
-            self._ledger.leave(tracked, "'reverse' cannot be said: turn the exit status round in a script")
-        elif (definition.name, tracked.name) in self._watched:
-            self._ledger.take(tracked)
+            self._settings.skip(tracked, "nothing in this file has that name: keepalived ignores it")
+        elif self._is_reversed(tracked) or self._is_reversed(self._settings.use_last(definition, "weight")):
+            self._settings.skip(tracked, "'reverse' cannot be said: turn the exit status round in a script")
+        elif (definition.name, tracked.name) in self._monitored:
+            self._settings.mark_used(tracked)
         else:
-            spec = make(definition)
+            spec = build_spec(definition)
             if spec:
-                self._ledger.take(tracked)
-                self._ledger.take(definition)
-                self._watched.add((definition.name, tracked.name))
-                self._monitor(tracked, spec, self._ledger.value(definition, "weight"))
+                self._settings.mark_used(tracked)
+                self._settings.mark_used(definition)
+                self._monitored.add((definition.name, tracked.name))
+                self._add_monitor(tracked, spec, self._settings.use_value(definition, "weight"))
             else:
-                self._ledger.leave(tracked, f"see line {definition.line}")
+                self._settings.skip(tracked, f"see line {definition.line}")
 
-    def _script(self, definition: Entry) -> dict[str, object]:
-        setting = self._ledger.find(definition, "script")
+    def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
+        setting = self._settings.use_last(definition, "script")
         if setting is None:
-            self._ledger.leave(definition, "it names no script")
+            self._settings.skip(definition, "it names no script")
             return {}
-        script = scripts.read(setting, self._user, names_user=False)
-        if script.trouble or script.ignored:
-            self._ledger.leave(setting, script.trouble or script.ignored)
-        if script.trouble:
+        script = scripts.parse_script(setting, self._user, accepts_user=False)
+        if script.error or script.ignored_hint:
+            self._settings.skip(setting, script.error or script.ignored_hint)
+        if script.error:
             return {}
-        run = script.run()
-        user = self._ledger.value(definition, "user")
-        if user and not formats.user(user):
+        run = script.to_spec()
+        user = self._settings.use_value(definition, "user")
+        if user and not formats.check_system_user(user):
             run["user"] = user
         for note in script.notes:
-            self._made.note(note, setting.line)
-        self._warn_of_shutdown(script, setting.line)
-        timeout = seconds(self._ledger.value(definition, "timeout"), 0.1)
+            self._result.note(note, setting.line)
+        self._warn_about_shutdown(script, setting.line)
+        timeout = clamped_duration(self._settings.use_value(definition, "timeout"), 0.1)
         return {
             "script": run,
-            "interval": seconds(self._ledger.value(definition, "interval"), 0.2) or "1s",
+            "interval": clamped_duration(self._settings.use_value(definition, "interval"), 0.2) or "1s",
             **({"timeout": timeout} if timeout else {}),
-            "failures": self._number(definition, "fall", 1),
+            "failures": self._read_number(definition, "fall", 1),
         }
 
-    def _warn_of_shutdown(self, script: scripts.Script, line: int) -> None:
-        found = shutdown.inspect(script.command, self._read_script)
-        if found.stops_keepalived:
-            self._made.note(
+    def _warn_about_shutdown(self, script: scripts.Script, line: int) -> None:
+        inspection = shutdown.inspect_command(script.command, self._read_script)
+        if inspection.stops_keepalived:
+            self._result.note(
                 "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL OVER; make it"
                 " exit with status 1 instead",
                 line,
             )
             return
-        for path in found.unreadable:
-            self._made.note(
+        for path in inspection.unreadable:
+            self._result.note(
                 f"{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will fail over"
                 " until it exits with status 1 instead",
                 line,
             )
 
-    def _process(self, definition: Entry) -> dict[str, object]:
-        setting = self._ledger.find(definition, "process")
+    def _process_spec(self, definition: ConfigEntry) -> dict[str, object]:
+        setting = self._settings.use_last(definition, "process")
         words = setting.words[1:] if setting is not None else ()
         if not words:
-            self._ledger.leave(setting or definition, "no process is named")
+            self._settings.skip(setting or definition, "no process is named")
             return {}
-        whole = len(words) > 1 or self._ledger.find(definition, "full_command") is not None
-        what = {"pattern": " ".join(words) + "*"} if whole else {"name": words[0].rpartition("/")[2]}
-        least, most = self._number(definition, "quorum", 1), self._number(definition, "quorum_max", -1)
-        bounds = {"minimum": least, **({"maximum": most} if most >= 0 else {})}
-        if most == 0:
+        is_full_command = len(words) > 1 or self._settings.use_last(definition, "full_command") is not None
+        selector = {"pattern": " ".join(words) + "*"} if is_full_command else {"name": words[0].rpartition("/")[2]}
+        minimum, maximum = self._read_number(definition, "quorum", 1), self._read_number(definition, "quorum_max", -1)
+        bounds = {"minimum": minimum, **({"maximum": maximum} if maximum >= 0 else {})}
+        if maximum == 0:
             bounds["minimum"] = 0
-        return {"processCount": {**what, **bounds}, "interval": "1s", "failures": 1}
+        return {"processCount": {**selector, **bounds}, "interval": "1s", "failures": 1}
 
-    def _interface(self, tracked: Entry) -> None:
+    def _add_interface(self, tracked: ConfigEntry) -> None:
         if self._is_reversed(tracked):
-            self._ledger.leave(tracked, "'reverse' cannot be said: a Monitor 'script' can")
+            self._settings.skip(tracked, "'reverse' cannot be said: a Monitor 'script' can")
         elif fault := interface_fault(tracked.name):
-            self._ledger.leave(tracked, fault)
-        elif ("interface", tracked.name) not in self._watched:
-            self._watched.add(("interface", tracked.name))
+            self._settings.skip(tracked, fault)
+        elif ("interface", tracked.name) not in self._monitored:
+            self._monitored.add(("interface", tracked.name))
             spec = {"network": {"interfaces": [tracked.name]}, "interval": "1s", "failures": 1}
-            self._monitor(self._ledger.take(tracked), spec, "")
+            self._add_monitor(self._settings.mark_used(tracked), spec, "")
         else:
-            self._ledger.take(tracked)
+            self._settings.mark_used(tracked)
 
-    def _monitor(self, tracked: Entry, spec: Mapping[str, object], weight: str) -> None:
+    def _add_monitor(self, tracked: ConfigEntry, spec: Mapping[str, object], weight: str) -> None:
         words = tracked.words
-        own = words[2] if words[1:2] == ("weight",) and len(words) > 2 else weight
+        effective_weight = words[2] if words[1:2] == ("weight",) and len(words) > 2 else weight
         # A positive weight attracts the address whenever the check succeeds, whereas Failover tries each node once.
-        action = {**_ACTION, "action": "Prefer"} if re.fullmatch(r"\+?0*[1-9]\d*", own, re.ASCII) else _ACTION
-        self._made.add("Monitor", label(tracked.name, "watch"), {**spec, **action}, self._group)
-        if own not in ("", "0"):
-            self._made.note(
+        action = (
+            {**_FAILOVER_ACTION, "action": "Prefer"}
+            if re.fullmatch(r"\+?0*[1-9]\d*", effective_weight, re.ASCII)
+            else _FAILOVER_ACTION
+        )
+        self._result.add("Monitor", to_label(tracked.name, "watch"), {**spec, **action}, self._group)
+        if effective_weight not in ("", "0"):
+            self._result.note(
                 "weights are not added up: where something tracked fails, the group moves to a node where it does not",
                 tracked.line,
             )
 
-    def _number(self, definition: Entry, name: str, otherwise: int) -> int:
-        text = self._ledger.value(definition, name)
-        return min(1000, int(text)) if text.isascii() and text.isdecimal() and len(text) < 9 else otherwise
+    def _read_number(self, definition: ConfigEntry, name: str, default: int) -> int:
+        text = self._settings.use_value(definition, name)
+        return min(1000, int(text)) if text.isascii() and text.isdecimal() and len(text) < 9 else default
 
     @staticmethod
-    def _is_reversed(entry: Entry | None) -> bool:
+    def _is_reversed(entry: ConfigEntry | None) -> bool:
         return entry is not None and entry.words[-1:] == ("reverse",)

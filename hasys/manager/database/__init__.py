@@ -16,60 +16,60 @@ from sqlalchemy.exc import ArgumentError, DBAPIError, NoSuchModuleError
 from hasys.model.errors import Refused, Unavailable
 
 _Result = TypeVar("_Result")
-PATIENCE = 5.0
+BUSY_TIMEOUT_SECONDS = 5.0
 """Seconds that a statement of SQLite waits for another program that writes."""
 
 
 class Database:
     """``await database.do(lambda connection: ...)``: one transaction, in a thread of its own."""
 
-    def __init__(self, url: str, patience: float = PATIENCE) -> None:
+    def __init__(self, url: str, busy_timeout: float = BUSY_TIMEOUT_SECONDS) -> None:
         """Opens it and brings its tables to this version. Raises ``Refused`` with what is wrong with it."""
         try:
-            self._engine = sa.create_engine(url, **_options(url, patience))
+            self._engine = sa.create_engine(url, **_engine_options(url, busy_timeout))
         except (ArgumentError, NoSuchModuleError, ModuleNotFoundError) as error:
             raise Refused(f"--database: {error}: give sqlite:////PATH or postgresql+psycopg://...") from None
         if self._engine.dialect.name == "sqlite":
-            sa.event.listen(self._engine, "connect", _prepare_sqlite)
+            sa.event.listen(self._engine, "connect", _configure_sqlite)
         try:
             self._migrate()
         except DBAPIError as error:
-            raise Refused(f"the manager's database cannot be used: {_reason(error)}") from None
+            raise Refused(f"the manager's database cannot be used: {_error_summary(error)}") from None
 
     def _migrate(self) -> None:
         logging.getLogger("alembic").setLevel(logging.WARNING)
-        settings = Config()
-        settings.set_main_option("script_location", "hasys.manager.database:migrations")
-        settings.set_main_option("path_separator", "os")
+        config = Config()
+        config.set_main_option("script_location", "hasys.manager.database:migrations")
+        config.set_main_option("path_separator", "os")
         with self._engine.begin() as connection:
-            settings.attributes["connection"] = connection
+            config.attributes["connection"] = connection
             try:
-                command.upgrade(settings, "head")
+                command.upgrade(config, "head")
             except CommandError:
                 raise Refused("the manager's database is of a newer version: start that version again") from None
 
-    async def do(self, work: Callable[[sa.Connection], _Result]) -> _Result:
+    async def transact(self, work: Callable[[sa.Connection], _Result]) -> _Result:
         """All of it or nothing. Raises ``Unavailable`` when the disk is full or the database locked or gone."""
-        return await asyncio.to_thread(self._transaction, work)
+        return await asyncio.to_thread(self._run_transaction, work)
 
-    def _transaction(self, work: Callable[[sa.Connection], _Result]) -> _Result:
+    def _run_transaction(self, work: Callable[[sa.Connection], _Result]) -> _Result:
         try:
             with self._engine.begin() as connection:
                 return work(connection)
         except sa.exc.IntegrityError:
             raise
         except DBAPIError as error:
-            raise Unavailable(f"the manager's database cannot be used now: {_reason(error)}") from None
+            raise Unavailable(f"the manager's database cannot be used now: {_error_summary(error)}") from None
 
     def close(self) -> None:
         self._engine.dispose()
 
 
-def _options(url: str, patience: float) -> dict[str, Any]:
-    return {"connect_args": {"timeout": patience}} if url.startswith("sqlite") else {"pool_pre_ping": True}
+def _engine_options(url: str, busy_timeout: float) -> dict[str, Any]:
+    return {"connect_args": {"timeout": busy_timeout}} if url.startswith("sqlite") else {"pool_pre_ping": True}
 
 
-def _prepare_sqlite(connection: Any, _record: object) -> None:
+def _configure_sqlite(connection: Any, _record: object) -> None:
     """Readers go on while somebody writes; what was committed survives a power cut."""
     cursor = connection.cursor()
     for setting in ("journal_mode=WAL", "synchronous=FULL", "foreign_keys=ON"):
@@ -77,5 +77,5 @@ def _prepare_sqlite(connection: Any, _record: object) -> None:
     cursor.close()
 
 
-def _reason(error: DBAPIError) -> str:
+def _error_summary(error: DBAPIError) -> str:
     return str(error.orig).strip().partition("\n")[0]

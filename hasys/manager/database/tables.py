@@ -6,7 +6,7 @@ import sqlalchemy as sa
 
 METADATA = sa.MetaData()
 
-PEOPLE = sa.Table(
+USERS = sa.Table(
     "people",
     METADATA,
     sa.Column("name", sa.Text, primary_key=True),
@@ -20,7 +20,7 @@ PEOPLE = sa.Table(
     sa.Column("groups", sa.Text, nullable=False, default=""),  # of the directory at the last login, one a line
 )
 
-LINKS = sa.Table(
+LOGIN_LINKS = sa.Table(
     "links",
     METADATA,
     sa.Column("digest", sa.Text, primary_key=True),
@@ -40,7 +40,7 @@ SESSIONS = sa.Table(
     sa.Column("ends", sa.Double, nullable=False),  # at the latest
 )
 
-DEEDS = sa.Table(
+AUDIT_LOG = sa.Table(
     "deeds",
     METADATA,
     sa.Column("id", sa.Integer, primary_key=True),
@@ -76,9 +76,9 @@ EVENTS = sa.Table(
 )
 
 # Found by their words (hasys/manager/past/words.py): FTS5 of SQLite, tsvector of PostgreSQL. Migration 0002 makes it.
-EVENT_WORDS = sa.table("event_words", sa.column("rowid", sa.BigInteger), sa.column("words", sa.Text))
+EVENT_TERMS = sa.table("event_words", sa.column("rowid", sa.BigInteger), sa.column("words", sa.Text))
 
-HEARD = sa.Table(
+EVENT_WATERMARKS = sa.Table(
     "heard",
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
@@ -105,7 +105,7 @@ OUTAGE_CHECKPOINTS = sa.Table(
     sa.Column("state", sa.Text, nullable=False),  # JSON of OutageTracker.checkpoint
 )
 
-FIGURES = sa.Table(
+NODE_METRICS = sa.Table(
     "figures",
     METADATA,
     sa.Column("cluster", sa.Text, nullable=False),
@@ -123,7 +123,7 @@ SETTINGS = sa.Table(
     sa.Column("value", sa.Text, nullable=False),
 )
 
-ACKNOWLEDGED = sa.Table(
+EVENT_ACKNOWLEDGEMENTS = sa.Table(
     "acknowledged",
     METADATA,
     sa.Column("event", sa.BigInteger, primary_key=True, autoincrement=False),  # its number in `events`
@@ -133,7 +133,7 @@ ACKNOWLEDGED = sa.Table(
     sa.Column("name", sa.Text, nullable=False),  # of the event in its cluster
 )
 
-STANDING = sa.Table(
+GROUP_ACKNOWLEDGEMENTS = sa.Table(
     "standing",  # groups whose present trouble somebody takes care of
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
@@ -166,7 +166,7 @@ SILENCES = sa.Table(
     sa.Column("body", sa.LargeBinary, nullable=False),
 )
 
-FOLLOWED = sa.Table(
+EVENT_CURSORS = sa.Table(
     "followed",  # up to where the events of a cluster have become incidents
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),
@@ -174,7 +174,7 @@ FOLLOWED = sa.Table(
     sa.Column("time", sa.Double, nullable=False),  # of the latest of them, by the cluster's clock
 )
 
-GATHERINGS = sa.Table(
+OPEN_INCIDENTS = sa.Table(
     "gatherings",  # incidents that were not told yet, and troubles that are not over
     METADATA,
     sa.Column("cluster", sa.Text, primary_key=True),

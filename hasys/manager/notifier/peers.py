@@ -12,14 +12,14 @@ from urllib.parse import urlsplit
 
 from google.protobuf.message import DecodeError
 
-from hasys.manager.notifier.protocol import LARGEST, Invitation, seal, unseal
+from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 from hasys.model.lines import one_line
 
-TIMEOUT = 3.0
+TIMEOUT_SECONDS = 3.0
 """Seconds for one exchange."""
-_SYNC = "/api/hasys.manager.v1.Notifiers/Sync"
+_SYNC_PATH = "/api/hasys.manager.v1.Notifiers/Sync"
 
 
 def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncResponse:
@@ -30,47 +30,49 @@ def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncR
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the shared key authenticates the manager
     try:
-        with closing(http.client.HTTPSConnection(url.hostname or "", url.port, timeout=TIMEOUT, context=context)) as to:
-            to.request("POST", url.path + _SYNC, request, {"Content-Type": "application/protobuf"})
-            with to.getresponse() as response:
-                body = response.read(LARGEST)
+        with closing(
+            http.client.HTTPSConnection(url.hostname or "", url.port, timeout=TIMEOUT_SECONDS, context=context)
+        ) as connection:
+            connection.request("POST", url.path + _SYNC_PATH, request, {"Content-Type": "application/protobuf"})
+            with connection.getresponse() as response:
+                body = response.read(MAX_RESPONSE_BYTES)
         if response.status != 200:
             is_refusal = response.getheader("Content-Type") == "application/protobuf"
-            why = one_line(pb.Refusal.FromString(body).message)[:200] if is_refusal else f"HTTP {response.status}"
-            raise Unavailable(f"{invitation.url}: {why}")
-        answer = unseal(invitation.key, pb.Sealed.FromString(body).content, pb.SyncResponse)
+            reason = one_line(pb.Refusal.FromString(body).message)[:200] if is_refusal else f"HTTP {response.status}"
+            raise Unavailable(f"{invitation.url}: {reason}")
+        reply = unseal(invitation.key, pb.Sealed.FromString(body).content, pb.SyncResponse)
     except (OSError, ValueError, http.client.HTTPException, DecodeError) as error:
         raise Unavailable(f"{invitation.url}: {getattr(error, 'strerror', None) or error}") from None
-    if answer is None or answer.reply_to != nonce:
+    if reply is None or reply.reply_to != nonce:
         raise Unavailable(f"{invitation.url}: the answer is not from the manager that invited this notifier")
-    return answer
+    return reply
 
 
 async def query_peer(address: str, port: int, key: str) -> pb.SenderState | None:
     """Return the state of the notifier at this address, or None if it gives no valid answer."""
     nonce = secrets.token_hex(16)
     try:
-        async with asyncio.timeout(TIMEOUT):
-            reader, writer = await asyncio.open_connection(address, port, limit=LARGEST)
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            reader, writer = await asyncio.open_connection(address, port, limit=MAX_RESPONSE_BYTES)
             with closing(writer):
                 writer.write(f"{nonce}\n".encode())
-                answer = unseal(key, (await reader.readline()).strip(), pb.SyncResponse)
+                reply = unseal(key, (await reader.readline()).strip(), pb.SyncResponse)
     except (OSError, ValueError):
         return None
-    return answer.state if answer is not None and answer.reply_to == nonce else None
+    return reply.state if reply is not None and reply.reply_to == nonce else None
 
 
 async def serve_peers(
-    address: str | None, port: int, key: Callable[[], str], state: Callable[[], pb.SenderState]
+    address: str | None, port: int, get_key: Callable[[], str], get_state: Callable[[], pb.SenderState]
 ) -> asyncio.Server:
     """Answer the queries of other notifiers. None listens on all addresses. Raises ``OSError``."""
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, ValueError):
-            async with asyncio.timeout(TIMEOUT):
+            async with asyncio.timeout(TIMEOUT_SECONDS):
                 nonce = (await reader.readline()).strip().decode()
-                if key():
-                    writer.write(seal(key(), pb.SyncResponse(reply_to=nonce, state=state())) + b"\n")
+                if get_key():
+                    writer.write(seal(get_key(), pb.SyncResponse(reply_to=nonce, state=get_state())) + b"\n")
                     await writer.drain()
 
-    return await asyncio.start_server(answer, address, port, limit=128)
+    return await asyncio.start_server(handle_query, address, port, limit=128)

@@ -16,17 +16,17 @@ from typing import TypeVar
 
 from hasys.api.client import join_manager
 from hasys.files import replace_file, write_new
-from hasys.manager.clusters import Cluster, Clusters
+from hasys.manager.clusters import ClusterRegistry, WatchedCluster
 from hasys.manager.database import Database
-from hasys.manager.home import Home
+from hasys.manager.home import DataDirectory
 from hasys.manager.notifier import peers
 from hasys.manager.notifier.coordinator import Coordinator
-from hasys.manager.notifier.protocol import Invitation, authority_digest, parse_token
+from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
 from hasys.manager.telling import observed
-from hasys.manager.telling.book import Book
+from hasys.manager.telling.book import NotificationState
 from hasys.manager.telling.contacts import Vault
-from hasys.manager.telling.teller import Teller
-from hasys.manager.telling.threads import in_thread
+from hasys.manager.telling.teller import Dispatcher
+from hasys.manager.telling.threads import run_in_thread
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
 from hasys.notify import READY, Notifier
@@ -34,45 +34,45 @@ from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.notifier")
 
-INTERVAL = 1.0
+SYNC_INTERVAL_SECONDS = 1.0
 """Seconds between two exchanges with the manager and with each peer."""
-MANAGER_ABSENT = 20.0
+MANAGER_TIMEOUT_SECONDS = 20.0
 """Seconds after which the absence of the manager is itself reported. A restart of the manager takes less."""
-_TOKEN, _PEERS, _SENT = "notifier.token", "peers", "sent.json"
+_TOKEN_FILE, _PEERS_FILE, _SENT_FILE = "notifier.token", "peers", "sent.json"
 _Setting = TypeVar("_Setting", pb.Contact, pb.Rule, pb.SilenceEntry)
 
 
 async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invitation:
     """Set up a new notifier. Nothing is kept unless both the manager and the cluster accept it."""
-    invitation, home = parse_token(notifier_token), Home(directory)
-    if (directory / _TOKEN).exists():
+    invitation, data_dir = parse_token(notifier_token), DataDirectory(directory)
+    if (directory / _TOKEN_FILE).exists():
         raise Refused(f"{directory} already holds a notifier: stop it and remove this directory first")
-    await in_thread(partial(peers.sync_with_manager, invitation, pb.SenderState(name=invitation.name)))
+    await run_in_thread(partial(peers.sync_with_manager, invitation, pb.SenderState(name=invitation.name)))
     await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True, exist_ok=True)
-    home.make()
-    joined = await join_manager(cluster_token, home.clusters / invitation.cluster)
-    if authority_digest(joined / "ca.crt") != invitation.authority:
-        shutil.rmtree(joined)
+    data_dir.create()
+    cluster_dir = await join_manager(cluster_token, data_dir.clusters / invitation.cluster)
+    if ca_digest(cluster_dir / "ca.crt") != invitation.authority:
+        shutil.rmtree(cluster_dir)
         raise Refused(f"the two tokens are for different clusters: create the cluster token on {invitation.cluster}")
-    write_new(directory / _TOKEN, invitation.token())
+    write_new(directory / _TOKEN_FILE, invitation.token())
     return invitation
 
 
 def read_invitation(directory: Path) -> Invitation:
     try:
-        return parse_token((directory / _TOKEN).read_text("ascii"))
+        return parse_token((directory / _TOKEN_FILE).read_text("ascii"))
     except FileNotFoundError:
         raise Refused("no notifier is set up here: run 'hasys manager notifier join' first, or give --data") from None
 
 
 @asynccontextmanager
-async def open_book(directory: Path) -> AsyncIterator[Book]:
+async def open_state(directory: Path) -> AsyncIterator[NotificationState]:
     """Open the notifier's contacts, rules and queue."""
-    database = await asyncio.to_thread(Database, Home(directory).database)
+    database = await asyncio.to_thread(Database, DataDirectory(directory).database_url)
     try:
-        book = Book(database, Vault(directory / "notifications.key"))
-        await book.load()
-        yield book
+        store = NotificationState(database, Vault(directory / "notifications.key"))
+        await store.load()
+        yield store
     finally:
         database.close()
 
@@ -80,14 +80,14 @@ async def open_book(directory: Path) -> AsyncIterator[Book]:
 async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
     """Send a test message to every contact. Return for each contact's name whether it was sent, and the answer."""
     name = read_invitation(directory).name
-    with tempfile.TemporaryDirectory() as copy:
+    with tempfile.TemporaryDirectory() as scratch:
         # SQLite opens files by their absolute path, which the service's user cannot follow outside of its unit.
         for file in ("manager.db", "manager.db-wal", "notifications.key"):
             with suppress(FileNotFoundError):
-                shutil.copyfile(directory / file, Path(copy) / file)
-        async with open_book(Path(copy)) as book:
-            teller = Teller(book, (), sender=name)
-            return {contact.name: await teller.test(contact) for contact in list(book.contacts.values())}
+                shutil.copyfile(directory / file, Path(scratch) / file)
+        async with open_state(Path(scratch)) as store:
+            dispatcher = Dispatcher(store, (), sender=name)
+            return {contact.name: await dispatcher.send_test(contact) for contact in list(store.contacts.values())}
 
 
 class FallbackNotifier:
@@ -97,24 +97,24 @@ class FallbackNotifier:
         self,
         directory: Path,
         invitation: Invitation,
-        teller: Teller,
-        cluster: Cluster,
+        dispatcher: Dispatcher,
+        cluster: WatchedCluster,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._directory = directory
         self._invitation = invitation
-        self._teller = teller
+        self._dispatcher = dispatcher
         self._cluster = cluster
         self._monotonic = monotonic
         self._manager_seen = monotonic()
         self._saved: dict[str, bytes] = {}
-        self.coordinator = Coordinator(invitation.name, teller, [cluster], monotonic)
+        self.coordinator = Coordinator(invitation.name, dispatcher, [cluster], monotonic)
         self.peers = pb.NotifierSettings()
         """The part of the settings that names the other notifiers."""
         with suppress(FileNotFoundError):
-            self.peers.ParseFromString((directory / _PEERS).read_bytes())
+            self.peers.ParseFromString((directory / _PEERS_FILE).read_bytes())
         with suppress(FileNotFoundError):
-            self.coordinator.restore((directory / _SENT).read_text("ascii"))
+            self.coordinator.restore((directory / _SENT_FILE).read_text("ascii"))
 
     def state(self) -> pb.SenderState:
         return self.coordinator.state(self._cluster)
@@ -122,78 +122,82 @@ class FallbackNotifier:
     async def follow_manager(self) -> None:
         """Exchange state with the manager until cancelled."""
         while True:
-            requested = self._monotonic()
+            requested_at = self._monotonic()
             try:
-                self.on_answer(
-                    await in_thread(partial(peers.sync_with_manager, self._invitation, self.state())), requested
+                self.on_response(
+                    await run_in_thread(partial(peers.sync_with_manager, self._invitation, self.state())), requested_at
                 )
             except Unavailable as error:
                 self.on_failure(str(error))
             await self.save()
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
     async def follow_peers(self) -> None:
         """Query every other notifier at each address of its member, until cancelled."""
 
         async def query(name: str, address: str, port: int) -> None:
-            requested = self._monotonic()
+            requested_at = self._monotonic()
             state = await peers.query_peer(address, port, self.peers.peer_key)
             if state is not None and state.name == name:
-                self.coordinator.learn(state, requested)
+                self.coordinator.update_sender(state, requested_at)
 
         running: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:
                 running = {address: task for address, task in running.items() if not task.done()}
-                for node in self._cluster.picture.nodes():
+                for node in self._cluster.state.nodes():
                     if node.name in self.peers.peers and node.name != self._invitation.name:
                         for address in set(node.addresses) - running.keys():
                             running[address] = tasks.create_task(query(node.name, address, self.peers.peers[node.name]))
-                await asyncio.sleep(INTERVAL)
+                await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    def on_answer(self, answer: pb.SyncResponse, requested: float) -> None:
-        if answer.HasField("settings"):
-            self._apply(answer.settings)
-        if not answer.state.working:
+    def on_response(self, response: pb.SyncResponse, requested_at: float) -> None:
+        if response.HasField("settings"):
+            self._apply_settings(response.settings)
+        if not response.state.working:
             self.on_failure("it answers, but does not send alerts for this cluster")
             return
         self._manager_seen = self._monotonic()
-        self.coordinator.learn(answer.state, requested)
+        self.coordinator.update_sender(response.state, requested_at)
         if self._is_manager_reported():
-            self._report(observed.MANAGER_BACK, f"the web manager is reachable again from {self._invitation.name}")
+            self._report_manager(
+                observed.MANAGER_REACHABLE, f"the web manager is reachable again from {self._invitation.name}"
+            )
 
-    def on_failure(self, why: str) -> None:
-        if self._monotonic() - self._manager_seen >= MANAGER_ABSENT and not self._is_manager_reported():
-            self._report(observed.MANAGER_LOST, f"the web manager is unreachable from {self._invitation.name}", why)
+    def on_failure(self, reason: str) -> None:
+        if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._is_manager_reported():
+            self._report_manager(
+                observed.MANAGER_UNREACHABLE, f"the web manager is unreachable from {self._invitation.name}", reason
+            )
 
     def _is_manager_reported(self) -> bool:
-        return bool(self._teller.book.troubles(self._cluster.id, "", observed.MANAGER_SUBJECT))
+        return bool(self._dispatcher.store.open_problems(self._cluster.id, "", observed.MANAGER_SUBJECT))
 
-    def _report(self, reason: str, message: str, cause: str = "") -> None:
+    def _report_manager(self, reason: str, message: str, cause: str = "") -> None:
         log.warning("%s%s", message, f": {cause}" if cause else "")
         event = objects.Event(
-            type=str(observed.GRADES[reason]), reason=reason, message=message, cause=cause,
+            type=str(observed.SEVERITIES[reason]), reason=reason, message=message, cause=cause,
             node=observed.MANAGER_SUBJECT, regarding=objects.Key(kind="Manager", name="manager"),
         )  # fmt: skip
-        now = self._teller.clock()
-        event.time.FromNanoseconds(int((now + self._cluster.ahead) * 1e9))
-        self._teller.book.gather(self._cluster.id, self._cluster.name, event, 0.0, now)
+        now = self._dispatcher.clock()
+        event.time.FromNanoseconds(int((now + self._cluster.clock_skew) * 1e9))
+        self._dispatcher.store.aggregate(self._cluster.id, self._cluster.name, event, 0.0, now)
 
-    def _apply(self, settings: pb.NotifierSettings) -> None:
+    def _apply_settings(self, settings: pb.NotifierSettings) -> None:
         """Make the local settings equal to the manager's. Those of a revoked notifier are empty."""
-        book = self._teller.book
-        if settings.revoked and book.contacts:
+        store = self._dispatcher.store
+        if settings.revoked and store.contacts:
             log.warning("the manager has revoked this notifier; deleting all contacts")
-        for contact in _mirror(book.contacts, settings.contacts, book.put_contact, book.delete_contact):
-            self._teller.changed(contact)
-        _mirror(book.rules, settings.rules, book.put_rule, book.delete_rule)
-        _mirror(book.silences, settings.silences, book.put_silence, book.delete_silence)
+        for contact in _mirror(store.contacts, settings.contacts, store.put_contact, store.delete_contact):
+            self._dispatcher.on_contact_changed(contact)
+        _mirror(store.rules, settings.rules, store.put_rule, store.delete_rule)
+        _mirror(store.silences, settings.silences, store.put_silence, store.delete_silence)
         self.peers = pb.NotifierSettings(peers=settings.peers, peer_key=settings.peer_key)
 
     async def save(self) -> None:
         files = {
-            _PEERS: self.peers.SerializeToString(deterministic=True),
-            _SENT: self.coordinator.checkpoint().encode(),
+            _PEERS_FILE: self.peers.SerializeToString(deterministic=True),
+            _SENT_FILE: self.coordinator.checkpoint().encode(),
         }
         for name, content in files.items():
             if self._saved.get(name) != content:
@@ -203,16 +207,16 @@ class FallbackNotifier:
 
 
 def _mirror(
-    known: Mapping[str, _Setting],
-    wanted: Iterable[_Setting],
+    current: Mapping[str, _Setting],
+    desired: Iterable[_Setting],
     put: Callable[[_Setting], None],
     delete: Callable[[str], None],
 ) -> list[str]:
     """Store the wanted settings and delete all others. Return the IDs of those that were stored."""
-    by_id = {one.id: one for one in wanted}
-    for key in known.keys() - by_id.keys():
+    by_id = {setting.id: setting for setting in desired}
+    for key in current.keys() - by_id.keys():
         delete(key)
-    changed = [key for key, one in by_id.items() if known.get(key) != one]
+    changed = [key for key, setting in by_id.items() if current.get(key) != setting]
     for key in changed:
         put(by_id[key])
     return changed
@@ -220,14 +224,16 @@ def _mirror(
 
 async def serve(directory: Path) -> None:
     """Run the notifier until a signal ends it. Raises ``Refused``."""
-    invitation, home, stop = read_invitation(directory), Home(directory), asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    async with open_book(directory) as book:
-        clusters = Clusters(home.clusters, time.time)
-        teller = Teller(book, clusters, sender=invitation.name)
-        clusters.on_events.append(teller.told)
-        notifier = FallbackNotifier(directory, invitation, teller, clusters.follow(home.clusters / invitation.cluster))
+    invitation, data_dir, stop = read_invitation(directory), DataDirectory(directory), asyncio.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signum, stop.set)
+    async with open_state(directory) as store:
+        clusters = ClusterRegistry(data_dir.clusters, time.time)
+        dispatcher = Dispatcher(store, clusters, sender=invitation.name)
+        clusters.on_events.append(dispatcher.on_events)
+        notifier = FallbackNotifier(
+            directory, invitation, dispatcher, clusters.follow(data_dir.clusters / invitation.cluster)
+        )
         server = None
         try:
             server = await peers.serve_peers(None, invitation.port, lambda: notifier.peers.peer_key, notifier.state)
@@ -236,16 +242,16 @@ async def serve(directory: Path) -> None:
         try:
             async with asyncio.TaskGroup() as group:  # if one part fails, the process ends and is restarted
                 tasks = [
-                    group.create_task(run()) for run in (teller.run, notifier.follow_manager, notifier.follow_peers)
+                    group.create_task(run()) for run in (dispatcher.run, notifier.follow_manager, notifier.follow_peers)
                 ]
                 log.info("notifier %s follows cluster %s for %s", invitation.name, invitation.cluster, invitation.url)
-                Notifier.from_environment().say(READY)
+                Notifier.from_environment().send(READY)
                 await stop.wait()
                 for task in tasks:
                     task.cancel()
         finally:
             if server is not None:
                 server.close()
-            await teller.close()
+            await dispatcher.close()
             await notifier.save()
             await clusters.close()

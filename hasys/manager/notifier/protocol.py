@@ -16,14 +16,14 @@ from typing import TypeVar
 from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import DecodeError, Message
 
-from hasys.config import LABEL
+from hasys.config import DNS_LABEL
 from hasys.model.errors import Refused
 
 _Message = TypeVar("_Message", bound=Message)
-_PREFIX = "hasys-notifier."
+_TOKEN_PREFIX = "hasys-notifier."
 PEER_PORT = 7444
 """The TCP port on which notifiers answer each other."""
-LARGEST = 4 << 20
+MAX_RESPONSE_BYTES = 4 << 20
 """Bytes of an answer."""
 
 
@@ -42,22 +42,24 @@ class Invitation:
     port: int = PEER_PORT
 
     def token(self) -> str:
-        return _PREFIX + base64.urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
+        return _TOKEN_PREFIX + base64.urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
 
 
 def parse_token(token: str) -> Invitation:
     """Raises ``Refused`` for anything but a complete token."""
     try:
-        invitation = Invitation(**json.loads(base64.urlsafe_b64decode(token.strip().removeprefix(_PREFIX))))
+        invitation = Invitation(**json.loads(base64.urlsafe_b64decode(token.strip().removeprefix(_TOKEN_PREFIX))))
         Fernet(invitation.key)
-        if LABEL.fullmatch(invitation.name) and LABEL.fullmatch(invitation.cluster):  # the latter names a directory
+        if DNS_LABEL.fullmatch(invitation.name) and DNS_LABEL.fullmatch(
+            invitation.cluster
+        ):  # the latter names a directory
             return invitation
     except (ValueError, TypeError):
         pass
     raise Refused("the notifier token is not valid: copy the whole line that 'hasys manager notifier invite' printed")
 
 
-def authority_digest(certificate: Path) -> str:
+def ca_digest(certificate: Path) -> str:
     return hashlib.sha256(certificate.read_bytes().strip()).hexdigest()[:32]
 
 
@@ -65,9 +67,9 @@ def seal(key: str, message: Message) -> bytes:
     return Fernet(key).encrypt(message.SerializeToString())
 
 
-def unseal(key: str, content: bytes, kind: type[_Message]) -> _Message | None:
+def unseal(key: str, content: bytes, message_type: type[_Message]) -> _Message | None:
     """Return the message, or None if it was not sealed with this key."""
     try:
-        return kind.FromString(Fernet(key).decrypt(content))
+        return message_type.FromString(Fernet(key).decrypt(content))
     except (InvalidToken, DecodeError):
         return None

@@ -7,64 +7,74 @@ import time
 from collections.abc import Iterable
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Cluster
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import WatchedCluster
 from hasys.manager.notifier.coordinator import Coordinator
 from hasys.manager.notifier.protocol import seal, unseal
-from hasys.manager.notifier.registry import Entry, Registry, peer_key
-from hasys.manager.telling.book import Book
+from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, derive_peer_key
+from hasys.manager.telling.book import NotificationState
 from hasys.manager.v1 import manager_pb2 as pb
 
-_NOTE_INTERVAL = 30.0
+_CONTACT_RECORD_SECONDS = 30.0
 """Seconds between two records of a notifier's last contact."""
 
 
 class Notifiers:
     """Needs no session. A notifier proves its identity with the key of its invitation."""
 
-    def __init__(self, registry: Registry, coordinator: Coordinator, book: Book, clusters: Iterable[Cluster]) -> None:
+    def __init__(
+        self,
+        registry: NotifierRegistry,
+        coordinator: Coordinator,
+        store: NotificationState,
+        clusters: Iterable[WatchedCluster],
+    ) -> None:
         self._registry = registry
         self._coordinator = coordinator
-        self._book = book
+        self._store = store
         self._clusters = clusters
-        self._noted: dict[Entry, float] = {}
+        self._next_record_at: dict[NotifierEntry, float] = {}
 
-    async def sync(self, request: pb.Sealed, asker: Asker) -> pb.Sealed:
+    async def sync(self, request: pb.Sealed, requester: Requester) -> pb.Sealed:
         entries = await asyncio.to_thread(self._registry.entries)
-        entry = next((one for one in entries if (one.cluster, one.name) == (request.cluster, request.name)), None)
-        opened = None if entry is None else unseal(entry.key, request.content, pb.SyncRequest)
-        if entry is None or opened is None:
+        entry = next((item for item in entries if (item.cluster, item.name) == (request.cluster, request.name)), None)
+        sync_request = None if entry is None else unseal(entry.key, request.content, pb.SyncRequest)
+        if entry is None or sync_request is None:
             raise Denied(
                 "the manager does not know this notifier: invite it again with 'hasys manager notifier invite'"
             )
-        answer = pb.SyncResponse(reply_to=opened.nonce)
-        cluster = next((one for one in self._clusters if one.id == entry.cluster), None)
+        response = pb.SyncResponse(reply_to=sync_request.nonce)
+        cluster = next((item for item in self._clusters if item.id == entry.cluster), None)
         if entry.revoked:
-            answer.settings.revoked = True
+            response.settings.revoked = True
         elif cluster is not None:  # otherwise the manager is starting, or no longer follows the cluster
-            peers = [one for one in entries if one.cluster == entry.cluster and not one.revoked]
-            self._coordinator.learn(opened.state, time.monotonic())
-            answer.state.CopyFrom(self._coordinator.state(cluster))
-            answer.settings.CopyFrom(self._settings(entry.cluster, peers))
-        if time.monotonic() >= self._noted.get(entry, 0.0):
-            self._noted[entry] = time.monotonic() + _NOTE_INTERVAL
-            await asyncio.to_thread(self._registry.note_contact, entry)
-        return pb.Sealed(content=seal(entry.key, answer))
+            peers = [item for item in entries if item.cluster == entry.cluster and not item.revoked]
+            self._coordinator.update_sender(sync_request.state, time.monotonic())
+            response.state.CopyFrom(self._coordinator.state(cluster))
+            response.settings.CopyFrom(self._settings_for(entry.cluster, peers))
+        if time.monotonic() >= self._next_record_at.get(entry, 0.0):
+            self._next_record_at[entry] = time.monotonic() + _CONTACT_RECORD_SECONDS
+            await asyncio.to_thread(self._registry.record_contact, entry)
+        return pb.Sealed(content=seal(entry.key, response))
 
-    def _settings(self, cluster: str, peers: list[Entry]) -> pb.NotifierSettings:
+    def _settings_for(self, cluster: str, peers: list[NotifierEntry]) -> pb.NotifierSettings:
         """Select what applies to one cluster. A notifier never gets the secrets of another cluster's contacts."""
         rules = [
-            one for one in self._book.rules.values() if not one.off and (not one.clusters or cluster in one.clusters)
+            item
+            for item in self._store.rules.values()
+            if not item.off and (not item.clusters or cluster in item.clusters)
         ]
-        used = {contact for rule in rules for contact in rule.contacts}
+        contact_ids = {contact for rule in rules for contact in rule.contacts}
         # Heartbeats and daily messages show that the manager runs, so a notifier must not send them.
         contacts = [
-            one for one in self._book.contacts.values() if one.id in used and not (one.off or one.HasField("heartbeat"))
+            item
+            for item in self._store.contacts.values()
+            if item.id in contact_ids and not (item.off or item.HasField("heartbeat"))
         ]
-        made = pb.NotifierSettings(
-            contacts=contacts, rules=rules, peers={one.name: one.port for one in peers}, peer_key=peer_key(peers),
-            silences=[one for one in self._book.silences.values() if one.cluster in ("", cluster)],
+        settings = pb.NotifierSettings(
+            contacts=contacts, rules=rules, peers={item.name: item.port for item in peers}, peer_key=derive_peer_key(peers),
+            silences=[item for item in self._store.silences.values() if item.cluster in ("", cluster)],
         )  # fmt: skip
-        for contact in made.contacts:
+        for contact in settings.contacts:
             contact.ClearField("daily")
-        return made
+        return settings

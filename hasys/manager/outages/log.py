@@ -9,33 +9,33 @@ from dataclasses import asdict
 
 import sqlalchemy as sa
 
-from hasys.manager.clusters import Cluster
+from hasys.manager.clusters import WatchedCluster
 from hasys.manager.database import Database
 from hasys.manager.database.tables import OUTAGE_CHECKPOINTS, OUTAGE_PERIODS
-from hasys.manager.outages.tracker import Period, State
-from hasys.manager.past.events import Span
-from hasys.manager.telling.ledger import Ledger
+from hasys.manager.outages.tracker import GroupState, Period
+from hasys.manager.past.events import TimeSpan
+from hasys.manager.telling.ledger import StateWriter
 from hasys.model.errors import Unavailable
 
-SAVE_INTERVAL = 5.0
+SAVE_INTERVAL_SECONDS = 5.0
 """Seconds between two checkpoints. If the manager is killed, the time since the last one counts as not observed."""
 
 
 class OutageLog:
     """The observed periods of all clusters."""
 
-    def __init__(self, database: Database, clusters: Iterable[Cluster]) -> None:
+    def __init__(self, database: Database, clusters: Iterable[WatchedCluster]) -> None:
         self._database = database
         self._clusters = clusters
-        self._pending = Ledger(database)
+        self._pending = StateWriter(database)
         self._checkpoints: dict[str, str] = {}
 
     async def load(self) -> None:
         """Read the checkpoints of the previous run. This must precede ``restore``."""
-        rows = await self._database.do(lambda connection: connection.execute(sa.select(OUTAGE_CHECKPOINTS)).all())
+        rows = await self._database.transact(lambda connection: connection.execute(sa.select(OUTAGE_CHECKPOINTS)).all())
         self._checkpoints = {row.cluster: row.state for row in rows}
 
-    def restore(self, cluster: Cluster) -> None:
+    def restore(self, cluster: WatchedCluster) -> None:
         """Give a cluster that the manager begins to follow its last checkpoint."""
         if cluster.id in self._checkpoints:
             cluster.outages.restore(self._checkpoints[cluster.id])
@@ -43,7 +43,7 @@ class OutageLog:
     async def run(self) -> None:
         """Save periodically until cancelled."""
         while True:
-            await asyncio.sleep(SAVE_INTERVAL)
+            await asyncio.sleep(SAVE_INTERVAL_SECONDS)
             with suppress(Unavailable):  # the event recorder reports a failing database; the rows stay pending
                 await self.save()
 
@@ -52,32 +52,36 @@ class OutageLog:
         for cluster in self._clusters:
             for (group, begin), period in cluster.outages.take_changes().items():
                 if period is None:
-                    self._pending.drop(OUTAGE_PERIODS, cluster.id, group, begin)
+                    self._pending.delete(OUTAGE_PERIODS, cluster.id, group, begin)
                 else:
                     self._pending.put(OUTAGE_PERIODS, cluster=cluster.id, group=group, **asdict(period))
             if cluster.outages.observed_until:
                 self._checkpoints[cluster.id] = cluster.outages.checkpoint()
                 self._pending.put(OUTAGE_CHECKPOINTS, cluster=cluster.id, state=self._checkpoints[cluster.id])
-        await self._pending.write()
+        await self._pending.flush()
 
-    async def periods(self, cluster: str, span: Span) -> dict[str, list[Period]]:
+    async def periods(self, cluster: str, span: TimeSpan) -> dict[str, list[Period]]:
         """Return the periods that overlap the span by group, oldest first. Ongoing ones are included."""
         with suppress(Unavailable):
             await self.save()
         table = OUTAGE_PERIODS
         query = sa.select(table).where(table.c.cluster == cluster, table.c.end > span.begin, table.c.begin < span.end)
-        rows = await self._database.do(lambda connection: [dict(row._mapping) for row in connection.execute(query)])
-        current = {(row["cluster"], row["group"], row["begin"]): row for row in rows} | self._pending.rows(table)
-        found: dict[str, list[Period]] = {}
+        rows = await self._database.transact(
+            lambda connection: [dict(row._mapping) for row in connection.execute(query)]
+        )
+        current = {(row["cluster"], row["group"], row["begin"]): row for row in rows} | self._pending.pending_rows(
+            table
+        )
+        by_group: dict[str, list[Period]] = {}
         for row in current.values():
             if row is not None and row["cluster"] == cluster:
                 period = Period(
-                    row["begin"], row["end"], State(row["state"]), row["cause"], row["epoch"], row["provisional"]
+                    row["begin"], row["end"], GroupState(row["state"]), row["cause"], row["epoch"], row["provisional"]
                 )
-                found.setdefault(row["group"], []).append(period)
-        return {group: sorted(periods, key=lambda one: one.begin) for group, periods in found.items()}
+                by_group.setdefault(row["group"], []).append(period)
+        return {group: sorted(periods, key=lambda period: period.begin) for group, periods in by_group.items()}
 
-    async def forget(self, before: int) -> None:
+    async def prune(self, before: int) -> None:
         """Delete the periods that ended before this time."""
         expired = sa.delete(OUTAGE_PERIODS).where(OUTAGE_PERIODS.c.end < before)
-        await self._database.do(lambda connection: connection.execute(expired))
+        await self._database.transact(lambda connection: connection.execute(expired))

@@ -13,15 +13,15 @@ from contextlib import suppress
 import grpc
 
 from hasys.api.client import Client
-from hasys.api.client.connection import Server, answer_of
+from hasys.api.client.connection import ServerConnection, await_response
 from hasys.model.errors import HasysError
 from hasys.model.records import Phase
 from hasys.v1 import api_pb2 as api
 
-INTERVAL = 0.4
+PROBE_INTERVAL_SECONDS = 0.4
 """Seconds between two queries of the same server."""
-TIMEOUT = 5.0
-_STATUS = "/hasys.v1.Status/Get"
+PROBE_TIMEOUT_SECONDS = 5.0
+_STATUS_METHOD = "/hasys.v1.Status/Get"
 
 
 async def probe_servers(
@@ -29,10 +29,12 @@ async def probe_servers(
 ) -> None:
     """Query the servers whenever ``is_needed``, until cancelled. A server that hangs does not delay the others."""
 
-    async def query(server: Server) -> None:
+    async def query(server: ServerConnection) -> None:
         with suppress(grpc.aio.AioRpcError, HasysError):  # the tracker notices that answers are missing
-            call = server.unary(_STATUS, api.StatusResponse)(api.StatusRequest(no_wait=True), timeout=TIMEOUT)
-            on_status(await answer_of(call))
+            call = server.unary(_STATUS_METHOD, api.StatusResponse)(
+                api.StatusRequest(no_wait=True), timeout=PROBE_TIMEOUT_SECONDS
+            )
+            on_status(await await_response(call))
 
     running: dict[str, asyncio.Task[None]] = {}
     async with asyncio.TaskGroup() as tasks:
@@ -41,18 +43,20 @@ async def probe_servers(
             for server in client.servers if is_needed() else ():
                 if server.target not in running:
                     running[server.target] = tasks.create_task(query(server))
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(PROBE_INTERVAL_SECONDS)
 
 
-def merge_answers(answers: Mapping[str, api.StatusResponse]) -> api.StatusResponse:
+def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusResponse:
     """Combine the answers of members without a majority into one status that shows which groups still serve."""
     merged = api.StatusResponse()
-    merged.CopyFrom(answers[max(answers, key=lambda member: (answers[member].resource_version, member))])
-    own_views = {node.name: node for member, status in answers.items() for node in status.nodes if node.name == member}
+    merged.CopyFrom(responses[max(responses, key=lambda member: (responses[member].resource_version, member))])
+    own_views = {
+        node.name: node for member, status in responses.items() for node in status.nodes if node.name == member
+    }
     for node in merged.nodes:
         if node.name in own_views:
             node.CopyFrom(own_views[node.name])
-    held = {view.name: view for status in answers.values() for view in status.groups if view.held_by}
+    held = {view.name: view for status in responses.values() for view in status.groups if view.held_by}
     for group in merged.groups:
         if (view := held.get(group.name)) is not None:
             group.held_by, group.forced = view.held_by, view.forced

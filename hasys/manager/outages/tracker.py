@@ -1,6 +1,6 @@
 """Tracks whether a cluster and its groups serve while the cluster records no events. Pure: the caller passes the time.
 
-An *episode* begins when no status with a majority has arrived for ``GAP`` seconds, or when the manager itself did not
+An *episode* begins when no status with a majority has arrived for ``STATUS_TIMEOUT_SECONDS`` seconds, or when the manager itself did not
 run. During an episode each group gets periods in which it was up, down or in an unknown state.
 
 An unreachable cluster may be down, or only cut off from the manager. Its groups count as down until the cluster is back
@@ -20,26 +20,26 @@ from enum import StrEnum
 from hasys.model.records import Phase
 from hasys.v1 import api_pb2 as api
 
-GAP = 2.5
+STATUS_TIMEOUT_SECONDS = 2.5
 """Seconds without a status after which its sender counts as absent. A status stream sends one every second."""
-ALERT_AFTER = 7.0
+ALERT_AFTER_SECONDS = 7.0
 """Seconds without a majority after which an alert is raised. An election takes less in every timing profile."""
-DOUBT = 1.5
+STALE_STATUS_SECONDS = 1.5
 """Seconds without a status after which the last one is too old to base a message on."""
-STALL = 3.0
+STALL_SECONDS = 3.0
 """Seconds between two calls that show that the manager itself was not running."""
-SETTLE = 3.0
+SETTLE_SECONDS = 3.0
 """Seconds for which a new leader must show an old epoch as running. At first it repeats the stored phase."""
-_HALF_PERIOD = 500_000
+_HALF_SAMPLE_MICROS = 500_000
 """Microseconds. A failure lies between two samples, so the middle is the best estimate of its time."""
-_SERVING = (Phase.RUNNING, Phase.DEGRADED)
+_SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 NO_MAJORITY = "the cluster has no majority"
 UNREACHABLE = "the cluster is unreachable"
 NOT_OBSERVED = "the manager did not observe the cluster"
 
 
-class Contact(StrEnum):
+class Reachability(StrEnum):
     """The manager's contact with a cluster."""
 
     PENDING = "pending"
@@ -48,7 +48,7 @@ class Contact(StrEnum):
     UNREACHABLE = "unreachable"
 
 
-class State(StrEnum):
+class GroupState(StrEnum):
     """The observed state of a group. The values are stored in the database."""
 
     UP = "up"
@@ -62,7 +62,7 @@ class Period:
 
     begin: int
     end: int
-    state: State
+    state: GroupState
     cause: str = ""
     epoch: int = 0
     """The epoch under which the group was next seen serving. The event of that start dates the end exactly."""
@@ -88,23 +88,23 @@ class TrackedGroup:
     periods: list[Period] = field(default_factory=list)
 
     @property
-    def state(self) -> State | None:
+    def state(self) -> GroupState | None:
         """The current state during an episode, or None outside of one."""
         return self.periods[-1].state if self.periods else None
 
 
 def is_serving(view: api.GroupView) -> bool:
     """Return whether a status with a majority shows that clients can use the group."""
-    return view.phase in _SERVING and (bool(view.active) or not view.nodes)
+    return view.phase in _SERVING_PHASES and (bool(view.active) or not view.nodes)
 
 
 class OutageTracker:
     """Tracks one cluster. ``now`` is always in seconds on a monotonic clock."""
 
-    def __init__(self, now: float, offset: float) -> None:
-        self.offset = offset
+    def __init__(self, now: float, clock_offset: float) -> None:
+        self.clock_offset = clock_offset
         """The cluster's wall clock minus the monotonic clock, in seconds."""
-        self.contact = Contact.PENDING
+        self.reachability = Reachability.PENDING
         self.groups: dict[str, TrackedGroup] = {}
         self.observed_until = 0
         """Periods are complete up to this time. It is zero until the cluster has been seen with a majority."""
@@ -112,105 +112,113 @@ class OutageTracker:
         self._leadership = ("", 0)
         self._version = 0
         self._has_policy = False
-        self._lease = 0.0
-        self._episode: int | None = None
+        self._lease_seconds = 0.0
+        self._episode_start: int | None = None
         """When the current episode began, until the majority is back."""
         self._resumed = False
         """The manager did not run during part of the latest episode."""
-        self._answers: dict[str, tuple[float, api.StatusResponse]] = {}
-        self._settling: dict[str, float] = {}
+        self._responses: dict[str, tuple[float, api.StatusResponse]] = {}
+        self._settling_since: dict[str, float] = {}
         self._down_since: dict[str, float] = {}
         self._changes: dict[tuple[str, int], Period | None] = {}
 
     # ------------------------------------------------------------ current state
     @property
-    def silence(self) -> float:
+    def time_without_majority(self) -> float:
         """Seconds since the last status with a majority, or since the manager began to look."""
         return self._now - self._majority_at
 
     @property
     def is_lost(self) -> bool:
         """Whether the majority has been missing for long enough to raise an alert."""
-        return self.silence >= ALERT_AFTER
+        return self.time_without_majority >= ALERT_AFTER_SECONDS
 
     @property
     def is_undecided(self) -> bool:
         """Whether the next few seconds will show if the cluster is lost."""
-        return not self.is_lost and (self.contact is not Contact.MAJORITY or self.silence > DOUBT)
+        return not self.is_lost and (
+            self.reachability is not Reachability.MAJORITY or self.time_without_majority > STALE_STATUS_SECONDS
+        )
 
     def down_for(self, group: str) -> float:
         """Return for how many seconds the majority has shown the group as not serving."""
         return self._now - self._down_since.get(group, self._now)
 
-    def changed_at(self) -> dict[str, int]:
+    def change_times(self) -> dict[str, int]:
         """Return when each group that does not serve stopped, and when each group that was down was forced up."""
-        found = {name: self._stamp(since) for name, since in self._down_since.items()}
+        times = {name: self._to_cluster_micros(since) for name, since in self._down_since.items()}
         for name, group in self.groups.items():
-            if group.state is State.DOWN:
-                found[name] = min(group.periods[-1].begin, found.get(name, group.periods[-1].begin))
-            elif group.state is State.UP and len(group.periods) > 1:
-                found[name] = group.periods[-1].begin
-        return found
+            if group.state is GroupState.DOWN:
+                times[name] = min(group.periods[-1].begin, times.get(name, group.periods[-1].begin))
+            elif group.state is GroupState.UP and len(group.periods) > 1:
+                times[name] = group.periods[-1].begin
+        return times
 
-    def answers(self) -> dict[str, api.StatusResponse]:
+    def recent_responses(self) -> dict[str, api.StatusResponse]:
         """Return the recent answers without a majority by member. Members that cannot name themselves share ""."""
-        return {member: status for member, (at, status) in self._answers.items() if self._now - at < GAP}
+        return {
+            member: status
+            for member, (received_at, status) in self._responses.items()
+            if self._now - received_at < STATUS_TIMEOUT_SECONDS
+        }
 
     # ------------------------------------------------------------ input
     def is_outdated(self, status: api.StatusResponse, now: float) -> bool:
         """Return whether a newer status has just overtaken this one. The stream and the probes run concurrently."""
-        if not status.cluster.quorum or now - self._majority_at > DOUBT:
+        if not status.cluster.quorum or now - self._majority_at > STALE_STATUS_SECONDS:
             return False
         return (status.cluster.term, status.resource_version) < (self._leadership[1], self._version)
 
-    def see(self, status: api.StatusResponse, now: float) -> None:
+    def observe(self, status: api.StatusResponse, now: float) -> None:
         """Take a complete status from any server."""
         if self.is_outdated(status, now):
             return
         self._advance(now)
         if status.cluster.quorum:
-            self._see_majority(status)
+            self._observe_majority(status)
         else:
-            self._answers[status.cluster.member] = (now, status)
+            self._responses[status.cluster.member] = (now, status)
         self.tick(now)
 
     def tick(self, now: float) -> None:
         """Update the state for the time that has passed. The caller does this several times a second."""
         self._advance(now)
-        if self.silence >= GAP:
-            self._judge_without_majority()
-        stamp = self._stamp(now)
+        if self.time_without_majority >= STATUS_TIMEOUT_SECONDS:
+            self._update_without_majority()
+        timestamp = self._to_cluster_micros(now)
         for group in self.groups.values():
-            if group.periods and group.state is not State.UP:
-                group.periods[-1].end = max(group.periods[-1].end, stamp)
+            if group.periods and group.state is not GroupState.UP:
+                group.periods[-1].end = max(group.periods[-1].end, timestamp)
         if self.observed_until:
-            self.observed_until = self._stamp(self._majority_at) if self._episode is None else stamp
+            self.observed_until = (
+                self._to_cluster_micros(self._majority_at) if self._episode_start is None else timestamp
+            )
 
     def _advance(self, now: float) -> None:
-        stalled = now - self._now > STALL
+        stalled = now - self._now > STALL_SECONDS
         self._now = now
         if stalled:
             self._resume()
 
     def _resume(self) -> None:
         """Mark the time since the last observation as unknown."""
-        self._majority_at, self.contact, self._resumed = self._now, Contact.PENDING, True
+        self._majority_at, self.reachability, self._resumed = self._now, Reachability.PENDING, True
         if self.observed_until:
-            self._episode = self._episode or self.observed_until
+            self._episode_start = self._episode_start or self.observed_until
             for group in self.groups.values():
-                self._enter(group, State.UNKNOWN, self.observed_until, NOT_OBSERVED)
+                self._enter_state(group, GroupState.UNKNOWN, self.observed_until, NOT_OBSERVED)
 
     # ------------------------------------------------------------ without a majority
-    def _judge_without_majority(self) -> None:
-        answers = self.answers()
-        if self.contact is Contact.PENDING and not answers and not self.is_lost:
+    def _update_without_majority(self) -> None:
+        responses = self.recent_responses()
+        if self.reachability is Reachability.PENDING and not responses and not self.is_lost:
             return  # the manager has just started and may still be connecting
-        if self._episode is None:
-            self._episode, self._resumed = self._stamp(self._majority_at), False
-        self.contact = Contact.NO_MAJORITY if answers else Contact.UNREACHABLE
-        self._settling.clear()
-        held = {view.name: view for status in answers.values() for view in status.groups if view.held_by}
-        for status in answers.values():
+        if self._episode_start is None:
+            self._episode_start, self._resumed = self._to_cluster_micros(self._majority_at), False
+        self.reachability = Reachability.NO_MAJORITY if responses else Reachability.UNREACHABLE
+        self._settling_since.clear()
+        held = {view.name: view for status in responses.values() for view in status.groups if view.held_by}
+        for status in responses.values():
             self._has_policy = bool(status.cluster.policy)
             for view in status.groups:
                 if view.name not in self.groups:
@@ -219,72 +227,85 @@ class OutageTracker:
             group.restarting = False
             if name in held:
                 self._on_held(name, group, held[name])
-            elif self._has_policy and "" in answers:  # this member may run the group without being able to report it
-                self._enter(group, State.UNKNOWN, self._failure_time(group), NO_MAJORITY)
+            elif self._has_policy and "" in responses:  # this member may run the group without being able to report it
+                self._enter_state(group, GroupState.UNKNOWN, self._failure_time(group), NO_MAJORITY)
             else:
-                self._on_down(name, group, answers)
+                self._on_down(name, group, responses)
 
     def _on_held(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
-        answered = self._stamp(self._answers[view.held_by][0])
-        if group.state is not State.UP:
-            self._enter(group, State.UP, self._serving_since(name, group, view, answered))
-        group.periods[-1].end = max(group.periods[-1].end, answered)
+        responded_at = self._to_cluster_micros(self._responses[view.held_by][0])
+        if group.state is not GroupState.UP:
+            self._enter_state(group, GroupState.UP, self._serving_since(name, group, view, responded_at))
+        group.periods[-1].end = max(group.periods[-1].end, responded_at)
         group.holder, group.forced = view.held_by, view.forced
 
-    def _serving_since(self, name: str, group: TrackedGroup, view: api.GroupView, answered: int) -> int:
+    def _serving_since(self, name: str, group: TrackedGroup, view: api.GroupView, responded_at: int) -> int:
         """Return when the group began to serve on its holder, and drop the periods that this disproves."""
         if view.HasField("held_for"):
-            since = answered - view.held_for.ToMicroseconds()
+            since = responded_at - view.held_for.ToMicroseconds()
         else:
-            since = 0 if view.held_by == group.holder and group.serving else answered
+            since = 0 if view.held_by == group.holder and group.serving else responded_at
         if group.interrupted:  # the resources may have kept running while the guard blocked their address
-            return since if group.periods and since > group.periods[-1].begin else answered
-        episode = self._episode or answered
-        while group.periods and group.state is not State.UP and max(since, episode) <= group.periods[-1].begin:
+            return since if group.periods and since > group.periods[-1].begin else responded_at
+        episode = self._episode_start or responded_at
+        while group.periods and group.state is not GroupState.UP and max(since, episode) <= group.periods[-1].begin:
             if group.periods[-1].cause == NOT_OBSERVED:
-                return answered  # the guard may have blocked the address while the manager was not running
-            self._drop_last(name, group)  # the holder was slow to answer
+                return responded_at  # the guard may have blocked the address while the manager was not running
+            self._drop_last_period(name, group)  # the holder was slow to answer
         if group.periods:
             return max(since, group.periods[-1].begin)
-        return max(since, self._stamp(self._down_since[name]) if name in self._down_since else episode)
+        return max(since, self._to_cluster_micros(self._down_since[name]) if name in self._down_since else episode)
 
-    def _on_down(self, name: str, group: TrackedGroup, answers: dict[str, api.StatusResponse]) -> None:
-        cause = NO_MAJORITY if answers else UNREACHABLE
-        self._enter(group, State.DOWN, self._failure_time(group), cause)
-        if group.interrupted or not answers:
+    def _on_down(self, name: str, group: TrackedGroup, responses: dict[str, api.StatusResponse]) -> None:
+        cause = NO_MAJORITY if responses else UNREACHABLE
+        self._enter_state(group, GroupState.DOWN, self._failure_time(group), cause)
+        if group.interrupted or not responses:
             return
-        group.interrupted = bool(group.holder) and group.holder in answers
-        is_new = len(group.periods) == 1 and group.periods[0].begin >= (self._episode or 0)
-        if is_new and self.silence < ALERT_AFTER + self._lease:
+        group.interrupted = bool(group.holder) and group.holder in responses
+        is_new = len(group.periods) == 1 and group.periods[0].begin >= (self._episode_start or 0)
+        if is_new and self.time_without_majority < ALERT_AFTER_SECONDS + self._lease_seconds:
             # Surviving members answer only a few seconds after the failure, but they can date it.
-            failed = self._leader_lost_at()
+            failed_at = self._leader_lost_at()
             if group.interrupted and not self._has_policy:
-                failed = min(self._now, failed + self._lease)  # the holder served until its lease expired
-            self._drop_last(name, group)
-            self._enter(group, State.DOWN, self._stamp(failed), cause)
+                failed_at = min(self._now, failed_at + self._lease_seconds)  # the holder served until its lease expired
+            self._drop_last_period(name, group)
+            self._enter_state(group, GroupState.DOWN, self._to_cluster_micros(failed_at), cause)
 
     def _leader_lost_at(self) -> float:
         """Return when the members last heard a leader, within the limits that the last status allows."""
-        answers = [(at, one.cluster.silent) for at, one in self._answers.values() if one.cluster.HasField("silent")]
-        lost = min((at - silent.ToNanoseconds() / 1e9 for at, silent in answers), default=self._majority_at + 0.5)
-        return min(max(lost, self._majority_at), self._majority_at + DOUBT)
+        responses = [
+            (received_at, status.cluster.silent)
+            for received_at, status in self._responses.values()
+            if status.cluster.HasField("silent")
+        ]
+        lost_at = min(
+            (received_at - elapsed.ToNanoseconds() / 1e9 for received_at, elapsed in responses),
+            default=self._majority_at + 0.5,
+        )
+        return min(max(lost_at, self._majority_at), self._majority_at + STALE_STATUS_SECONDS)
 
     def _failure_time(self, group: TrackedGroup) -> int:
         """Estimate when a state that is first noticed now began."""
-        last_seen = group.periods[-1].end if group.periods else self._stamp(self._majority_at)
-        return min(last_seen + _HALF_PERIOD, self._stamp(self._now))
+        last_seen = group.periods[-1].end if group.periods else self._to_cluster_micros(self._majority_at)
+        return min(last_seen + _HALF_SAMPLE_MICROS, self._to_cluster_micros(self._now))
 
     # ------------------------------------------------------------ with a majority
-    def _see_majority(self, status: api.StatusResponse) -> None:
+    def _observe_majority(self, status: api.StatusResponse) -> None:
         cluster = status.cluster
         leadership = (cluster.leader, cluster.term)
-        if self._episode is not None:
-            self._on_return(status, self._episode, same_leader=leadership == self._leadership and cluster.term > 0)
-        self._episode, self._leadership, self._has_policy = None, leadership, bool(cluster.policy)
+        if self._episode_start is not None:
+            self._on_majority_restored(
+                status, self._episode_start, same_leader=leadership == self._leadership and cluster.term > 0
+            )
+        self._episode_start, self._leadership, self._has_policy = None, leadership, bool(cluster.policy)
         self._version = status.resource_version
-        self._lease = cluster.failover_bound.ToNanoseconds() / 1e9
-        self._majority_at, self.contact, self.observed_until = self._now, Contact.MAJORITY, self._stamp(self._now)
-        self._answers.clear()
+        self._lease_seconds = cluster.failover_bound.ToNanoseconds() / 1e9
+        self._majority_at, self.reachability, self.observed_until = (
+            self._now,
+            Reachability.MAJORITY,
+            self._to_cluster_micros(self._now),
+        )
+        self._responses.clear()
         leased = {node.name for node in status.nodes if node.lease.valid}
         for view in status.groups:
             group = self.groups.setdefault(view.name, TrackedGroup())
@@ -298,96 +319,104 @@ class OutageTracker:
             if not group.periods:
                 group.epoch, group.serving, group.stopped = view.epoch, serving, view.stopped
                 group.holder, group.has_served = view.active or group.holder, group.has_served or serving
-        for gone in self.groups.keys() - {view.name for view in status.groups}:
-            self._close(gone, self.groups.pop(gone))
-            self._down_since.pop(gone, None)
+        for removed in self.groups.keys() - {view.name for view in status.groups}:
+            self._close_episode(removed, self.groups.pop(removed))
+            self._down_since.pop(removed, None)
 
-    def _on_return(self, status: api.StatusResponse, began: int, *, same_leader: bool) -> None:
+    def _on_majority_restored(self, status: api.StatusResponse, episode_start: int, *, same_leader: bool) -> None:
         if same_leader:  # Only the manager was cut off. An outage from before this episode stays.
             for name, group in self.groups.items():
-                while group.periods and group.periods[-1].begin >= began:
-                    self._drop_last(name, group)
+                while group.periods and group.periods[-1].begin >= episode_start:
+                    self._drop_last_period(name, group)
                 if not group.periods:
-                    self._close(name, group)
+                    self._close_episode(name, group)
             return
         for view in status.groups:
             if view.name not in self.groups:
                 self.groups[view.name] = TrackedGroup()
-                self._enter(self.groups[view.name], State.UNKNOWN, began, NOT_OBSERVED)
+                self._enter_state(self.groups[view.name], GroupState.UNKNOWN, episode_start, NOT_OBSERVED)
 
     def _resolve(self, group: TrackedGroup, view: api.GroupView, *, leased: bool) -> None:
         """End the group's episode as soon as the status shows how it ended. From then on the events are reliable."""
         name = view.name
-        if view.stopped or group.state is State.UP:
-            if group.state is State.UP and not group.serving:  # the leader has yet to hear that the group runs
-                group.periods[-1].end = max(group.periods[-1].end, self._stamp(self._now))
+        if view.stopped or group.state is GroupState.UP:
+            if group.state is GroupState.UP and not group.serving:  # the leader has yet to hear that the group runs
+                group.periods[-1].end = max(group.periods[-1].end, self._to_cluster_micros(self._now))
             if view.stopped:
                 self._mark_provisional(group, restarted=False)
-            self._close(name, group)
+            self._close_episode(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
-            self._settling.pop(name, None)
-            group.restarting = group.restarting or view.phase not in _SERVING
+            self._settling_since.pop(name, None)
+            group.restarting = group.restarting or view.phase not in _SERVING_PHASES
             if not is_serving(view):
-                self._enter(group, State.DOWN, self._stamp(self._now), view.reason or NO_MAJORITY)
+                self._enter_state(
+                    group, GroupState.DOWN, self._to_cluster_micros(self._now), view.reason or NO_MAJORITY
+                )
         elif (
             view.epoch != group.epoch
             or group.restarting
-            or self._now - self._settling.setdefault(name, self._now) >= SETTLE
+            or self._now - self._settling_since.setdefault(name, self._now) >= SETTLE_SECONDS
         ):
             # A new epoch may come from a planned move, which proves no earlier outage.
             self._mark_provisional(group, restarted=group.restarting and view.epoch == group.epoch)
             for period in group.periods:
                 period.epoch = view.epoch
             last = group.periods[-1]
-            last.end = max(last.begin, self._stamp(self._settling.get(name, self._now)))
-            self._close(name, group)
+            last.end = max(last.begin, self._to_cluster_micros(self._settling_since.get(name, self._now)))
+            self._close_episode(name, group)
 
     def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
         # Under a two-node policy, a node can reboot and restart a group alone. Only a running manager notices that.
         provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
         for period in group.periods:
-            period.provisional = provisional and period.state is not State.UP
+            period.provisional = provisional and period.state is not GroupState.UP
 
     # ------------------------------------------------------------ periods
-    def _enter(self, group: TrackedGroup, state: State, at: int, cause: str = "") -> None:
+    def _enter_state(self, group: TrackedGroup, state: GroupState, at: int, cause: str = "") -> None:
         if group.state is state:
             return
         if group.periods:
             at = group.periods[-1].end = max(at, group.periods[-1].begin + 1)
         group.periods.append(Period(at, at, state, cause))
 
-    def _drop_last(self, name: str, group: TrackedGroup) -> Period:
+    def _drop_last_period(self, name: str, group: TrackedGroup) -> Period:
         period = group.periods.pop()
         self._changes[name, period.begin] = None
         return period
 
-    def _close(self, name: str, group: TrackedGroup) -> None:
+    def _close_episode(self, name: str, group: TrackedGroup) -> None:
         self._changes.update(((name, period.begin), period) for period in group.periods)
         group.periods, group.interrupted, group.restarting, group.forced = [], False, False, False
-        self._settling.pop(name, None)
+        self._settling_since.pop(name, None)
 
-    def _stamp(self, now: float) -> int:
-        return round((now + self.offset) * 1e6)
+    def _to_cluster_micros(self, now: float) -> int:
+        return round((now + self.clock_offset) * 1e6)
 
     # ------------------------------------------------------------ persistence
     def take_changes(self) -> dict[tuple[str, int], Period | None]:
         """Return the periods to store, by group and beginning. None marks a period to delete."""
         changes, self._changes = self._changes, {}
-        return changes | {(name, one.begin): one for name, group in self.groups.items() for one in group.periods}
+        return changes | {
+            (name, period.begin): period for name, group in self.groups.items() for period in group.periods
+        }
 
     def checkpoint(self) -> str:
         """Serialize the state that the next run of the manager needs to account for the time in between."""
         return json.dumps({
-            "until": self.observed_until, "episode": self._episode, "leadership": self._leadership,
+            "until": self.observed_until, "episode": self._episode_start, "leadership": self._leadership,
             "policy": self._has_policy, "groups": {name: asdict(group) for name, group in self.groups.items()},
         })  # fmt: skip
 
     def restore(self, checkpoint: str) -> None:
         """Continue from a checkpoint. This must precede the first status."""
         stored = json.loads(checkpoint)
-        self.observed_until, self._episode, self._has_policy = stored["until"], stored["episode"], stored["policy"]
+        self.observed_until, self._episode_start, self._has_policy = (
+            stored["until"],
+            stored["episode"],
+            stored["policy"],
+        )
         self._leadership = (stored["leadership"][0], stored["leadership"][1])
         for name, group in stored["groups"].items():
-            periods = [Period(**{**one, "state": State(one["state"])}) for one in group["periods"]]
+            periods = [Period(**{**fields, "state": GroupState(fields["state"])}) for fields in group["periods"]]
             self.groups[name] = TrackedGroup(**{**group, "periods": periods})
         self._resume()

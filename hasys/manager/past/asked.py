@@ -6,45 +6,48 @@ import re
 from collections.abc import Callable
 
 from hasys.api.schema.errors import Invalid
-from hasys.manager.past.words import Wanted, Word, mark, typed
-from hasys.model.events import Grade
+from hasys.manager.past.words import SearchQuery, SearchTerm, field_term, parse_term
+from hasys.model.events import Severity
 
-FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
-_MOST = 50
-_PIECE = re.compile(r'(-?)(?:(\w+):("[^"]*"?|\S*)|("[^"]*"?|\S+))')
+FILTER_FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
+_MAX_TOKENS = 50
+_TOKEN = re.compile(r'(-?)(?:(\w+):("[^"]*"?|\S*)|("[^"]*"?|\S+))')
 
 
-def read(line: str, cluster_ids: Callable[[str], list[str]]) -> Wanted:
+def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> SearchQuery:
     """``reason:NodeLost reason:NodeFenced -node:n1 gateway``: a field given twice may have either value, else all must
-    be so; ``-`` in front: not so. ``cluster_ids`` tells whom somebody means by a cluster's name. Raises ``Invalid``."""
-    pieces = list(_PIECE.finditer(line))
-    if len(pieces) > _MOST:
-        raise Invalid((), f"search: at most {_MOST} words")
-    fields: dict[str, list[Word]] = {}
-    words: list[tuple[Word, ...]] = []
-    none: list[Word] = []
-    for piece in pieces:
-        without, field, value = piece[1] == "-", (piece[2] or "").lower(), (piece[3] or piece[4] or "").strip('"')
-        if field in FIELDS:
+    be so; ``-`` in front: not so. ``resolve_cluster`` tells whom somebody means by a cluster's name. Raises ``Invalid``."""
+    tokens = list(_TOKEN.finditer(query))
+    if len(tokens) > _MAX_TOKENS:
+        raise Invalid((), f"search: at most {_MAX_TOKENS} words")
+    fields: dict[str, list[SearchTerm]] = {}
+    required: list[tuple[SearchTerm, ...]] = []
+    excluded: list[SearchTerm] = []
+    for token in tokens:
+        negated, field, value = token[1] == "-", (token[2] or "").lower(), (token[3] or token[4] or "").strip('"')
+        if field in FILTER_FIELDS:
             if not value:
                 continue  # it is being typed
-            found = _field(field, value, cluster_ids)
-            none.extend(found) if without else fields.setdefault(field, []).extend(found)
+            terms = _filter_terms(field, value, resolve_cluster)
+            excluded.extend(terms) if negated else fields.setdefault(field, []).extend(terms)
             continue
-        for text in (piece[0].lstrip("-") if field else value).replace('"', " ").split():
-            if (word := typed(text)) is not None:
-                none.append(word) if without else words.append((word,))
-    if none and not (fields or words):
-        words.append(tuple(Word(mark("grade", grade)) for grade in Grade))
-    return Wanted((*map(tuple, fields.values()), *words), tuple(none))
+        for text in (token[0].lstrip("-") if field else value).replace('"', " ").split():
+            if (term := parse_term(text)) is not None:
+                excluded.append(term) if negated else required.append((term,))
+    if excluded and not (fields or required):
+        required.append(tuple(SearchTerm(field_term("grade", severity)) for severity in Severity))
+    return SearchQuery((*map(tuple, fields.values()), *required), tuple(excluded))
 
 
-def _field(field: str, value: str, cluster_ids: Callable[[str], list[str]]) -> list[Word]:
-    if field == "grade" and value.capitalize() not in tuple(Grade):
-        raise Invalid((), f"grade:{value[:40]}: give {', '.join(Grade)}")
+def _filter_terms(field: str, value: str, resolve_cluster: Callable[[str], list[str]]) -> list[SearchTerm]:
+    if field == "grade" and value.capitalize() not in tuple(Severity):
+        raise Invalid((), f"grade:{value[:40]}: give {', '.join(Severity)}")
     if field == "cluster":
-        return [Word(mark(field, one)) for one in cluster_ids(value) or [value]]
+        return [SearchTerm(field_term(field, cluster_id)) for cluster_id in resolve_cluster(value) or [value]]
     if field == "group" and "/" in value:  # the same name in another cluster is another group
         cluster, _, group = value.partition("/")
-        return [Word(mark("seen", f"{one}/{group}")) for one in cluster_ids(cluster) or [cluster]]
-    return [Word(mark(field, value))]
+        return [
+            SearchTerm(field_term("seen", f"{cluster_id}/{group}"))
+            for cluster_id in resolve_cluster(cluster) or [cluster]
+        ]
+    return [SearchTerm(field_term(field, value))]

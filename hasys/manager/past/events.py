@@ -14,348 +14,381 @@ from typing import TypeVar
 import sqlalchemy as sa
 
 from hasys.manager.database import Database
-from hasys.manager.database.tables import EVENT_WORDS, EVENTS, HEARD
-from hasys.manager.past.moves import story_of
-from hasys.manager.past.words import Wanted, Word, mark, words_of
+from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
+from hasys.manager.past.moves import lifecycle_group
+from hasys.manager.past.words import SearchQuery, SearchTerm, field_term, index_terms
 from hasys.model.errors import Unavailable
-from hasys.model.events import Grade
+from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as pb
 
 _Item = TypeVar("_Item")
-GRADES = tuple(Grade)
-NOTHING = Wanted()
-_NAME = re.compile(r"e[0-9]{1,18}", re.ASCII)
-_AT_ONCE = 1_000
+SEVERITIES = tuple(Severity)
+MATCH_ALL = SearchQuery()
+_EVENT_NAME = re.compile(r"e[0-9]{1,18}", re.ASCII)
+_BATCH_SIZE = 1_000
 """Events of one statement."""
-_ENDINGS = 50
+_MAX_PREFIX_EXPANSIONS = 50
 """Words with the same beginning that are looked for one by one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class StoredEvent:
     """One event."""
 
     id: int
     cluster: str
     event: pb.Event
-    gap: int | None
+    gap_start: int | None
     """Microseconds since 1970 from which on nothing is known until this one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class TimeSpan:
     """Events with these numbers: microseconds since 1970."""
 
     begin: int = 0
     end: int = 2**62
 
 
-ALWAYS = Span()
+ALL_TIME = TimeSpan()
 
 
-class Events:
+class EventStore:
     """Of all clusters."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._adding = asyncio.Lock()
+        self._insert_lock = asyncio.Lock()
         """What is free, and what is new, holds until the end of the transaction."""
 
     # ------------------------------------------------------------ writing
-    async def add(self, cluster: str, told: Sequence[pb.Event], since: int = 0) -> int:
+    async def add(self, cluster: str, received: Sequence[pb.Event], since: int = 0) -> int:
         """Keep those that are new and not before ``since``; returns how many. All or, with ``Unavailable``, none."""
 
         def write(connection: sa.Connection) -> int:
-            events = sorted((one for one in told if _micros(one) >= since), key=_number)
-            known = _known(connection, cluster, [_number(event) for event in events])
-            new = [event for event in events if (_number(event), _recorded(event)) not in known]
+            events = sorted((event for event in received if _event_micros(event) >= since), key=_sequence_number)
+            existing = _existing_events(connection, cluster, [_sequence_number(event) for event in events])
+            new = [event for event in events if (_sequence_number(event), _recorded_micros(event)) not in existing]
             if new:
                 latest: dict[int, int] = {}
-                for number, recorded in known:
+                for number, recorded in existing:
                     latest[number] = max(recorded, latest.get(number, 0))
-                _insert(connection, cluster, new, latest)
+                _insert_events(connection, cluster, new, latest)
             return len(new)
 
-        async with self._adding:
+        async with self._insert_lock:
             try:
-                return await self._database.do(write)
+                return await self._database.transact(write)
             except sa.exc.IntegrityError:
                 raise Unavailable("another manager writes into the same database") from None
 
-    async def heard(self, until: dict[str, int]) -> None:
+    async def set_watermarks(self, until: dict[str, int]) -> None:
         """Everything that these clusters had to tell up to then is here."""
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(HEARD).where(HEARD.c.cluster.in_(until)))
-            connection.execute(sa.insert(HEARD), [{"cluster": one, "until": at} for one, at in until.items()])
+            connection.execute(sa.delete(EVENT_WATERMARKS).where(EVENT_WATERMARKS.c.cluster.in_(until)))
+            connection.execute(
+                sa.insert(EVENT_WATERMARKS), [{"cluster": cluster, "until": time} for cluster, time in until.items()]
+            )
 
         if until:
-            await self._database.do(write)
+            await self._database.transact(write)
 
-    async def forget(self, before: int, most: int = 5_000) -> int:
+    async def prune(self, before: int, limit: int = 5_000) -> int:
         """Delete older ones, so many at once that nobody waits for it; returns how many."""
 
         def write(connection: sa.Connection) -> int:
-            old = sa.select(EVENTS.c.id).where(EVENTS.c.id < before).order_by(EVENTS.c.id).limit(most)
-            ids = list(connection.execute(old).scalars())
-            for some in portions(ids):
-                connection.execute(sa.delete(EVENT_WORDS).where(EVENT_WORDS.c.rowid.in_(some)))
-                connection.execute(sa.delete(EVENTS).where(EVENTS.c.id.in_(some)))
+            expired = sa.select(EVENTS.c.id).where(EVENTS.c.id < before).order_by(EVENTS.c.id).limit(limit)
+            ids = list(connection.execute(expired).scalars())
+            for batch in batched(ids):
+                connection.execute(sa.delete(EVENT_TERMS).where(EVENT_TERMS.c.rowid.in_(batch)))
+                connection.execute(sa.delete(EVENTS).where(EVENTS.c.id.in_(batch)))
             return len(ids)
 
-        return await self._database.do(write)
+        return await self._database.transact(write)
 
     # ------------------------------------------------------------ reading
-    async def find(self, wanted: Wanted, span: Span, limit: int, *, oldest: bool = False) -> list[Kept]:
-        """The newest of them, newest first; or the ``oldest``, oldest first."""
+    async def find(
+        self, search: SearchQuery, span: TimeSpan, limit: int, *, oldest_first: bool = False
+    ) -> list[StoredEvent]:
+        """The newest of them, newest first; or the ``oldest_first``, oldest first."""
 
-        def read(connection: sa.Connection) -> list[Kept]:
-            ids = connection.execute(_ids(connection, wanted, span, oldest).limit(limit)).scalars().all()
+        def read(connection: sa.Connection) -> list[StoredEvent]:
+            ids = connection.execute(_select_ids(connection, search, span, oldest_first).limit(limit)).scalars().all()
             rows = [
                 row
-                for some in portions(ids)
-                for row in connection.execute(sa.select(EVENTS).where(EVENTS.c.id.in_(some)))
+                for batch in batched(ids)
+                for row in connection.execute(sa.select(EVENTS).where(EVENTS.c.id.in_(batch)))
             ]
-            return sorted(map(_kept, rows), key=lambda one: one.id, reverse=not oldest)
+            return sorted(map(_event_from_row, rows), key=lambda stored: stored.id, reverse=not oldest_first)
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
-    async def named(self, cluster: str, name: str) -> Kept | None:
+    async def find_by_name(self, cluster: str, name: str) -> StoredEvent | None:
         """The newest event that the cluster calls so: e1234."""
-        if not _NAME.fullmatch(name):
+        if not _EVENT_NAME.fullmatch(name):
             return None
-        own = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.number == int(name[1:]))
-        query = own.order_by(EVENTS.c.recorded.desc()).limit(1)
-        row = await self._database.do(lambda connection: connection.execute(query).first())
-        return None if row is None else _kept(row)
+        matching = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.number == int(name[1:]))
+        query = matching.order_by(EVENTS.c.recorded.desc()).limit(1)
+        row = await self._database.transact(lambda connection: connection.execute(query).first())
+        return None if row is None else _event_from_row(row)
 
-    async def story(
-        self, cluster: str, span: Span, group: str = "", limit: int = -1, *, newest: bool = False
-    ) -> list[Kept]:
+    async def lifecycle_events(
+        self, cluster: str, span: TimeSpan, group: str = "", limit: int = -1, *, newest_first: bool = False
+    ) -> list[StoredEvent]:
         """What tells the course of a group, or of all groups of a cluster: the oldest first, or the newest."""
         query = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.id >= span.begin, EVENTS.c.id < span.end)
         query = query.where(EVENTS.c.story == group if group else EVENTS.c.story.is_not(None))
-        query = query.order_by(EVENTS.c.id.desc() if newest else EVENTS.c.id)
+        query = query.order_by(EVENTS.c.id.desc() if newest_first else EVENTS.c.id)
         query = query.limit(limit) if limit >= 0 else query
-        return await self._database.do(lambda connection: [_kept(row) for row in connection.execute(query)])
+        return await self._database.transact(
+            lambda connection: [_event_from_row(row) for row in connection.execute(query)]
+        )
 
-    async def count(self, wanted: Wanted, span: Span, width: int) -> dict[Grade, dict[int, int]]:
+    async def histogram(self, search: SearchQuery, span: TimeSpan, width: int) -> dict[Severity, dict[int, int]]:
         """How many of each grade there are in each ``width`` of time, which are numbered from the span's begin on."""
 
-        def read(connection: sa.Connection) -> dict[Grade, dict[int, int]]:
-            if wanted == NOTHING:
-                return {grade: _ranges(connection, span, width, grade) for grade in GRADES}
-            known = _resolved(connection, wanted)
-            usual, *others = GRADES  # most events have the first one: it is what the others leave
-            made = {
-                grade: _bars(connection, replace(known, all=(*known.all, (Word(mark("grade", grade)),))), span, width)
-                for grade in others
+        def read(connection: sa.Connection) -> dict[Severity, dict[int, int]]:
+            if search == MATCH_ALL:
+                return {severity: _count_by_range(connection, span, width, severity) for severity in SEVERITIES}
+            expanded = _expand_prefixes(connection, search)
+            lowest, *others = SEVERITIES  # most events have the first one: it is what the others leave
+            counts = {
+                severity: _count_matches(
+                    connection,
+                    replace(expanded, required=(*expanded.required, (SearchTerm(field_term("grade", severity)),))),
+                    span,
+                    width,
+                )
+                for severity in others
             }
-            every = _bars(connection, known, span, width)
-            rest = {number: count - sum(one.get(number, 0) for one in made.values()) for number, count in every.items()}
-            return {usual: rest, **made}
+            totals = _count_matches(connection, expanded, span, width)
+            remainder = {
+                index: count - sum(buckets.get(index, 0) for buckets in counts.values())
+                for index, count in totals.items()
+            }
+            return {lowest: remainder, **counts}
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
-    async def reach(self, clusters: Iterable[str]) -> dict[str, tuple[int, int]]:
+    async def coverage(self, clusters: Iterable[str]) -> dict[str, tuple[int, int]]:
         """Of each cluster the first event, and until when everything is here."""
 
         def read(connection: sa.Connection) -> dict[str, tuple[int, int]]:
-            heard = {row.cluster: row.until for row in connection.execute(sa.select(HEARD))}
-            found = {}
+            watermarks = {row.cluster: row.until for row in connection.execute(sa.select(EVENT_WATERMARKS))}
+            ranges = {}
             for cluster in clusters:
                 ids = sa.select(EVENTS.c.id).where(EVENTS.c.cluster == cluster).limit(1)
                 first = connection.execute(ids.order_by(EVENTS.c.id)).scalar()
                 last = connection.execute(ids.order_by(EVENTS.c.id.desc())).scalar()
                 if first is not None and last is not None:
-                    found[cluster] = (first, max(last, heard.get(cluster, 0)))
-            return found
+                    ranges[cluster] = (first, max(last, watermarks.get(cluster, 0)))
+            return ranges
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
-    async def gaps(self, cluster: str, span: Span) -> list[tuple[int, int]]:
+    async def gaps(self, cluster: str, span: TimeSpan) -> list[tuple[int, int]]:
         """Times of which nothing is known."""
         query = sa.select(EVENTS.c.gap, EVENTS.c.id).where(
             EVENTS.c.cluster == cluster, EVENTS.c.gap.is_not(None), EVENTS.c.id >= span.begin, EVENTS.c.gap < span.end
         )
-        return await self._database.do(lambda connection: [(row.gap, row.id) for row in connection.execute(query)])
+        return await self._database.transact(
+            lambda connection: [(row.gap, row.id) for row in connection.execute(query)]
+        )
 
-    async def size(self) -> tuple[int, int, int | None]:
+    async def statistics(self) -> tuple[int, int, int | None]:
         """How many there are, their bytes on the disk, and the first one's time."""
 
         def read(connection: sa.Connection) -> tuple[int, int, int | None]:
             count, first = connection.execute(sa.select(sa.func.count(), sa.func.min(EVENTS.c.id))).one()
             if connection.dialect.name == "sqlite":
-                pages, free, page = (
+                pages, free, page_size = (
                     int(connection.exec_driver_sql(f"PRAGMA {name}").scalar_one())
                     for name in ("page_count", "freelist_count", "page_size")
                 )
-                return count, (pages - free) * page, first
-            size = "SELECT pg_total_relation_size('events') + pg_total_relation_size('event_words')"
-            return count, int(connection.exec_driver_sql(size).scalar_one()), first
+                return count, (pages - free) * page_size, first
+            size_query = "SELECT pg_total_relation_size('events') + pg_total_relation_size('event_words')"
+            return count, int(connection.exec_driver_sql(size_query).scalar_one()), first
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
 
 # ---------------------------------------------------------------- writing
-def _known(connection: sa.Connection, cluster: str, numbers: Sequence[int]) -> set[tuple[int, int]]:
+def _existing_events(connection: sa.Connection, cluster: str, numbers: Sequence[int]) -> set[tuple[int, int]]:
     """Number and time of record of those that are there, from the one before these numbers on."""
     if not numbers:
         return set()
-    near = EVENTS.c.number.between(numbers[0] - 1, numbers[-1])
-    query = sa.select(EVENTS.c.number, EVENTS.c.recorded).where(EVENTS.c.cluster == cluster, near)
+    in_range = EVENTS.c.number.between(numbers[0] - 1, numbers[-1])
+    query = sa.select(EVENTS.c.number, EVENTS.c.recorded).where(EVENTS.c.cluster == cluster, in_range)
     return {(row.number, row.recorded) for row in connection.execute(query)}
 
 
-def _insert(connection: sa.Connection, cluster: str, new: Sequence[pb.Event], known: Mapping[int, int]) -> None:
-    """``known``: when the cluster recorded the last one that had a number near these."""
-    ids = _free(connection, new)
-    numbers = {_number(event) for event in new}
+def _insert_events(
+    connection: sa.Connection, cluster: str, new: Sequence[pb.Event], recorded: Mapping[int, int]
+) -> None:
+    """``recorded``: when the cluster recorded the last one that had a number near these."""
+    ids = _allocate_ids(connection, new)
+    numbers = {_sequence_number(event) for event in new}
     rows = []
-    for event, key in zip(new, ids, strict=True):
-        number = _number(event)
-        follows = number - 1 in numbers or (number - 1 in known and known.get(number, -1) < known[number - 1])
+    for event, event_id in zip(new, ids, strict=True):
+        number = _sequence_number(event)
+        follows = number - 1 in numbers or (number - 1 in recorded and recorded.get(number, -1) < recorded[number - 1])
         rows.append({
-            "id": key, "cluster": cluster, "number": number, "recorded": _recorded(event),
-            "grade": GRADES.index(Grade(event.type)) if event.type in GRADES else 0,
-            "gap": None if follows else _silent_since(connection, cluster, key), "event": event.SerializeToString(),
-            "story": story_of(event),
+            "id": event_id, "cluster": cluster, "number": number, "recorded": _recorded_micros(event),
+            "grade": SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0,
+            "gap": None if follows else _gap_start(connection, cluster, event_id), "event": event.SerializeToString(),
+            "story": lifecycle_group(event),
         })  # fmt: skip
-    after = {number + 1 for number in numbers} - numbers
-    late = (EVENTS.c.cluster == cluster) & EVENTS.c.number.in_(after) & EVENTS.c.gap.is_not(None)
-    connection.execute(sa.update(EVENTS).where(late).values(gap=None))  # what was missing has come
+    successors = {number + 1 for number in numbers} - numbers
+    gap_closed = (EVENTS.c.cluster == cluster) & EVENTS.c.number.in_(successors) & EVENTS.c.gap.is_not(None)
+    connection.execute(sa.update(EVENTS).where(gap_closed).values(gap=None))  # what was missing has come
     connection.execute(sa.insert(EVENTS), rows)
-    words = [words_of(cluster, event) for event in new]
+    terms = [index_terms(cluster, event) for event in new]
     if connection.dialect.name == "sqlite":
-        texts = [{"rowid": key, "words": " ".join(own)} for key, own in zip(ids, words, strict=True)]
-        connection.execute(sa.insert(EVENT_WORDS), texts)
+        text_rows = [
+            {"rowid": event_id, "words": " ".join(event_terms)}
+            for event_id, event_terms in zip(ids, terms, strict=True)
+        ]
+        connection.execute(sa.insert(EVENT_TERMS), text_rows)
     else:
-        lists = [{"rowid": key, "words": own} for key, own in zip(ids, words, strict=True)]
-        put = sa.text("INSERT INTO event_words (rowid, words) VALUES (:rowid, array_to_tsvector(:words))")
-        connection.execute(put, lists)
+        array_rows = [
+            {"rowid": event_id, "words": event_terms} for event_id, event_terms in zip(ids, terms, strict=True)
+        ]
+        insert = sa.text("INSERT INTO event_words (rowid, words) VALUES (:rowid, array_to_tsvector(:words))")
+        connection.execute(insert, array_rows)
 
 
-def _silent_since(connection: sa.Connection, cluster: str, key: int) -> int | None:
+def _gap_start(connection: sa.Connection, cluster: str, event_id: int) -> int | None:
     """Until when everything is known before this event; None: it is the first one of this cluster."""
-    before = sa.select(sa.func.max(EVENTS.c.id)).where(EVENTS.c.cluster == cluster, EVENTS.c.id < key)
-    last = connection.execute(before).scalar()
-    heard = connection.execute(sa.select(HEARD.c.until).where(HEARD.c.cluster == cluster)).scalar()
-    return None if last is None else min(key, max(last, heard or 0))
+    previous = sa.select(sa.func.max(EVENTS.c.id)).where(EVENTS.c.cluster == cluster, EVENTS.c.id < event_id)
+    last = connection.execute(previous).scalar()
+    watermark = connection.execute(
+        sa.select(EVENT_WATERMARKS.c.until).where(EVENT_WATERMARKS.c.cluster == cluster)
+    ).scalar()
+    return None if last is None else min(event_id, max(last, watermark or 0))
 
 
-def _free(connection: sa.Connection, events: Sequence[pb.Event]) -> list[int]:
+def _allocate_ids(connection: sa.Connection, events: Sequence[pb.Event]) -> list[int]:
     """A number for each: its time, or the next one that is free."""
-    found: dict[int, int] = {}
+    ids: dict[int, int] = {}
     taken: set[int] = set()
-    for some in portions(range(len(events))):
-        wanted = {index: _micros(events[index]) for index in some}
-        while wanted:
-            there = sa.select(EVENTS.c.id).where(EVENTS.c.id.in_(set(wanted.values())))
-            taken.update(connection.execute(there).scalars())
-            again = {}
-            for index, key in wanted.items():
-                if key in taken:
-                    again[index] = key + 1
+    for batch in batched(range(len(events))):
+        candidates = {index: _event_micros(events[index]) for index in batch}
+        while candidates:
+            query = sa.select(EVENTS.c.id).where(EVENTS.c.id.in_(set(candidates.values())))
+            taken.update(connection.execute(query).scalars())
+            retry = {}
+            for index, event_id in candidates.items():
+                if event_id in taken:
+                    retry[index] = event_id + 1
                 else:
-                    taken.add(key)
-                    found[index] = key
-            wanted = again
-    return [found[index] for index in range(len(events))]
+                    taken.add(event_id)
+                    ids[index] = event_id
+            candidates = retry
+    return [ids[index] for index in range(len(events))]
 
 
-def _number(event: pb.Event) -> int:
+def _sequence_number(event: pb.Event) -> int:
     return int(event.metadata.name[1:])
 
 
-def _recorded(event: pb.Event) -> int:
+def _recorded_micros(event: pb.Event) -> int:
     return int(event.metadata.created.ToMicroseconds())
 
 
-def _micros(event: pb.Event) -> int:
+def _event_micros(event: pb.Event) -> int:
     """When it was; by a wrong clock not later than it was recorded."""
     return int(min(event.time.ToMicroseconds(), event.metadata.created.ToMicroseconds()))
 
 
 # ---------------------------------------------------------------- reading
-def _kept(row: sa.Row[tuple[object, ...]]) -> Kept:
-    known = row._mapping
-    return Kept(known["id"], known["cluster"], pb.Event.FromString(known["event"]), known["gap"])
+def _event_from_row(row: sa.Row[tuple[object, ...]]) -> StoredEvent:
+    columns = row._mapping
+    return StoredEvent(columns["id"], columns["cluster"], pb.Event.FromString(columns["event"]), columns["gap"])
 
 
-def _ids(connection: sa.Connection, wanted: Wanted, span: Span, oldest: bool) -> sa.Select[tuple[int]]:
+def _select_ids(
+    connection: sa.Connection, search: SearchQuery, span: TimeSpan, oldest_first: bool
+) -> sa.Select[tuple[int]]:
     column: sa.ColumnElement[int]
-    if wanted == NOTHING:
+    if search == MATCH_ALL:
         column = EVENTS.c.id
         query = sa.select(column)
     else:
-        column = EVENT_WORDS.c.rowid
-        query = sa.select(column).where(_matches(connection, _resolved(connection, wanted)))
-    return query.where(column >= span.begin, column < span.end).order_by(column if oldest else column.desc())
+        column = EVENT_TERMS.c.rowid
+        query = sa.select(column).where(_match_clause(connection, _expand_prefixes(connection, search)))
+    return query.where(column >= span.begin, column < span.end).order_by(column if oldest_first else column.desc())
 
 
-def _resolved(connection: sa.Connection, wanted: Wanted) -> Wanted:
+def _expand_prefixes(connection: sa.Connection, search: SearchQuery) -> SearchQuery:
     """With the words that there are in place of beginnings: SQLite would first sort everything that begins so."""
     if connection.dialect.name != "sqlite":
-        return wanted
+        return search
     connection.exec_driver_sql(
         "CREATE VIRTUAL TABLE IF NOT EXISTS temp.event_terms USING fts5vocab('main', 'event_words', 'row')"
     )
-    terms = "SELECT term FROM temp.event_terms WHERE term >= ? AND term < ? LIMIT ?"
+    statement = "SELECT term FROM temp.event_terms WHERE term >= ? AND term < ? LIMIT ?"
 
-    def known(word: Word) -> tuple[Word, ...]:
-        if not word.begins:
-            return (word,)
-        found = connection.exec_driver_sql(terms, (word.text, f"{word.text}\U0010ffff", _ENDINGS + 1)).scalars().all()
-        return tuple(map(Word, found or [word.text])) if len(found) <= _ENDINGS else (word,)
+    def expand(term: SearchTerm) -> tuple[SearchTerm, ...]:
+        if not term.is_prefix:
+            return (term,)
+        matches = (
+            connection.exec_driver_sql(statement, (term.text, f"{term.text}\U0010ffff", _MAX_PREFIX_EXPANSIONS + 1))
+            .scalars()
+            .all()
+        )
+        return tuple(map(SearchTerm, matches or [term.text])) if len(matches) <= _MAX_PREFIX_EXPANSIONS else (term,)
 
-    def each(words: Iterable[Word]) -> tuple[Word, ...]:
-        return tuple(one for word in words for one in known(word))
+    def expand_all(group: Iterable[SearchTerm]) -> tuple[SearchTerm, ...]:
+        return tuple(expanded for term in group for expanded in expand(term))
 
-    return Wanted(tuple(map(each, wanted.all)), each(wanted.none))
+    return SearchQuery(tuple(map(expand_all, search.required)), expand_all(search.excluded))
 
 
-def _matches(connection: sa.Connection, wanted: Wanted) -> sa.ColumnElement[bool]:
+def _match_clause(connection: sa.Connection, search: SearchQuery) -> sa.ColumnElement[bool]:
     if connection.dialect.name == "sqlite":
-        return sa.text("event_words MATCH :words").bindparams(words=_fts5(wanted))  # type: ignore[return-value]
-    return sa.text("words @@ CAST(:words AS tsquery)").bindparams(words=_tsquery(wanted))  # type: ignore[return-value]
+        return sa.text("event_words MATCH :words").bindparams(words=_to_fts5(search))  # type: ignore[return-value]
+    return sa.text("words @@ CAST(:words AS tsquery)").bindparams(words=_to_tsquery(search))  # type: ignore[return-value]
 
 
-def _ranges(connection: sa.Connection, span: Span, width: int, grade: Grade) -> dict[int, int]:
+def _count_by_range(connection: sa.Connection, span: TimeSpan, width: int, severity: Severity) -> dict[int, int]:
     """Of all events: the index counts a range faster than it sorts its rows into ranges."""
-    own = EVENTS.c.grade == GRADES.index(grade)
+    has_severity = EVENTS.c.grade == SEVERITIES.index(severity)
     counts = {
-        number: connection.execute(
-            sa.select(sa.func.count()).where(own, EVENTS.c.id >= at, EVENTS.c.id < min(at + width, span.end))
+        index: connection.execute(
+            sa.select(sa.func.count()).where(
+                has_severity, EVENTS.c.id >= start, EVENTS.c.id < min(start + width, span.end)
+            )
         ).scalar_one()
-        for number, at in enumerate(range(span.begin, span.end, width))
+        for index, start in enumerate(range(span.begin, span.end, width))
     }
-    return {number: count for number, count in counts.items() if count}
+    return {index: count for index, count in counts.items() if count}
 
 
-def _bars(connection: sa.Connection, wanted: Wanted, span: Span, width: int) -> dict[int, int]:
-    number = ((EVENT_WORDS.c.rowid - span.begin) // width).label("bar")
-    inside = (EVENT_WORDS.c.rowid >= span.begin) & (EVENT_WORDS.c.rowid < span.end)
-    query = sa.select(number, sa.func.count().label("events")).where(_matches(connection, wanted), inside)
+def _count_matches(connection: sa.Connection, search: SearchQuery, span: TimeSpan, width: int) -> dict[int, int]:
+    bucket = ((EVENT_TERMS.c.rowid - span.begin) // width).label("bar")
+    in_span = (EVENT_TERMS.c.rowid >= span.begin) & (EVENT_TERMS.c.rowid < span.end)
+    query = sa.select(bucket, sa.func.count().label("events")).where(_match_clause(connection, search), in_span)
     return {row.bar: row.events for row in connection.execute(query.group_by(sa.text("bar")))}
 
 
-def _fts5(wanted: Wanted) -> str:
+def _to_fts5(search: SearchQuery) -> str:
     """Words have letters, digits and lines alone: nothing in them is syntax."""
-    needed = " AND ".join(f"({_either(words, ' OR ', '*')})" for words in wanted.all)
-    return f"({needed}) NOT ({_either(wanted.none, ' OR ', '*')})" if wanted.none else needed
+    required = " AND ".join(f"({_join_terms(terms, ' OR ', '*')})" for terms in search.required)
+    return f"({required}) NOT ({_join_terms(search.excluded, ' OR ', '*')})" if search.excluded else required
 
 
-def _tsquery(wanted: Wanted) -> str:
-    parts = [f"({_either(words, ' | ', ':*', quote=chr(39))})" for words in wanted.all]
-    parts += [f"!({_either(wanted.none, ' | ', ':*', quote=chr(39))})"] if wanted.none else []
+def _to_tsquery(search: SearchQuery) -> str:
+    parts = [f"({_join_terms(terms, ' | ', ':*', quote=chr(39))})" for terms in search.required]
+    parts += [f"!({_join_terms(search.excluded, ' | ', ':*', quote=chr(39))})"] if search.excluded else []
     return " & ".join(parts)
 
 
-def _either(words: Iterable[Word], between: str, begins: str, quote: str = '"') -> str:
-    return between.join(f"{quote}{word.text}{quote}{begins * word.begins}" for word in words)
+def _join_terms(terms: Iterable[SearchTerm], separator: str, prefix_marker: str, quote: str = '"') -> str:
+    return separator.join(f"{quote}{term.text}{quote}{prefix_marker * term.is_prefix}" for term in terms)
 
 
-def portions(items: Collection[_Item], size: int = _AT_ONCE) -> Iterator[list[_Item]]:
+def batched(items: Collection[_Item], size: int = _BATCH_SIZE) -> Iterator[list[_Item]]:
     """So many at a time as one statement takes."""
-    every = list(items)
-    yield from (every[start : start + size] for start in range(0, len(every), size))
+    values = list(items)
+    yield from (values[start : start + size] for start in range(0, len(values), size))

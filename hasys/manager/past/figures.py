@@ -11,54 +11,54 @@ from dataclasses import dataclass, field
 
 import sqlalchemy as sa
 
-from hasys.manager.clusters import Cluster
+from hasys.manager.clusters import WatchedCluster
 from hasys.manager.database import Database
-from hasys.manager.database.tables import FIGURES
+from hasys.manager.database.tables import NODE_METRICS
 from hasys.model.errors import Unavailable
 from hasys.v1 import monitors_pb2 as pb
 
 log = logging.getLogger("hasys.manager")
 
-KINDS = 6
+METRIC_COUNT = 6
 """Processor, memory, received, sent, read, written."""
-STEP = 15
+STEP_SECONDS = 15
 """Seconds of one value: the mean of what came in them."""
-PLACES = 20
+STEPS_PER_ROW = 20
 """Values of one kind in a row of the database."""
-ROW = STEP * PLACES
-KEPT = 3 * 86_400
+ROW_SECONDS = STEP_SECONDS * STEPS_PER_ROW
+RETENTION_SECONDS = 3 * 86_400
 """Seconds."""
-LOOK = 3.0
+SAMPLE_INTERVAL_SECONDS = 3.0
 """Seconds between two looks: nodes tell new figures so often."""
-WAITING = 10_000
+MAX_PENDING_ROWS = 10_000
 """Rows at most that wait for a database that takes nothing."""
-MOST = 360
+MAX_POINTS = 360
 """Values of one kind in an answer: a screen has no room for more."""
 UNKNOWN = math.nan
 
 
 @dataclass(slots=True)
-class _Row:
+class _OpenRow:
     """One node in the time that is not written yet."""
 
     begin: int
-    sums: array[float] = field(default_factory=lambda: array("d", bytes(8 * KINDS * PLACES)))
-    counts: array[int] = field(default_factory=lambda: array("L", bytes(8 * PLACES)))
+    sums: array[float] = field(default_factory=lambda: array("d", bytes(8 * METRIC_COUNT * STEPS_PER_ROW)))
+    counts: array[int] = field(default_factory=lambda: array("L", bytes(8 * STEPS_PER_ROW)))
 
-    def add(self, at: int, values: Sequence[float]) -> None:
-        place = (at - self.begin) // STEP
-        self.counts[place] += 1
-        for kind, value in enumerate(values):
-            self.sums[place * KINDS + kind] += value
+    def add(self, time: int, values: Sequence[float]) -> None:
+        slot = (time - self.begin) // STEP_SECONDS
+        self.counts[slot] += 1
+        for metric, value in enumerate(values):
+            self.sums[slot * METRIC_COUNT + metric] += value
 
     def means(self) -> array[float]:
         """All kinds of the first step, then those of the next one."""
-        counted = (self.counts[index // KINDS] for index in range(KINDS * PLACES))
-        return array("f", (one / n if n else UNKNOWN for one, n in zip(self.sums, counted, strict=True)))
+        counts = (self.counts[index // METRIC_COUNT] for index in range(METRIC_COUNT * STEPS_PER_ROW))
+        return array("f", (total / count if count else UNKNOWN for total, count in zip(self.sums, counts, strict=True)))
 
 
 @dataclass(frozen=True, slots=True)
-class Course:
+class MetricSeries:
     """Means of ``step`` seconds each, from ``begin`` on: for each node a list for each kind."""
 
     begin: int
@@ -66,122 +66,130 @@ class Course:
     nodes: dict[str, list[array[float]]]
 
 
-class Figures:
-    """``look`` is called all the time, ``course`` when somebody wants to know."""
+class NodeMetricsStore:
+    """``sample`` is called all the time, ``series`` when somebody wants to know."""
 
-    def __init__(self, database: Database, clusters: Iterable[Cluster], clock: Callable[[], float]) -> None:
+    def __init__(self, database: Database, clusters: Iterable[WatchedCluster], clock: Callable[[], float]) -> None:
         self._database = database
         self._clusters = clusters
         self._clock = clock
-        self._rows: dict[tuple[str, str], _Row] = {}
+        self._open_rows: dict[tuple[str, str], _OpenRow] = {}
         """Of each node the one that is being filled."""
-        self._full: list[dict[str, object]] = []
+        self._pending_rows: list[dict[str, object]] = []
         """Those that wait for the database."""
 
     async def run(self) -> None:
         """Until cancelled."""
         while True:
             try:
-                await self.look()
+                await self.sample()
             except Unavailable as error:
                 log.debug("figures of nodes are not kept: %s", error)
-            await asyncio.sleep(LOOK)
+            await asyncio.sleep(SAMPLE_INTERVAL_SECONDS)
 
-    async def look(self) -> None:
+    async def sample(self) -> None:
         """Take what the nodes tell now. Raises ``Unavailable`` when what was taken before cannot be written yet."""
         for cluster in self._clusters:
-            if cluster.trouble:
+            if cluster.error:
                 continue
-            at = int(self._clock() + cluster.ahead)  # events have the cluster's time
-            for node in cluster.picture.nodes():
+            now = int(self._clock() + cluster.clock_skew)  # events have the cluster's time
+            for node in cluster.state.nodes():
                 if not node.HasField("figures"):
                     continue
                 key = cluster.id, node.name
-                row = self._rows.get(key)
-                if row is None or not row.begin <= at < row.begin + ROW:
-                    self._fill(key)
-                    row = self._rows[key] = _Row(at - at % ROW)
-                row.add(at, _values(node.figures))
-        if self._full:
-            await self._write()
+                row = self._open_rows.get(key)
+                if row is None or not row.begin <= now < row.begin + ROW_SECONDS:
+                    self._complete_row(key)
+                    row = self._open_rows[key] = _OpenRow(now - now % ROW_SECONDS)
+                row.add(now, _sample_values(node.figures))
+        if self._pending_rows:
+            await self._write_pending()
 
     async def save(self) -> None:
         """Write everything that is only in memory. Raises ``Unavailable``."""
-        for key in list(self._rows):
-            self._fill(key)
-        await self._write()
+        for key in list(self._open_rows):
+            self._complete_row(key)
+        await self._write_pending()
 
-    def _fill(self, key: tuple[str, str]) -> None:
-        if (row := self._rows.pop(key, None)) is not None:
-            self._full.append({"cluster": key[0], "node": key[1], "begin": row.begin, "body": row.means().tobytes()})
-            del self._full[:-WAITING]
+    def _complete_row(self, key: tuple[str, str]) -> None:
+        if (row := self._open_rows.pop(key, None)) is not None:
+            self._pending_rows.append(
+                {"cluster": key[0], "node": key[1], "begin": row.begin, "body": row.means().tobytes()}
+            )
+            del self._pending_rows[:-MAX_PENDING_ROWS]
 
-    async def _write(self) -> None:
-        rows = list(self._full)
+    async def _write_pending(self) -> None:
+        rows = list(self._pending_rows)
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(FIGURES).where(FIGURES.c.begin < int(self._clock()) - KEPT))
+            connection.execute(
+                sa.delete(NODE_METRICS).where(NODE_METRICS.c.begin < int(self._clock()) - RETENTION_SECONDS)
+            )
             if rows:
-                connection.execute(sa.insert(FIGURES), rows)
+                connection.execute(sa.insert(NODE_METRICS), rows)
 
-        await self._database.do(write)
-        del self._full[: len(rows)]
+        await self._database.transact(write)
+        del self._pending_rows[: len(rows)]
 
-    async def course(self, cluster: str, nodes: Sequence[str], begin: int, end: int) -> Course:
+    async def series(self, cluster: str, nodes: Sequence[str], begin: int, end: int) -> MetricSeries:
         """Seconds since 1970, of which ``begin`` is rounded down."""
-        step = STEP * max(1, math.ceil((end - begin) / STEP / MOST))
+        step = STEP_SECONDS * max(1, math.ceil((end - begin) / STEP_SECONDS / MAX_POINTS))
         begin -= begin % step
         size = math.ceil((end - begin) / step)
-        query = sa.select(FIGURES.c.node, FIGURES.c.begin, FIGURES.c.body).where(
-            FIGURES.c.cluster == cluster,
-            FIGURES.c.node.in_(nodes),
-            FIGURES.c.begin > begin - ROW,
-            FIGURES.c.begin < end,
+        query = sa.select(NODE_METRICS.c.node, NODE_METRICS.c.begin, NODE_METRICS.c.body).where(
+            NODE_METRICS.c.cluster == cluster,
+            NODE_METRICS.c.node.in_(nodes),
+            NODE_METRICS.c.begin > begin - ROW_SECONDS,
+            NODE_METRICS.c.begin < end,
         )
-        open_ = [(node, row.begin, row.means()) for (of, node), row in self._rows.items() if of == cluster]
+        unwritten = [
+            (node, row.begin, row.means())
+            for (cluster_id, node), row in self._open_rows.items()
+            if cluster_id == cluster
+        ]
 
-        def read(connection: sa.Connection) -> Course:
-            made = {node: _Means(size) for node in nodes}
+        def read(connection: sa.Connection) -> MetricSeries:
+            resamplers = {node: _Resampler(size) for node in nodes}
             for row in connection.execute(query):
                 body = array("f")
                 body.frombytes(row.body)
-                made[row.node].add(body, row.begin - begin, step)
-            for node, at, means in open_:
-                if node in made:
-                    made[node].add(means, at - begin, step)
-            return Course(begin, step, {node: one.lists() for node, one in made.items()})
+                resamplers[row.node].add(body, row.begin - begin, step)
+            for node, start, means in unwritten:
+                if node in resamplers:
+                    resamplers[node].add(means, start - begin, step)
+            return MetricSeries(begin, step, {node: resampler.means() for node, resampler in resamplers.items()})
 
-        return await self._database.do(read)
+        return await self._database.transact(read)
 
 
-class _Means:
+class _Resampler:
     """Of longer steps than those that are kept."""
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._sums = [array("d", bytes(8 * size)) for _ in range(KINDS)]
+        self._sums = [array("d", bytes(8 * size)) for _ in range(METRIC_COUNT)]
         self._counts = array("L", bytes(8 * size))
 
-    def add(self, row: Sequence[float], after: int, step: int) -> None:
-        """``after``: seconds from the beginning to that of the row."""
-        for place in range(PLACES):
-            to = (after + place * STEP) // step
-            values = row[place * KINDS : (place + 1) * KINDS]
-            if 0 <= to < self._size and not math.isnan(values[0]):
-                self._counts[to] += 1
-                for kind, value in enumerate(values):
-                    self._sums[kind][to] += value
+    def add(self, row: Sequence[float], offset: int, step: int) -> None:
+        """``offset``: seconds from the beginning to that of the row."""
+        for slot in range(STEPS_PER_ROW):
+            index = (offset + slot * STEP_SECONDS) // step
+            values = row[slot * METRIC_COUNT : (slot + 1) * METRIC_COUNT]
+            if 0 <= index < self._size and not math.isnan(values[0]):
+                self._counts[index] += 1
+                for metric, value in enumerate(values):
+                    self._sums[metric][index] += value
 
-    def lists(self) -> list[array[float]]:
+    def means(self) -> list[array[float]]:
         return [
-            array("f", (one / n if n else UNKNOWN for one, n in zip(sums, self._counts, strict=True)))
+            array("f", (total / count if count else UNKNOWN for total, count in zip(sums, self._counts, strict=True)))
             for sums in self._sums
         ]
 
 
-def _values(figures: pb.NodeFigures) -> tuple[float, ...]:
+def _sample_values(metrics: pb.NodeFigures) -> tuple[float, ...]:
     """Of the interfaces the busiest one: a bond and what it is made of carry the same bytes."""
-    others = [one for name, one in figures.traffic.items() if name != "lo"]
-    busiest = max(others, key=lambda one: one.received + one.sent, default=pb.TrafficFigures())
-    disk = figures.disk
-    return figures.cpu, figures.memory, busiest.received, busiest.sent, disk.read, disk.written
+    interfaces = [traffic for name, traffic in metrics.traffic.items() if name != "lo"]
+    busiest = max(interfaces, key=lambda traffic: traffic.received + traffic.sent, default=pb.TrafficFigures())
+    disk = metrics.disk
+    return metrics.cpu, metrics.memory, busiest.received, busiest.sent, disk.read, disk.written

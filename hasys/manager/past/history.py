@@ -6,147 +6,183 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hasys.api.schema.timeline import AFTER, BEFORE, BEGINS, Timeline, parts, timeline
+from hasys.api.schema.timeline import (
+    LEAD_SECONDS,
+    START_REASONS,
+    TRAIL_SECONDS,
+    Timeline,
+    build_timeline,
+    related_events,
+)
 from hasys.manager.outages.log import OutageLog
 from hasys.manager.outages.tracker import Period
-from hasys.manager.past.events import Events, Kept, Span
-from hasys.manager.past.interruptions import LEAVES, RETURNS, TURNS, Record, Stretch, absences, record
-from hasys.manager.past.moves import begins_a_move
-from hasys.manager.past.observations import REACH
-from hasys.manager.past.restarts import RELATIVE
-from hasys.manager.past.words import Wanted, Word, group_of, mark
-from hasys.model.farms import is_seat
-from hasys.model.records import JUMP
+from hasys.manager.past.events import EventStore, StoredEvent, TimeSpan
+from hasys.manager.past.interruptions import (
+    NODE_DOWN_REASONS,
+    NODE_UP_REASON,
+    TRANSITION_REASONS,
+    AvailabilityRecord,
+    Interval,
+    compute_absences,
+    compute_availability,
+)
+from hasys.manager.past.moves import is_move_start
+from hasys.manager.past.observations import MAX_REPORT_LAG_MICROS
+from hasys.manager.past.restarts import CONTEXTUAL_REASONS
+from hasys.manager.past.words import SearchQuery, SearchTerm, event_group, field_term
+from hasys.model.farms import is_instance
+from hasys.model.records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
-_MOST = 200
+_MAX_EVENTS = 200
 """Events of one move that are looked at."""
-_PAGE, _PAGES = 20, 50
+_PAGE_SIZE, _MAX_PAGES = 20, 50
 """Events that are looked at for the last word on whether a group served."""
 
 
 @dataclass(frozen=True, slots=True)
-class Moved:
+class MoveRecord:
     """One move."""
 
     id: int
     cluster: str
-    line: Timeline
+    timeline: Timeline
 
 
-class History:
+class GroupHistory:
     """Reads what is kept."""
 
-    def __init__(self, events: Events, outages: OutageLog | None = None) -> None:
+    def __init__(self, events: EventStore, outages: OutageLog | None = None) -> None:
         self._events = events
         self._outages = outages
 
-    async def _observed(self, cluster: str, span: Span) -> dict[str, list[Period]]:
+    async def _observed_periods(self, cluster: str, span: TimeSpan) -> dict[str, list[Period]]:
         return {} if self._outages is None else await self._outages.periods(cluster, span)
 
-    async def moves(self, wanted: Wanted, span: Span, limit: int) -> list[Moved]:
+    async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
         """Those that began then, the newest first."""
-        beginnings = replace(wanted, all=(*wanted.all, reasons(BEGINS)))
-        begins = await self._events.find(beginnings, span, limit)
-        return [await self._move(begin) for begin in begins]
+        start_search = replace(search, required=(*search.required, reason_terms(START_REASONS)))
+        starts = await self._events.find(start_search, span, limit)
+        return [await self._load_move(start) for start in starts]
 
-    async def _move(self, begin: Kept) -> Moved:
-        cluster, group = begin.cluster, group_of(begin.event)
-        near = begin.id - round(BEFORE * 1e6)
-        around = await self._events.story(cluster, Span(near), group, _MOST)
-        events = [*await self._turn_before(cluster, group, near), *(one.event for one in around)]
-        return Moved(begin.id, cluster, timeline(begin.event, _until_the_next(begin.event, events)))
+    async def _load_move(self, start: StoredEvent) -> MoveRecord:
+        cluster, group = start.cluster, event_group(start.event)
+        since = start.id - round(LEAD_SECONDS * 1e6)
+        nearby = await self._events.lifecycle_events(cluster, TimeSpan(since), group, _MAX_EVENTS)
+        events = [*await self._last_transitions(cluster, group, since), *(stored.event for stored in nearby)]
+        return MoveRecord(start.id, cluster, build_timeline(start.event, _trim_later_moves(start.event, events)))
 
-    async def _turn_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
+    async def _last_transitions(self, cluster: str, group: str, before: int) -> list[pb.Event]:
         """Return the last events before that time which say whether the group served, or nothing if there is none.
 
         If two sites have recently run the group, the result has the last events of each.
         """
-        found: list[pb.Event] = []
+        transitions: list[pb.Event] = []
         settled: set[int] = set()
-        for _ in range(_PAGES):
-            page = await self._events.story(cluster, Span(0, before), group, _PAGE, newest=True)
-            for event in (one.event for one in page if one.event.reason in TURNS):
-                if (history := event.epoch // JUMP) not in settled:
-                    found.append(event)
-                if event.reason not in RELATIVE:
-                    settled.add(history)
-            if settled or len(page) < _PAGE:
+        for _ in range(_MAX_PAGES):
+            page = await self._events.lifecycle_events(
+                cluster, TimeSpan(0, before), group, _PAGE_SIZE, newest_first=True
+            )
+            for event in (stored.event for stored in page if stored.event.reason in TRANSITION_REASONS):
+                if (generation := event.epoch // RECOVERY_JUMP) not in settled:
+                    transitions.append(event)
+                if event.reason not in CONTEXTUAL_REASONS:
+                    settled.add(generation)
+            if settled or len(page) < _PAGE_SIZE:
                 break
             before = page[-1].id
-        return found[::-1]
+        return transitions[::-1]
 
-    async def records(
-        self, cluster: str, span: Span, serving: dict[str, bool], epochs: dict[str, int], wanted: Callable[[str], bool]
-    ) -> dict[str, Record]:
-        """Of each ``wanted`` group of a cluster, those too that are gone. ``serving``: whether they do now."""
-        observed = await self._observed(cluster, span)
-        found: dict[str, list[pb.Event]] = {group: [] for group in serving}
-        for one in await self._events.story(cluster, _extended(span, observed)):
-            found.setdefault(group_of(one.event), []).append(one.event)
-        gaps = await self._events.gaps(cluster, Span(0, span.end))
-        made = {}
-        for group in sorted(group for group in found if group and wanted(group) and not is_seat(group)):
-            events = [*await self._turn_before(cluster, group, span.begin), *found[group]]
-            made[group] = await asyncio.to_thread(
-                record, events, span, gaps, serving.get(group), observed.get(group, ()), epochs.get(group, 0)
+    async def availability(
+        self,
+        cluster: str,
+        span: TimeSpan,
+        serving: dict[str, bool],
+        epochs: dict[str, int],
+        include: Callable[[str], bool],
+    ) -> dict[str, AvailabilityRecord]:
+        """Of each ``include`` group of a cluster, those too that are gone. ``serving``: whether they do now."""
+        observed = await self._observed_periods(cluster, span)
+        by_group: dict[str, list[pb.Event]] = {group: [] for group in serving}
+        for stored in await self._events.lifecycle_events(cluster, _extend_span(span, observed)):
+            by_group.setdefault(event_group(stored.event), []).append(stored.event)
+        gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
+        records = {}
+        for group in sorted(group for group in by_group if group and include(group) and not is_instance(group)):
+            events = [*await self._last_transitions(cluster, group, span.begin), *by_group[group]]
+            records[group] = await asyncio.to_thread(
+                compute_availability,
+                events,
+                span,
+                gaps,
+                serving.get(group),
+                observed.get(group, ()),
+                epochs.get(group, 0),
             )
-        return made
+        return records
 
     async def interruptions(
-        self, cluster: str, group: str, span: Span, serves: bool | None, epoch: int
-    ) -> Sequence[Stretch]:
-        """When one group served nobody. ``serves``: whether it does now; None: nobody knows."""
-        observed = await self._observed(cluster, span)
-        story = await self._events.story(cluster, _extended(span, observed), group)
-        events = [*await self._turn_before(cluster, group, span.begin), *(one.event for one in story)]
-        gaps = await self._events.gaps(cluster, Span(0, span.end))
-        found = await asyncio.to_thread(record, events, span, gaps, serves, observed.get(group, ()), epoch)
-        return found.interruptions
+        self, cluster: str, group: str, span: TimeSpan, serving: bool | None, epoch: int
+    ) -> Sequence[Interval]:
+        """When one group served nobody. ``serving``: whether it does now; None: nobody knows."""
+        observed = await self._observed_periods(cluster, span)
+        lifecycle = await self._events.lifecycle_events(cluster, _extend_span(span, observed), group)
+        events = [*await self._last_transitions(cluster, group, span.begin), *(stored.event for stored in lifecycle)]
+        gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
+        result = await asyncio.to_thread(
+            compute_availability, events, span, gaps, serving, observed.get(group, ()), epoch
+        )
+        return result.interruptions
 
-    async def absences(self, cluster: str, node: str, span: Span) -> list[Stretch]:
+    async def node_absences(self, cluster: str, node: str, span: TimeSpan) -> list[Interval]:
         """When a node was not there."""
-        turns = Wanted((reasons((*LEAVES, RETURNS)), (Word(mark("cluster", cluster)),), (Word(mark("node", node)),)))
-        before = await self._events.find(turns, Span(0, span.begin), 1)
-        found = await self._events.find(turns, span, _MOST, oldest=True)
-        return absences([one.event for one in (*before, *found)], span)
+        search = SearchQuery(
+            (
+                reason_terms((*NODE_DOWN_REASONS, NODE_UP_REASON)),
+                (SearchTerm(field_term("cluster", cluster)),),
+                (SearchTerm(field_term("node", node)),),
+            )
+        )
+        before = await self._events.find(search, TimeSpan(0, span.begin), 1)
+        within = await self._events.find(search, span, _MAX_EVENTS, oldest_first=True)
+        return compute_absences([stored.event for stored in (*before, *within)], span)
 
 
-def _extended(span: Span, observed: Mapping[str, Sequence[Period]]) -> Span:
+def _extend_span(span: TimeSpan, observed: Mapping[str, Sequence[Period]]) -> TimeSpan:
     """Extend a span to the events that explain its outages. An outage can last into the next month."""
-    ends = [period.end + REACH for periods in observed.values() for period in periods]
-    return Span(span.begin, max([span.end, *ends]))
+    ends = [period.end + MAX_REPORT_LAG_MICROS for periods in observed.values() for period in periods]
+    return TimeSpan(span.begin, max([span.end, *ends]))
 
 
-def _until_the_next(begin: pb.Event, events: list[pb.Event]) -> list[pb.Event]:
+def _trim_later_moves(start: pb.Event, events: list[pb.Event]) -> list[pb.Event]:
     """Without what belongs to later moves, which follow a minute after the next beginning at the latest."""
-    later = [one for one in events if begins_a_move(one) and one.epoch > begin.epoch]
+    later = [event for event in events if is_move_start(event) and event.epoch > start.epoch]
     if not later:
         return events
-    end = later[0].time.ToMicroseconds() + round(AFTER * 1e6)
-    return [one for one in events if one.time.ToMicroseconds() < end]
+    end = later[0].time.ToMicroseconds() + round(TRAIL_SECONDS * 1e6)
+    return [event for event in events if event.time.ToMicroseconds() < end]
 
 
-def reasons(names: Iterable[str]) -> tuple[Word, ...]:
+def reason_terms(names: Iterable[str]) -> tuple[SearchTerm, ...]:
     """One of them."""
-    return tuple(Word(mark("reason", name)) for name in names)
+    return tuple(SearchTerm(field_term("reason", name)) for name in names)
 
 
-def of_group(cluster: str, group: str) -> tuple[Word, ...]:
+def group_terms(cluster: str, group: str) -> tuple[SearchTerm, ...]:
     """About this group of this cluster; without a group: about none."""
-    return (Word(mark("seen", f"{cluster}/{group}")),)
+    return (SearchTerm(field_term("seen", f"{cluster}/{group}")),)
 
 
-def moves_of(found: Sequence[Kept]) -> dict[int, str]:
+def assign_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
     """To which move each of these events belongs, as far as its beginning is among them too."""
-    groups: dict[tuple[str, str], list[Kept]] = {}
-    for one in reversed(found):
-        groups.setdefault((one.cluster, group_of(one.event)), []).append(one)
-    belonging: dict[int, str] = {}
-    for (cluster, group), own in groups.items():
-        events = [one.event for one in own]
-        ids = {id(one.event): one.id for one in own}
-        for begin in filter(begins_a_move, events):
-            name = f"{cluster}/{group}/{begin.epoch}"
-            belonging.update((ids[id(event)], name) for event in (begin, *parts(begin, events)))
-    return belonging
+    groups: dict[tuple[str, str], list[StoredEvent]] = {}
+    for stored in reversed(results):
+        groups.setdefault((stored.cluster, event_group(stored.event)), []).append(stored)
+    move_names: dict[int, str] = {}
+    for (cluster, group), group_events in groups.items():
+        events = [stored.event for stored in group_events]
+        ids = {id(stored.event): stored.id for stored in group_events}
+        for start in filter(is_move_start, events):
+            name = f"{cluster}/{group}/{start.epoch}"
+            move_names.update((ids[id(event)], name) for event in (start, *related_events(start, events)))
+    return move_names

@@ -6,215 +6,231 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from hasys.api.schema.timeline import BEFORE, Timeline
-from hasys.manager.outages.tracker import Period, State
-from hasys.manager.past.events import Span
-from hasys.manager.past.moves import begins_a_move, in_trouble, lines_of, outage
+from hasys.api.schema.timeline import LEAD_SECONDS, Timeline
+from hasys.manager.outages.tracker import GroupState, Period
+from hasys.manager.past.events import TimeSpan
+from hasys.manager.past.moves import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.past.observations import reconcile
-from hasys.manager.past.restarts import INTERRUPTED, RESTORED, SERVING, with_valid_interruptions
-from hasys.manager.past.splitbrain import without_masked_outages
+from hasys.manager.past.restarts import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
+from hasys.manager.past.splitbrain import drop_masked_outages
 from hasys.v1 import objects_pb2 as pb
 
-FAILED = ("GroupFailed", "GroupBlocked")
-DOWN = (*FAILED, INTERRUPTED, "GroupStopped", "GroupUnassigned")
-GONE = "GroupDeleted"
-LEAVES, RETURNS = ("NodeLost", "NodeStopped"), "NodeReady"
+FAILURE_REASONS = ("GroupFailed", "GroupBlocked")
+DOWN_REASONS = (*FAILURE_REASONS, INTERRUPTED, "GroupStopped", "GroupUnassigned")
+DELETED_REASON = "GroupDeleted"
+NODE_DOWN_REASONS, NODE_UP_REASON = ("NodeLost", "NodeStopped"), "NodeReady"
 """Reasons with which a node goes, and is there again."""
-TURNS = (*SERVING, *DOWN, GONE, "GroupAssigned", "FailoverStarted", "MoveStarted", "RestartOnNode", "OathAdopted")
+TRANSITION_REASONS = (
+    *UP_REASONS,
+    *DOWN_REASONS,
+    DELETED_REASON,
+    "GroupAssigned",
+    "FailoverStarted",
+    "MoveStarted",
+    "RestartOnNode",
+    "OathAdopted",
+)
 """Reasons after which a group serves, or does not."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stretch:
+class Interval:
     """A time in which the group served, or did not, or nobody knows (None)."""
 
     begin: int
     end: int
-    serves: bool | None
+    serving: bool | None
     cause: str = ""
     planned: bool = False
     """Somebody asked for what interrupted it."""
 
     @property
-    def lasted(self) -> int:
+    def duration(self) -> int:
         return self.end - self.begin
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class AvailabilityRecord:
     """Of one group in one span."""
 
-    known: int
-    interruptions: tuple[Stretch, ...]
-    unobserved: int = 0
+    known_time: int
+    interruptions: tuple[Interval, ...]
+    unobserved_time: int = 0
     """Time in which the state of the group is not known."""
 
     @property
-    def down(self) -> int:
-        return sum(one.lasted for one in self.interruptions)
+    def downtime(self) -> int:
+        return sum(interval.duration for interval in self.interruptions)
 
     @property
-    def planned(self) -> int:
-        return sum(one.lasted for one in self.interruptions if one.planned)
+    def planned_downtime(self) -> int:
+        return sum(interval.duration for interval in self.interruptions if interval.planned)
 
 
-def record(
+def compute_availability(
     events: Sequence[pb.Event],
-    span: Span,
+    span: TimeSpan,
     gaps: Iterable[tuple[int, int]] = (),
-    serves_now: bool | None = None,
+    serving_now: bool | None = None,
     observed: Sequence[Period] = (),
-    epoch_now: int = 0,
-) -> Record:
+    current_epoch: int = 0,
+) -> AvailabilityRecord:
     """``events``: of the group, in the order of their times, from the last turn before the span on. ``gaps``: times of
-    which nothing is known. ``serves_now`` is what is known of a group without events. ``observed`` covers the times
-    in which the cluster could record no events. ``epoch_now`` is the present epoch of the group, if it is known."""
-    events = without_masked_outages(with_valid_interruptions(events, _turns), _turns, epoch_now)
-    begin = min([span.begin, *(_at(event) for event in events[:1])])
-    found: list[Stretch] = []
-    lines = {line.epoch: line for line in lines_of(events)}
-    pieces = list(_without(Span(begin, span.end), gaps))
-    for piece in pieces:
-        own = [event for event in events if piece.begin <= _at(event) < piece.end]
-        before = found[-1].serves if found else None
-        if not any(map(_turns, own)) and piece is pieces[-1] and serves_now is not None:
-            before = serves_now
-        found += _stretches(own, piece, before, lines)
-    found = _with_gaps(found, Span(begin, span.end))
+    which nothing is known. ``serving_now`` is what is known of a group without events. ``observed`` covers the times
+    in which the cluster could record no events. ``current_epoch`` is the present epoch of the group, if it is known."""
+    events = drop_masked_outages(drop_ineffective_events(events, _is_transition), _is_transition, current_epoch)
+    begin = min([span.begin, *(_event_time(event) for event in events[:1])])
+    intervals: list[Interval] = []
+    timelines = {timeline.epoch: timeline for timeline in group_timelines(events)}
+    segments = list(_split_at_gaps(TimeSpan(begin, span.end), gaps))
+    for segment in segments:
+        segment_events = [event for event in events if segment.begin <= _event_time(event) < segment.end]
+        initial = intervals[-1].serving if intervals else None
+        if not any(map(_is_transition, segment_events)) and segment is segments[-1] and serving_now is not None:
+            initial = serving_now
+        intervals += _intervals_from_events(segment_events, segment, initial, timelines)
+    intervals = _fill_gaps(intervals, TimeSpan(begin, span.end))
     for period in reconcile(observed, events):
-        found = _overlay(found, period)
+        intervals = _overlay(intervals, period)
     clipped = [
-        replace(one, begin=max(one.begin, span.begin), end=min(one.end, span.end))
-        for one in found
-        if one.end > span.begin
+        replace(item, begin=max(item.begin, span.begin), end=min(item.end, span.end))
+        for item in intervals
+        if item.end > span.begin
     ]
-    return Record(
-        sum(one.lasted for one in clipped if one.serves is not None),
-        tuple(one for one in clipped if one.serves is False and one.lasted > 0),
-        sum(one.lasted for one in clipped if one.serves is None and one.cause),
+    return AvailabilityRecord(
+        sum(item.duration for item in clipped if item.serving is not None),
+        tuple(item for item in clipped if item.serving is False and item.duration > 0),
+        sum(item.duration for item in clipped if item.serving is None and item.cause),
     )
 
 
-def _with_gaps(stretches: Sequence[Stretch], span: Span) -> list[Stretch]:
+def _fill_gaps(intervals: Sequence[Interval], span: TimeSpan) -> list[Interval]:
     """Fill the times for which events are missing, so that the result covers the whole span."""
-    found, at = [], span.begin
-    for stretch in (*stretches, Stretch(span.end, span.end, None)):
-        if stretch.begin > at:
-            found.append(Stretch(at, stretch.begin, None, "events are missing"))
-        found.append(stretch)
-        at = stretch.end
-    return found
+    result, position = [], span.begin
+    for interval in (*intervals, Interval(span.end, span.end, None)):
+        if interval.begin > position:
+            result.append(Interval(position, interval.begin, None, "events are missing"))
+        result.append(interval)
+        position = interval.end
+    return result
 
 
-def _overlay(stretches: Sequence[Stretch], period: Period) -> list[Stretch]:
+def _overlay(intervals: Sequence[Interval], period: Period) -> list[Interval]:
     """Lay an observation over what the events show. Downtime that the events explain keeps its cause."""
-    serves = {State.UP: True, State.DOWN: False, State.UNKNOWN: None}[period.state]
-    found: list[Stretch] = []
-    for stretch in stretches:
-        begin, end = max(stretch.begin, period.begin), min(stretch.end, period.end)
-        parts = [stretch]
-        if begin < end and (serves or stretch.serves is not False):
+    serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
+    result: list[Interval] = []
+    for interval in intervals:
+        begin, end = max(interval.begin, period.begin), min(interval.end, period.end)
+        parts = [interval]
+        if begin < end and (serving or interval.serving is not False):
             parts = [
-                replace(stretch, end=begin),
-                Stretch(begin, end, serves, period.cause),
-                replace(stretch, begin=end),
+                replace(interval, end=begin),
+                Interval(begin, end, serving, period.cause),
+                replace(interval, begin=end),
             ]
         for part in parts:
-            if part.lasted <= 0:
+            if part.duration <= 0:
                 continue
             touches = period.begin <= part.begin <= period.end
-            if touches and found and _is_unplanned_downtime(found[-1]) and _is_unplanned_downtime(part):
-                found[-1] = replace(found[-1], end=part.end)
+            if touches and result and _is_unplanned_downtime(result[-1]) and _is_unplanned_downtime(part):
+                result[-1] = replace(result[-1], end=part.end)
             else:
-                found.append(part)
-    return found
+                result.append(part)
+    return result
 
 
-def _is_unplanned_downtime(stretch: Stretch) -> bool:
-    return stretch.serves is False and not stretch.planned
+def _is_unplanned_downtime(interval: Interval) -> bool:
+    return interval.serving is False and not interval.planned
 
 
-def absences(events: Iterable[pb.Event], span: Span) -> list[Stretch]:
+def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interval]:
     """When a node was not there; ``events``: those with which it goes and comes, in their order."""
-    found: list[Stretch] = []
-    gone: Stretch | None = None
+    result: list[Interval] = []
+    absence: Interval | None = None
     for event in events:
-        if event.reason in LEAVES:
-            gone = gone or Stretch(_at(event), span.end, False, event.cause, event.reason != LEAVES[0])
-        elif gone is not None:
-            found.append(replace(gone, end=_at(event)))
-            gone = None
+        if event.reason in NODE_DOWN_REASONS:
+            absence = absence or Interval(
+                _event_time(event), span.end, False, event.cause, event.reason != NODE_DOWN_REASONS[0]
+            )
+        elif absence is not None:
+            result.append(replace(absence, end=_event_time(event)))
+            absence = None
     return [
-        replace(one, begin=max(one.begin, span.begin))
-        for one in (*found, *filter(None, [gone]))
-        if one.end > span.begin
+        replace(interval, begin=max(interval.begin, span.begin))
+        for interval in (*result, *filter(None, [absence]))
+        if interval.end > span.begin
     ]
 
 
-def _stretches(
-    events: Sequence[pb.Event], piece: Span, before: bool | None, lines: dict[int, Timeline]
-) -> list[Stretch]:
-    turns = [event for event in events if _turns(event)]
-    now = Stretch(piece.begin, piece.end, _before(turns[0]) if turns else before)
-    found: list[Stretch] = []
+def _intervals_from_events(
+    events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
+) -> list[Interval]:
+    transitions = [event for event in events if _is_transition(event)]
+    current = Interval(segment.begin, segment.end, _state_before(transitions[0]) if transitions else initial)
+    result: list[Interval] = []
 
-    def turn(at: int, serves: bool | None, cause: str = "", *, planned: bool = False) -> None:
-        nonlocal now
-        at = max(at, now.begin)
-        found.append(replace(now, end=at))
-        now = Stretch(at, piece.end, serves, cause, planned)
+    def switch(time: int, serving: bool | None, cause: str = "", *, planned: bool = False) -> None:
+        nonlocal current
+        time = max(time, current.begin)
+        result.append(replace(current, end=time))
+        current = Interval(time, segment.end, serving, cause, planned)
 
-    for event in turns:
-        at = _at(event)
-        if event.reason in SERVING or event.reason == "OathAdopted":
-            if not now.serves:
-                turn(at, serves=True)
-        elif event.reason == GONE:
-            turn(at, None)
-        elif begins_a_move(event):
-            line = lines.get(event.epoch)
-            if now.serves and line is not None and (lost := outage(line)) is not None:
-                asked = not in_trouble(line) and (line.what == "move" or _by_somebody(event))
-                turn(line.begun // 1000 + round(lost[0] * 1e6), serves=False, cause=event.cause, planned=asked)
-        elif now.serves or (now.planned and event.reason in FAILED):
-            began = _first_sign(events, at) if event.reason in FAILED and now.serves else at
-            turn(began, serves=False, cause=event.cause, planned=_by_somebody(event))
-    return [*found, now]
+    for event in transitions:
+        time = _event_time(event)
+        if event.reason in UP_REASONS or event.reason == "OathAdopted":
+            if not current.serving:
+                switch(time, serving=True)
+        elif event.reason == DELETED_REASON:
+            switch(time, None)
+        elif is_move_start(event):
+            timeline = timelines.get(event.epoch)
+            if current.serving and timeline is not None and (downtime := outage_range(timeline)) is not None:
+                is_planned = not is_caused_by_failure(timeline) and (timeline.kind == "move" or _is_user_action(event))
+                switch(
+                    timeline.start_ns // 1000 + round(downtime[0] * 1e6),
+                    serving=False,
+                    cause=event.cause,
+                    planned=is_planned,
+                )
+        elif current.serving or (current.planned and event.reason in FAILURE_REASONS):
+            began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
+            switch(began, serving=False, cause=event.cause, planned=_is_user_action(event))
+    return [*result, current]
 
 
-def _turns(event: pb.Event) -> bool:
-    return event.reason in TURNS and event.regarding.kind == "Group"
+def _is_transition(event: pb.Event) -> bool:
+    return event.reason in TRANSITION_REASONS and event.regarding.kind == "Group"
 
 
-def _before(event: pb.Event) -> bool | None:
+def _state_before(event: pb.Event) -> bool | None:
     """Whether the group served before the first that is known of it."""
     if event.reason in ("GroupAssigned", "GroupRunning", RESTORED):
         return None
     return event.reason != "OathAdopted" or None
 
 
-def _first_sign(events: Sequence[pb.Event], at: int) -> int:
+def _failure_start(events: Sequence[pb.Event], failed_at: int) -> int:
     """When what made the group fail began."""
-    signs = (_at(event) for event in events if event.reason == "ResourceFailed")
-    return min((sign for sign in signs if at - BEFORE * 1e6 <= sign <= at), default=at)
+    times = (_event_time(event) for event in events if event.reason == "ResourceFailed")
+    return min((time for time in times if failed_at - LEAD_SECONDS * 1e6 <= time <= failed_at), default=failed_at)
 
 
-def _by_somebody(event: pb.Event) -> bool:
+def _is_user_action(event: pb.Event) -> bool:
     """Not hasys itself."""
     return event.actor not in ("", "controller") and not event.actor.startswith("agent/")
 
 
-def _without(span: Span, gaps: Iterable[tuple[int, int]]) -> Iterable[Span]:
+def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[TimeSpan]:
     begin = span.begin
     for gap_begin, gap_end in sorted(gaps):
         if gap_end <= begin or gap_begin >= span.end:
             continue
         if gap_begin > begin:
-            yield Span(begin, gap_begin)
+            yield TimeSpan(begin, gap_begin)
         begin = max(begin, gap_end)
     if begin < span.end:
-        yield Span(begin, span.end)
+        yield TimeSpan(begin, span.end)
 
 
-def _at(event: pb.Event) -> int:
+def _event_time(event: pb.Event) -> int:
     return int(event.time.ToMicroseconds())

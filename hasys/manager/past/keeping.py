@@ -8,13 +8,13 @@ from hasys.manager.database import Database
 from hasys.manager.database.tables import SETTINGS
 from hasys.model.errors import Refused
 
-USUAL, LONGEST = 400, 3650
+DEFAULT_RETENTION_DAYS, MAX_RETENTION_DAYS = 400, 3650
 """Days: so that a month can be compared with the same one a year ago."""
-_NAME = "events.days"
-_DAY = 86_400
+_SETTING_NAME = "events.days"
+_SECONDS_PER_DAY = 86_400
 
 
-class Keeping:
+class RetentionPolicy:
     """One setting."""
 
     def __init__(self, database: Database) -> None:
@@ -23,23 +23,23 @@ class Keeping:
 
     async def days(self) -> int:
         if self._days is None:
-            query = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _NAME)
-            found = await self._database.do(lambda connection: connection.execute(query).scalar())
-            self._days = USUAL if found is None else int(found)
+            query = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _SETTING_NAME)
+            value = await self._database.transact(lambda connection: connection.execute(query).scalar())
+            self._days = DEFAULT_RETENTION_DAYS if value is None else int(value)
         return self._days
 
-    async def set(self, days: int) -> None:
+    async def set_days(self, days: int) -> None:
         """Raises ``Refused``."""
-        if not 1 <= days <= LONGEST:
-            raise Refused(f"events are kept for 1 to {LONGEST} days")
+        if not 1 <= days <= MAX_RETENTION_DAYS:
+            raise Refused(f"events are kept for 1 to {MAX_RETENTION_DAYS} days")
 
         def write(connection: sa.Connection) -> None:
-            connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _NAME))
-            connection.execute(sa.insert(SETTINGS).values(name=_NAME, value=str(days)))
+            connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _SETTING_NAME))
+            connection.execute(sa.insert(SETTINGS).values(name=_SETTING_NAME, value=str(days)))
 
-        await self._database.do(write)
+        await self._database.transact(write)
         self._days = days
 
-    async def horizon(self, now: float) -> int:
+    async def cutoff(self, now: float) -> int:
         """Microseconds since 1970: what was before is forgotten."""
-        return max(0, int((now - await self.days() * _DAY) * 1e6))
+        return max(0, int((now - await self.days() * _SECONDS_PER_DAY) * 1e6))

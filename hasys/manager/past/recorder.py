@@ -6,118 +6,130 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
-from hasys.manager.clusters import Cluster
+from hasys.manager.clusters import WatchedCluster
 from hasys.manager.outages.log import OutageLog
-from hasys.manager.past.events import Events
-from hasys.manager.past.keeping import Keeping
+from hasys.manager.past.events import EventStore
+from hasys.manager.past.keeping import RetentionPolicy
 from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger("hasys.manager")
 
-AGAIN = 5.0
+RETRY_SECONDS = 5.0
 """Seconds until what could not be written is tried again."""
-HEARD = 60.0
+WATERMARK_INTERVAL_SECONDS = 60.0
 """Seconds between two notes that nothing is missing."""
-RECENT = 10.0
+CONTACT_TIMEOUT_SECONDS = 10.0
 """Seconds after which silence may hide something."""
-TIDY = 3600.0
+PRUNE_INTERVAL_SECONDS = 3600.0
 """Seconds between two looks for what is too old."""
 
 
-class Recorder:
-    """Is given new events by ``told``; ``run`` does the rest."""
+class EventRecorder:
+    """Is given new events by ``on_events``; ``run`` does the rest."""
 
     def __init__(
         self,
-        events: Events,
-        keeping: Keeping,
-        clusters: Iterable[Cluster],
+        events: EventStore,
+        retention: RetentionPolicy,
+        clusters: Iterable[WatchedCluster],
         clock: Callable[[], float],
         outages: OutageLog | None = None,
     ) -> None:
         self._outages = outages
         self._events = events
-        self._keeping = keeping
+        self._retention = retention
         self._clusters = clusters
         self._clock = clock
-        self._behind: dict[str, Sequence[pb.Event]] = {}
+        self._backlog: dict[str, Sequence[pb.Event]] = {}
         """Clusters of which something is missing here, with the first of it."""
-        self._followed: set[str] = set()
+        self._synced: set[str] = set()
         """Clusters that have told what they have."""
-        self.trouble = ""
+        self.error = ""
         """Why nothing can be written now."""
 
-    async def told(self, cluster: Cluster, events: Sequence[pb.Event]) -> None:
+    async def on_events(self, cluster: WatchedCluster, events: Sequence[pb.Event]) -> None:
         """Never raises: that the manager's disk is full is no trouble of the cluster."""
-        if cluster.id in self._behind:
+        if cluster.id in self._backlog:
             return
         try:
-            await self._add(cluster, events)
-            self._followed.add(cluster.id)
+            await self._store(cluster, events)
+            self._synced.add(cluster.id)
         except Unavailable as error:
             log.error("events of %s wait: %s", cluster.name, error)
-            self.trouble = str(error)
-            self._behind[cluster.id] = events
+            self.error = str(error)
+            self._backlog[cluster.id] = events
 
     async def run(self) -> None:
         """Until cancelled."""
-        steady = asyncio.get_running_loop().time  # the wall clock may be set back
-        heard = tidied = steady() - TIDY
+        monotonic = asyncio.get_running_loop().time  # the wall clock may be set back
+        marked_at = pruned_at = monotonic() - PRUNE_INTERVAL_SECONDS
         while True:
             await self.catch_up()
             try:
-                if steady() - heard >= HEARD or self.trouble:
-                    heard = steady()
-                    await self.note()
-                    self.trouble = ""
-                if steady() - tidied >= TIDY and not await self._forget():
-                    tidied = steady()
+                if monotonic() - marked_at >= WATERMARK_INTERVAL_SECONDS or self.error:
+                    marked_at = monotonic()
+                    await self.update_watermarks()
+                    self.error = ""
+                if monotonic() - pruned_at >= PRUNE_INTERVAL_SECONDS and not await self._prune():
+                    pruned_at = monotonic()
             except Unavailable as error:
-                if not self.trouble:
+                if not self.error:
                     log.error("%s", error)
-                self.trouble = str(error)
-            await asyncio.sleep(AGAIN)
+                self.error = str(error)
+            await asyncio.sleep(RETRY_SECONDS)
 
     async def catch_up(self) -> None:
         """Write what waits, then all that the cluster has: what is here already is not written twice."""
         for cluster in self._clusters:
-            if (waiting := self._behind.get(cluster.id)) is None:
+            if (batch := self._backlog.get(cluster.id)) is None:
                 continue
             try:
-                await self._add(cluster, waiting)
-                del self._behind[cluster.id]  # from now on its news are written again; the list has those before
-                listed = await cluster.client.list("Event")
-                await self._add(cluster, [one.event for one in listed.objects])
+                await self._store(cluster, batch)
+                del self._backlog[cluster.id]  # from now on its news are written again; the list has those before
+                response = await cluster.client.list("Event")
+                await self._store(cluster, [obj.event for obj in response.objects])
                 log.info("events of %s are complete again", cluster.name)
             except HasysError as error:
                 log.debug("events of %s still wait: %s", cluster.name, error)
-                self._behind[cluster.id] = waiting
+                self._backlog[cluster.id] = batch
 
     def is_behind(self, cluster: str) -> bool:
         """Return whether events of this cluster are waiting for the database."""
-        return cluster in self._behind
+        return cluster in self._backlog
 
-    async def note(self) -> None:
+    async def update_watermarks(self) -> None:
         """Of whom nothing is missing now."""
-        complete = self._followed - self._behind.keys()
-        heard = [one for one in self._clusters if one.id in complete and not one.trouble and _is_heard(one)]
-        await self._events.heard({one.id: int(one.time * 1e6) for one in heard if one.time is not None})
+        complete = self._synced - self._backlog.keys()
+        current = [
+            cluster
+            for cluster in self._clusters
+            if cluster.id in complete and not cluster.error and _has_recent_contact(cluster)
+        ]
+        await self._events.set_watermarks(
+            {cluster.id: int(cluster.leader_time * 1e6) for cluster in current if cluster.leader_time is not None}
+        )
 
-    async def _add(self, cluster: Cluster, events: Sequence[pb.Event]) -> None:
-        since = 0 if cluster.time is None else await self._keeping.horizon(min(self._clock(), cluster.time))
+    async def _store(self, cluster: WatchedCluster, events: Sequence[pb.Event]) -> None:
+        since = (
+            0 if cluster.leader_time is None else await self._retention.cutoff(min(self._clock(), cluster.leader_time))
+        )
         await self._events.add(cluster.id, events, since)
 
-    async def _forget(self) -> int:
+    async def _prune(self) -> int:
         """Only what is old by the clock of every cluster too: ours may have jumped years ahead."""
-        times = [one.time for one in self._clusters if one.time is not None and _is_heard(one)]
+        times = [
+            cluster.leader_time
+            for cluster in self._clusters
+            if cluster.leader_time is not None and _has_recent_contact(cluster)
+        ]
         if not times:
             return 0
-        horizon = await self._keeping.horizon(min(self._clock(), *times))
+        cutoff = await self._retention.cutoff(min(self._clock(), *times))
         if self._outages is not None:
-            await self._outages.forget(horizon)
-        return await self._events.forget(horizon)
+            await self._outages.prune(cutoff)
+        return await self._events.prune(cutoff)
 
 
-def _is_heard(cluster: Cluster) -> bool:
-    return cluster.age is not None and cluster.age < RECENT
+def _has_recent_contact(cluster: WatchedCluster) -> bool:
+    return cluster.contact_age is not None and cluster.contact_age < CONTACT_TIMEOUT_SECONDS

@@ -8,33 +8,33 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from hasys.api.schema.timeline import WELL
-from hasys.model.records import JUMP
+from hasys.api.schema.timeline import SERVING_REASONS
+from hasys.model.records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 INTERRUPTED, RESTORED, DEGRADED = "GroupInterrupted", "GroupRestored", "GroupDegraded"
-SERVING = (*WELL, RESTORED)
+UP_REASONS = (*SERVING_REASONS, RESTORED)
 """The reasons after which a group serves."""
-RELATIVE = (INTERRUPTED, RESTORED, DEGRADED)
+CONTEXTUAL_REASONS = (INTERRUPTED, RESTORED, DEGRADED)
 """The reasons whose meaning depends on the events before them."""
 
 
-def with_valid_interruptions(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
+def drop_ineffective_events(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
     """Drop the events that do not change whether the group serves. The events are sorted by time.
 
     An agent's event counts only for the epoch that serves, because a node that was cut off reports late.
     """
     latest: dict[int, pb.Event] = {}
-    kept = []
+    result = []
     for event in events:
         if changes_state(event):
-            history = event.epoch // JUMP
-            previous = latest.get(history)
+            generation = event.epoch // RECOVERY_JUMP
+            previous = latest.get(generation)
             state = previous.reason if previous is not None and previous.epoch == event.epoch else ""
-            serves = state in SERVING or not latest  # Without any earlier event, the agent's report is trusted.
-            counts = {INTERRUPTED: serves, RESTORED: state == INTERRUPTED, DEGRADED: state != INTERRUPTED}
-            if not counts.get(event.reason, True):
+            serving = state in UP_REASONS or not latest  # Without any earlier event, the agent's report is trusted.
+            is_effective = {INTERRUPTED: serving, RESTORED: state == INTERRUPTED, DEGRADED: state != INTERRUPTED}
+            if not is_effective.get(event.reason, True):
                 continue
-            latest[history] = event
-        kept.append(event)
-    return kept
+            latest[generation] = event
+        result.append(event)
+    return result

@@ -10,85 +10,92 @@ from datetime import datetime, tzinfo
 
 import xlsxwriter
 
-from hasys.api.schema.convert import show_time
-from hasys.korean import korean
-from hasys.manager.past.events import Kept
-from hasys.manager.past.words import group_of
+from hasys.api.schema.convert import format_time
+from hasys.korean import korean_catalog
+from hasys.manager.past.events import StoredEvent
+from hasys.manager.past.words import event_group
 
-TYPES = {
+MEDIA_TYPES = {
     "csv": "text/csv; charset=utf-8",
     "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
     "json": "application/json",
 }
-_HEADS = {
+_HEADERS = {
     "en": ("Time", "Grade", "Cluster", "Group", "Node", "Event", "Text", "Cause", "Who"),
     "ko": ("시각", "등급", "클러스터", "그룹", "노드", "이벤트", "내용", "원인", "누가"),
 }
-_GRADES = {"Normal": "알림", "Warning": "경고", "Critical": "심각"}
-_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
-_FORMULA = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
+_KOREAN_SEVERITIES = {"Normal": "알림", "Warning": "경고", "Critical": "심각"}
+_COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
+_FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 """A spreadsheet that opens a CSV file computes what begins so; the last four are as wide as Korean letters."""
 
 
-def sheet(form: str, events: Sequence[Kept], named: Callable[[str], str], zone: tzinfo, language: str) -> bytes:
-    """``named`` tells the name of a cluster. ``form``: one of ``TYPES``."""
-    if form == "json":
-        return json.dumps([_object(one, named) for one in events], ensure_ascii=False, indent=1).encode()
-    speaks = language if language in _HEADS else "en"
-    heads = (f"{_HEADS[speaks][0]} ({zone})", *_HEADS[speaks][1:])
-    return (_csv if form == "csv" else _xlsx)(heads, _rows(events, named, zone, speaks))
+def export_events(
+    file_format: str, events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
+) -> bytes:
+    """``cluster_name`` tells the name of a cluster. ``file_format``: one of ``MEDIA_TYPES``."""
+    if file_format == "json":
+        return json.dumps(
+            [_to_json_object(stored, cluster_name) for stored in events], ensure_ascii=False, indent=1
+        ).encode()
+    locale = language if language in _HEADERS else "en"
+    headers = (f"{_HEADERS[locale][0]} ({zone})", *_HEADERS[locale][1:])
+    return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, locale))
 
 
-def _rows(
-    events: Sequence[Kept], named: Callable[[str], str], zone: tzinfo, language: str
+def _table_rows(
+    events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
 ) -> Iterator[tuple[datetime, Sequence[str]]]:
-    said: Callable[[str], str] = korean().said if language == "ko" else str
-    for one in events:
-        event = one.event
+    translate: Callable[[str], str] = korean_catalog().translate if language == "ko" else str
+    for stored in events:
+        event = stored.event
         time = datetime.fromtimestamp(event.time.ToMilliseconds() / 1000, zone).replace(tzinfo=None)
-        grade = _GRADES.get(event.type, event.type) if language == "ko" else event.type
+        severity = _KOREAN_SEVERITIES.get(event.type, event.type) if language == "ko" else event.type
         yield time, (
-            grade, named(one.cluster), group_of(event), event.node, event.reason, said(event.message),
-            said(event.cause), event.actor,
+            severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason, translate(event.message),
+            translate(event.cause), event.actor,
         )  # fmt: skip
 
 
-def _csv(heads: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
+def _to_csv(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
     text = io.StringIO()
     writer = csv.writer(text)
-    writer.writerow(heads)
+    writer.writerow(headers)
     for time, cells in rows:
-        writer.writerow((time.isoformat(" ", "milliseconds"), *map(_plain, cells)))
+        writer.writerow((time.isoformat(" ", "milliseconds"), *map(_escape_formula, cells)))
     return text.getvalue().encode("utf-8-sig")  # by that mark Excel knows Korean letters
 
 
-def _plain(cell: str) -> str:
-    return f"'{cell}" if cell.startswith(_FORMULA) else cell
+def _escape_formula(cell: str) -> str:
+    return f"'{cell}" if cell.startswith(_FORMULA_PREFIXES) else cell
 
 
-def _xlsx(heads: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
-    made = io.BytesIO()
-    with xlsxwriter.Workbook(made, {"constant_memory": True}) as book:
-        page = book.add_worksheet("hasys")
-        bold, moment = book.add_format({"bold": True}), book.add_format({"num_format": "yyyy-mm-dd hh:mm:ss.000"})
-        page.freeze_panes(1, 0)
-        for column, (head, width) in enumerate(zip(heads, _WIDTHS, strict=True)):
-            page.set_column(column, column, width)
-            page.write_string(0, column, head, bold)
-        last = 0
-        for last, (time, cells) in enumerate(rows, start=1):
-            page.write_datetime(last, 0, time, moment)
+def _to_xlsx(headers: Sequence[str], rows: Iterator[tuple[datetime, Sequence[str]]]) -> bytes:
+    buffer = io.BytesIO()
+    with xlsxwriter.Workbook(buffer, {"constant_memory": True}) as workbook:
+        worksheet = workbook.add_worksheet("hasys")
+        bold, time_format = (
+            workbook.add_format({"bold": True}),
+            workbook.add_format({"num_format": "yyyy-mm-dd hh:mm:ss.000"}),
+        )
+        worksheet.freeze_panes(1, 0)
+        for column, (header, width) in enumerate(zip(headers, _COLUMN_WIDTHS, strict=True)):
+            worksheet.set_column(column, column, width)
+            worksheet.write_string(0, column, header, bold)
+        row = 0
+        for row, (time, cells) in enumerate(rows, start=1):
+            worksheet.write_datetime(row, 0, time, time_format)
             for column, cell in enumerate(cells, start=1):
-                page.write_string(last, column, cell)
-        page.autofilter(0, 0, last, len(heads) - 1)
-    return made.getvalue()
+                worksheet.write_string(row, column, cell)
+        worksheet.autofilter(0, 0, row, len(headers) - 1)
+    return buffer.getvalue()
 
 
-def _object(one: Kept, named: Callable[[str], str]) -> dict[str, object]:
-    event = one.event
+def _to_json_object(stored: StoredEvent, cluster_name: Callable[[str], str]) -> dict[str, object]:
+    event = stored.event
     return {
-        "time": show_time(event.time), "type": event.type, "reason": event.reason, "cluster": named(one.cluster),
-        "group": group_of(event), "node": event.node, "message": event.message, "cause": event.cause,
+        "time": format_time(event.time), "type": event.type, "reason": event.reason, "cluster": cluster_name(stored.cluster),
+        "group": event_group(event), "node": event.node, "message": event.message, "cause": event.cause,
         "actor": event.actor, "epoch": event.epoch, "number": event.metadata.name,
         "regarding": {"kind": event.regarding.kind, "name": event.regarding.name},
     }  # fmt: skip

@@ -5,50 +5,55 @@ from __future__ import annotations
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.manager.past.history import Moved
-from hasys.manager.past.interruptions import Record, Stretch
-from hasys.manager.past.moves import ended, outage
+from hasys.manager.past.history import MoveRecord
+from hasys.manager.past.interruptions import AvailabilityRecord, Interval
+from hasys.manager.past.moves import end_reason, outage_range
 from hasys.manager.v1 import manager_pb2 as pb
 
 
-def move(moved: Moved) -> pb.Move:
-    line = moved.line
-    made = pb.Move(
-        cluster=moved.cluster, group=line.group, epoch=line.epoch, begin=stamp(line.begun // 1000), kind=line.what,
-        source=line.previous, target=line.node, cause=line.cause, actor=line.actor, ended=ended(line),
+def move_message(record: MoveRecord) -> pb.Move:
+    timeline = record.timeline
+    message = pb.Move(
+        cluster=record.cluster, group=timeline.group, epoch=timeline.epoch, begin=timestamp_from_micros(timeline.start_ns // 1000), kind=timeline.kind,
+        source=timeline.previous, target=timeline.node, cause=timeline.cause, actor=timeline.actor, ended=end_reason(timeline),
         marks=[
             pb.Mark(
-                begin=lasted(round(one.begin * 1e6)), end=lasted(round(one.end * 1e6)), node=one.node, what=one.what,
-                reason=one.reason,
+                begin=duration_from_micros(round(mark.begin * 1e6)), end=duration_from_micros(round(mark.end * 1e6)), node=mark.node, what=mark.label,
+                reason=mark.reason,
             )
-            for one in line.marks
+            for mark in timeline.marks
         ],
     )  # fmt: skip
-    lost = outage(line)
-    if lost is not None and lost[1] is not None:
-        made.outage.CopyFrom(lasted(round((lost[1] - lost[0]) * 1e6)))
-    return made
+    downtime = outage_range(timeline)
+    if downtime is not None and downtime[1] is not None:
+        message.outage.CopyFrom(duration_from_micros(round((downtime[1] - downtime[0]) * 1e6)))
+    return message
 
 
-def availability(cluster: str, group: str, found: Record) -> pb.GroupAvailability:
+def availability_message(cluster: str, group: str, record: AvailabilityRecord) -> pb.GroupAvailability:
     return pb.GroupAvailability(
-        cluster=cluster, group=group, known=lasted(found.known), down=lasted(found.down),
-        planned=lasted(found.planned), unobserved=lasted(found.unobserved),
-        interruptions=map(interruption, found.interruptions),
+        cluster=cluster, group=group, known=duration_from_micros(record.known_time), down=duration_from_micros(record.downtime),
+        planned=duration_from_micros(record.planned_downtime), unobserved=duration_from_micros(record.unobserved_time),
+        interruptions=map(interruption_message, record.interruptions),
     )  # fmt: skip
 
 
-def interruption(one: Stretch) -> pb.Interruption:
-    return pb.Interruption(begin=stamp(one.begin), lasted=lasted(one.lasted), cause=one.cause, planned=one.planned)
+def interruption_message(interval: Interval) -> pb.Interruption:
+    return pb.Interruption(
+        begin=timestamp_from_micros(interval.begin),
+        lasted=duration_from_micros(interval.duration),
+        cause=interval.cause,
+        planned=interval.planned,
+    )
 
 
-def stamp(micros: int) -> Timestamp:
-    made = Timestamp()
-    made.FromMicroseconds(micros)
-    return made
+def timestamp_from_micros(micros: int) -> Timestamp:
+    message = Timestamp()
+    message.FromMicroseconds(micros)
+    return message
 
 
-def lasted(micros: int) -> Duration:
-    made = Duration()
-    made.FromMicroseconds(micros)
-    return made
+def duration_from_micros(micros: int) -> Duration:
+    message = Duration()
+    message.FromMicroseconds(micros)
+    return message

@@ -8,34 +8,38 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from hasys.manager.past.restarts import SERVING
-from hasys.model.records import JUMP
+from hasys.manager.past.restarts import UP_REASONS
+from hasys.model.records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 
-def without_masked_outages(
-    events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], epoch_now: int
+def drop_masked_outages(
+    events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], current_epoch: int
 ) -> list[pb.Event]:
     """Drop the events that stop a group in one history while it runs in another.
 
-    The events are sorted by time. ``epoch_now`` is the present epoch of the group, or 0 if that is not known.
+    The events are sorted by time. ``current_epoch`` is the present epoch of the group, or 0 if that is not known.
     """
-    last = {event.epoch // JUMP: index for index, event in enumerate(events) if event.epoch and changes_state(event)}
-    if len(last) < 2:
+    last_index = {
+        event.epoch // RECOVERY_JUMP: index
+        for index, event in enumerate(events)
+        if event.epoch and changes_state(event)
+    }
+    if len(last_index) < 2:
         return list(events)
-    survivor = epoch_now // JUMP if epoch_now else None
+    survivor = current_epoch // RECOVERY_JUMP if current_epoch else None
     running: set[int] = set()
-    kept = []
+    result = []
     for index, event in enumerate(events):
-        history = event.epoch // JUMP
+        generation = event.epoch // RECOVERY_JUMP
         if event.epoch and changes_state(event):
-            if event.reason in SERVING:
-                running.add(history)
+            if event.reason in UP_REASONS:
+                running.add(generation)
             else:
-                running.discard(history)
+                running.discard(generation)
                 # A site that was destroyed records no stop. An older history therefore counts as running only if it
                 # records another event later, or if it is the one that has survived.
-                if any(other > history or last[other] > index or other == survivor for other in running):
+                if any(other > generation or last_index[other] > index or other == survivor for other in running):
                     continue
-        kept.append(event)
-    return kept
+        result.append(event)
+    return result

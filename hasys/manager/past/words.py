@@ -12,20 +12,20 @@ import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from hasys.korean import korean
+from hasys.korean import korean_catalog
 from hasys.model.farms import farm_of
 from hasys.v1 import objects_pb2 as pb
 
-_LONGEST = 60
-_MOST = 200
+_MAX_TERM_LENGTH = 60
+_MAX_TERMS = 200
 """Words of one event."""
-_PART = re.compile(r"[^\W_]+")
-_HUMP = re.compile(r"(?<=[a-z])(?=[A-Z])")
+_ALPHANUMERIC = re.compile(r"[^\W_]+")
+_CAMEL_CASE_BOUNDARY = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
-_NAME_GROUPS = ("NodeRebooting", "NodeNotRebooted", "ObjectChanged")
+_RESTRICTED_REASONS = ("NodeRebooting", "NodeNotRebooted", "ObjectChanged")
 """Reasons of events about nodes and the cluster that the index marks as restricted. Stored events keep that mark."""
-NODE_REASONS = (
+PUBLIC_REASONS = (
     "NodeReady", "NodeNotReady", "NodeLost", "NodeStopped", "NodeDrained", "NodeUndrained", "InterfaceLost",
     "InterfaceBack", "NetworkLost", "NetworkBack", "PacketsLost", "PacketsPass", "FenceStarted", "FenceConfirmed",
     "FenceFailed", "FenceCleared", "NodeFenced", "ClusterCreated", "SiteMoved", "LevelRaised", "MembersChanged",
@@ -36,73 +36,73 @@ example the result of a drain, and are shown only to users who see all groups.""
 
 
 @dataclass(frozen=True, slots=True)
-class Word:
+class SearchTerm:
     """What is looked for."""
 
     text: str
-    begins: bool = False
+    is_prefix: bool = False
     """Longer words that begin so are meant too."""
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
-    """One word of each of ``all``, and none of ``none``."""
+class SearchQuery:
+    """One word of each of ``required``, and none of ``excluded``."""
 
-    all: tuple[tuple[Word, ...], ...] = ()
-    none: tuple[Word, ...] = ()
+    required: tuple[tuple[SearchTerm, ...], ...] = ()
+    excluded: tuple[SearchTerm, ...] = ()
 
 
-def words_of(cluster: str, event: pb.Event) -> list[str]:
+def index_terms(cluster: str, event: pb.Event) -> list[str]:
     """Without repetitions."""
-    about = event.regarding
-    marks = [
-        mark("cluster", cluster), mark("reason", event.reason), mark("grade", event.type), mark("node", event.node),
-        mark("group", group_of(event)), mark("seen", f"{cluster}/{seen_by(event)}"),
-        mark("person", event.actor), mark("person", event.actor.partition(" via ")[0]),
+    regarding = event.regarding
+    field_terms = [
+        field_term("cluster", cluster), field_term("reason", event.reason), field_term("grade", event.type), field_term("node", event.node),
+        field_term("group", event_group(event)), field_term("seen", f"{cluster}/{visibility_scope(event)}"),
+        field_term("person", event.actor), field_term("person", event.actor.partition(" via ")[0]),
     ]  # fmt: skip
-    shown = korean().said(event.message)  # people look for what they have read
+    translated = korean_catalog().translate(event.message)  # people look for what they have read
     texts = (
         event.message,
-        shown,
+        translated,
         event.cause,
-        _HUMP.sub(" ", event.reason),
+        _CAMEL_CASE_BOUNDARY.sub(" ", event.reason),
         event.actor,
         event.node,
-        about.name,
-        about.group,
+        regarding.name,
+        regarding.group,
     )
-    return list(dict.fromkeys((*marks, *split(" ".join(texts)))))[:_MOST]
+    return list(dict.fromkeys((*field_terms, *tokenize(" ".join(texts)))))[:_MAX_TERMS]
 
 
-def split(text: str) -> Iterable[str]:
+def tokenize(text: str) -> Iterable[str]:
     """``db-01:`` gives db_01, db and 01, so that it is found by the whole name and by its parts."""
     for chunk in unicodedata.normalize("NFKC", text).casefold().split():
-        parts = [part[:_LONGEST] for part in _PART.findall(chunk)]
+        parts = [part[:_MAX_TERM_LENGTH] for part in _ALPHANUMERIC.findall(chunk)]
         if len(parts) > 1:
-            yield "_".join(parts)[:_LONGEST]
+            yield "_".join(parts)[:_MAX_TERM_LENGTH]
         yield from parts
 
 
-def typed(text: str) -> Word | None:
+def parse_term(text: str) -> SearchTerm | None:
     """One word as somebody typed it, maybe not to its end; None: it has no letters. ``n1`` is meant as it stands: half
     of all words begin with some two letters. Two of Korean are a word, to which its endings are added."""
-    parts = _PART.findall(unicodedata.normalize("NFKC", text).casefold())
-    word = "_".join(part[:_LONGEST] for part in parts)[:_LONGEST]
-    return Word(word, begins=len(word) > 2 or not word.isascii()) if word else None
+    parts = _ALPHANUMERIC.findall(unicodedata.normalize("NFKC", text).casefold())
+    word = "_".join(part[:_MAX_TERM_LENGTH] for part in parts)[:_MAX_TERM_LENGTH]
+    return SearchTerm(word, is_prefix=len(word) > 2 or not word.isascii()) if word else None
 
 
-def mark(field: str, value: str) -> str:
+def field_term(field: str, value: str) -> str:
     """Stands for a field with this value. No text has it: words of texts do not begin with a line."""
     value = unicodedata.normalize("NFC", value).casefold()
     return "_" + hashlib.blake2b(f"{field}\0{value}".encode("utf-8", "replace"), digest_size=6).hexdigest()
 
 
-def seen_by(event: pb.Event) -> str:
+def visibility_scope(event: pb.Event) -> str:
     """The group whose people see it; empty: everybody who may look at the cluster; ``*``: those who see all of it."""
-    common = event.regarding.kind in ("Node", "Cluster") and event.reason not in _NAME_GROUPS
-    return farm_of(group_of(event)) or ("" if common else "*")
+    is_public = event.regarding.kind in ("Node", "Cluster") and event.reason not in _RESTRICTED_REASONS
+    return farm_of(event_group(event)) or ("" if is_public else "*")
 
 
-def group_of(event: pb.Event) -> str:
+def event_group(event: pb.Event) -> str:
     """The group that it is about; empty: none."""
     return event.regarding.name if event.regarding.kind == "Group" else event.regarding.group

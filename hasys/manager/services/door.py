@@ -9,28 +9,28 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys import __version__
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Accounts, Person
-from hasys.manager.calls import Asker
-from hasys.manager.sessions import ASKED, OLDEST, Session, Sessions
-from hasys.manager.signon import SignOn
+from hasys.manager.accounts import AccountStore, User
+from hasys.manager.calls import Requester
+from hasys.manager.sessions import MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS, Session, SessionStore
+from hasys.manager.signon import SingleSignOn
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
 _LANGUAGES, _THEMES = ("", "ko", "en"), ("", "light", "dark")
 
 
-def token_of(session: Session) -> str:
+def csrf_token(session: Session) -> str:
     """What the page sends with each call, and another site cannot know: it never sees an answer of ours."""
     return hashlib.sha256(f"token {session.digest}".encode()).hexdigest()[:32]
 
 
-def visitor(person: Person | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
+def visitor_message(user: User | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
     """What the page is told about who looks at it."""
-    if person is None or person.locked or session is None:
+    if user is None or user.locked or session is None:
         return pb.Visitor(version=__version__, unused=unused)
-    wishes = pb.Preferences(language=person.language, theme=person.theme, time_zone=person.time_zone)
+    preferences = pb.Preferences(language=user.language, theme=user.theme, time_zone=user.time_zone)
     return pb.Visitor(
-        name=person.name, administrator=person.administrator, preferences=wishes, token=token_of(session),
+        name=user.name, administrator=user.administrator, preferences=preferences, token=csrf_token(session),
         version=__version__,
     )  # fmt: skip
 
@@ -39,108 +39,113 @@ class Door:
     """For everybody."""
 
     def __init__(
-        self, accounts: Accounts, sessions: Sessions, sign_on: SignOn, guest: tuple[str, str] = ("", "")
+        self, accounts: AccountStore, sessions: SessionStore, sign_on: SingleSignOn, guest: tuple[str, str] = ("", "")
     ) -> None:
         """``guest``: a link that opens as often as one likes, without a password, and whose account it is."""
         self._accounts = accounts
         self._sessions = sessions
         self._sign_on = sign_on
-        self._guest, self._link = guest
+        self._guest_user, self._guest_token = guest
 
-    async def look(self, request: pb.LookRequest, asker: Asker) -> pb.Visitor:
-        unused = asker.person is None and not await self._accounts.people()
-        found = visitor(asker.person, asker.session, unused=unused)
-        found.sign_on = self._sign_on.title
-        return found
+    async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
+        unused = requester.user is None and not await self._accounts.list_users()
+        response = visitor_message(requester.user, requester.session, unused=unused)
+        response.sign_on = self._sign_on.title
+        return response
 
-    async def login(self, request: pb.LoginRequest, asker: Asker) -> pb.Visitor:
-        return await self._begin(await self._accounts.login(request.name, request.password, asker.address), asker)
+    async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
+        return await self._start_session(
+            await self._accounts.login(request.name, request.password, requester.address), requester
+        )
 
-    async def enter(self, request: pb.EnterRequest, asker: Asker) -> pb.Visitor:
+    async def enter(self, request: pb.EnterRequest, requester: Requester) -> pb.Visitor:
         """Whoever sets a new password ends what others do with the old one."""
-        if self._link and hmac.compare_digest(request.token.encode(), self._link.encode()):
-            return await self._begin(await self._accounts.find(self._guest), asker)
-        person = await self._accounts.enter(request.token, request.name, request.password)
-        await self._sessions.end(person.name)
-        await self._accounts.note(person.name, "set a password by a link", asker.address)
-        return await self._begin(person, asker)
+        if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
+            return await self._start_session(await self._accounts.find(self._guest_user), requester)
+        user = await self._accounts.redeem_link(request.token, request.name, request.password)
+        await self._sessions.revoke(user.name)
+        await self._accounts.audit(user.name, "set a password by a link", requester.address)
+        return await self._start_session(user, requester)
 
-    async def sign_on(self, request: pb.SignOnRequest, asker: Asker) -> pb.SignOnResponse:
-        url, state = await self._sign_on.provider().begin(request.back)
+    async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
+        url, state = await self._sign_on.provider().begin_login(request.back)
         return pb.SignOnResponse(url=url, state=state)
 
-    async def signed(self, request: pb.SignedRequest, asker: Asker) -> pb.Visitor:
+    async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
         if request.error:
             raise Denied(f"the other login refused: {request.error[:200]}")
-        member = await self._sign_on.provider().finish(request.state, request.kept, request.code)
-        person = await self._accounts.admit(member)
-        self._sign_on.warnings.pop(person.name, None)
-        if member.warning:
-            self._sign_on.warnings[person.name] = member.warning
-            await self._accounts.note(person.name, member.warning, asker.address)
-        return await self._begin(person, asker)
+        identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
+        user = await self._accounts.admit_external(identity)
+        self._sign_on.warnings.pop(user.name, None)
+        if identity.warning:
+            self._sign_on.warnings[user.name] = identity.warning
+            await self._accounts.audit(user.name, identity.warning, requester.address)
+        return await self._start_session(user, requester)
 
-    async def logout(self, request: pb.LogoutRequest, asker: Asker) -> pb.Visitor:
-        if asker.session is not None:
-            own = asker.session.digest
-            await self._sessions.end(asker.session.name, lambda one: one.digest == own)
-        asker.secret = ""
-        return await self.look(pb.LookRequest(), Asker(asker.address))
+    async def logout(self, request: pb.LogoutRequest, requester: Requester) -> pb.Visitor:
+        if requester.session is not None:
+            current = requester.session.digest
+            await self._sessions.revoke(requester.session.user_name, lambda session: session.digest == current)
+        requester.cookie_secret = ""
+        return await self.look(pb.LookRequest(), Requester(requester.address))
 
-    async def _begin(self, person: Person, asker: Asker) -> pb.Visitor:
+    async def _start_session(self, user: User, requester: Requester) -> pb.Visitor:
         """Also for a browser in which somebody was in: what only it knew opens nothing from now on."""
-        asker.secret = await self._sessions.begin(
-            person.name, asker.address, asker.browser, ASKED if person.invited else OLDEST
+        requester.cookie_secret = await self._sessions.create(
+            user.name,
+            requester.address,
+            requester.user_agent,
+            SSO_MAX_AGE_SECONDS if user.passwordless else MAX_AGE_SECONDS,
         )
-        if (earlier := asker.session) is not None:
-            await self._sessions.end(earlier.name, lambda one: one.digest == earlier.digest)
-        return visitor(person, await self._sessions.use(asker.secret))
+        if (previous := requester.session) is not None:
+            await self._sessions.revoke(previous.user_name, lambda session: session.digest == previous.digest)
+        return visitor_message(user, await self._sessions.authenticate(requester.cookie_secret))
 
 
 class Own:
     """For whoever has logged in, about himself."""
 
-    def __init__(self, accounts: Accounts, sessions: Sessions) -> None:
+    def __init__(self, accounts: AccountStore, sessions: SessionStore) -> None:
         self._accounts = accounts
         self._sessions = sessions
 
-    async def change_password(self, request: pb.ChangePasswordRequest, asker: Asker) -> pb.Visitor:
-        await self._accounts.change_password(asker.name, request.old, request.new, asker.address)
-        await self._end_others(asker)
-        return visitor(asker.person, asker.session)
+    async def change_password(self, request: pb.ChangePasswordRequest, requester: Requester) -> pb.Visitor:
+        await self._accounts.change_password(requester.name, request.old, request.new, requester.address)
+        await self._end_other_sessions(requester)
+        return visitor_message(requester.user, requester.session)
 
-    async def set(self, request: pb.Preferences, asker: Asker) -> pb.Visitor:
+    async def set(self, request: pb.Preferences, requester: Requester) -> pb.Visitor:
         if request.language not in _LANGUAGES or request.theme not in _THEMES or len(request.time_zone) > 64:
             raise Refused("language: ko or en; theme: light or dark; empty: as the browser has it")
-        await self._accounts.prefer(asker.name, request.language, request.theme, request.time_zone)
-        return visitor(await self._accounts.find(asker.name), asker.session)
+        await self._accounts.set_preferences(requester.name, request.language, request.theme, request.time_zone)
+        return visitor_message(await self._accounts.find(requester.name), requester.session)
 
-    async def list_sessions(self, request: pb.ListSessionsRequest, asker: Asker) -> pb.ListSessionsResponse:
-        own = asker.session.digest if asker.session else ""
+    async def list_sessions(self, request: pb.ListSessionsRequest, requester: Requester) -> pb.ListSessionsResponse:
+        current = requester.session.digest if requester.session else ""
         return pb.ListSessionsResponse(
             sessions=[
                 pb.Session(
-                    id=one.id, created=at(one.created), seen=at(one.seen), address=one.address, browser=one.browser,
-                    current=one.digest == own,
+                    id=session.id, created=timestamp_from_seconds(session.created), seen=timestamp_from_seconds(session.last_used), address=session.address, browser=session.user_agent,
+                    current=session.digest == current,
                 )
-                for one in self._sessions.of(asker.name)
+                for session in self._sessions.list_for_user(requester.name)
             ]
         )  # fmt: skip
 
-    async def end_session(self, request: pb.EndSessionRequest, asker: Asker) -> pb.ListSessionsResponse:
+    async def end_session(self, request: pb.EndSessionRequest, requester: Requester) -> pb.ListSessionsResponse:
         if request.id:
-            await self._sessions.end(asker.name, lambda one: one.id == request.id)
+            await self._sessions.revoke(requester.name, lambda session: session.id == request.id)
         else:
-            await self._end_others(asker)
-        return await self.list_sessions(pb.ListSessionsRequest(), asker)
+            await self._end_other_sessions(requester)
+        return await self.list_sessions(pb.ListSessionsRequest(), requester)
 
-    async def _end_others(self, asker: Asker) -> None:
-        own = asker.session.digest if asker.session else ""
-        await self._sessions.end(asker.name, lambda one: one.digest != own)
+    async def _end_other_sessions(self, requester: Requester) -> None:
+        current = requester.session.digest if requester.session else ""
+        await self._sessions.revoke(requester.name, lambda session: session.digest != current)
 
 
-def at(seconds: float) -> Timestamp:
+def timestamp_from_seconds(seconds: float) -> Timestamp:
     """A time of the database for a message."""
-    made = Timestamp()
-    made.FromNanoseconds(int(seconds * 1e3) * 1_000_000)
-    return made
+    timestamp = Timestamp()
+    timestamp.FromNanoseconds(int(seconds * 1e3) * 1_000_000)
+    return timestamp

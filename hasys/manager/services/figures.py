@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from hasys.api.schema.access import Role
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Cluster
-from hasys.manager.live import Sees
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import WatchedCluster
+from hasys.manager.live import GroupFilter
 from hasys.manager.outages.log import OutageLog
-from hasys.manager.past import figures as kept
-from hasys.manager.past.events import Events, Span
-from hasys.manager.past.history import History, Moved, of_group
-from hasys.manager.past.interruptions import Stretch
-from hasys.manager.past.shown import interruption, lasted, move, stamp
-from hasys.manager.past.words import Wanted, Word, mark
+from hasys.manager.past import figures as node_metrics
+from hasys.manager.past.events import EventStore, TimeSpan
+from hasys.manager.past.history import GroupHistory, MoveRecord, group_terms
+from hasys.manager.past.interruptions import Interval
+from hasys.manager.past.shown import duration_from_micros, interruption_message, move_message, timestamp_from_micros
+from hasys.manager.past.words import SearchQuery, SearchTerm, field_term
 from hasys.manager.services.past import last_known_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
 
-SHORTEST = 600
+MIN_RANGE_SECONDS = 600
 """Seconds."""
-MOVES = 100
-_SECOND = 10**6
+MAX_MOVES = 100
+_MICROS_PER_SECOND = 10**6
 
 
 class Figures:
@@ -30,64 +30,70 @@ class Figures:
 
     def __init__(
         self,
-        figures: kept.Figures,
-        events: Events,
-        clusters: Iterable[Cluster],
+        metrics: node_metrics.NodeMetricsStore,
+        events: EventStore,
+        clusters: Iterable[WatchedCluster],
         clock: Callable[[], float],
-        sees: Callable[[Asker], Sees],
+        filter_for: Callable[[Requester], GroupFilter],
         outages: OutageLog | None = None,
     ) -> None:
-        self._figures = figures
-        self._history = History(events, outages)
+        self._metrics = metrics
+        self._history = GroupHistory(events, outages)
         self._clusters = clusters
         self._clock = clock
-        self._sees = sees
+        self._filter_for = filter_for
 
-    async def course(self, request: pb.CourseRequest, asker: Asker) -> pb.CourseResponse:
-        cluster = next((one for one in self._clusters if one.id == request.cluster), None)
-        if cluster is None or cluster.rights(asker.known).anywhere < Role.VIEWER:
+    async def course(self, request: pb.CourseRequest, requester: Requester) -> pb.CourseResponse:
+        cluster = next((item for item in self._clusters if item.id == request.cluster), None)
+        if cluster is None or cluster.rights(requester.current_user).highest_role < Role.VIEWER:
             raise NotFound(f"this manager does not watch a cluster {request.cluster[:64]!r}")
-        end = int(self._clock() + cluster.ahead) + 1
-        begin = end - min(kept.KEPT, max(SHORTEST, request.last.seconds))
-        span = Span(begin * _SECOND, end * _SECOND)
+        end = int(self._clock() + cluster.clock_skew) + 1
+        begin = end - min(node_metrics.RETENTION_SECONDS, max(MIN_RANGE_SECONDS, request.last.seconds))
+        span = TimeSpan(begin * _MICROS_PER_SECOND, end * _MICROS_PER_SECOND)
         if request.group:
-            nodes, moves, interruptions = await self._of_group(cluster, request.group, span, self._sees(asker))
+            nodes, moves, interruptions = await self._group_history(
+                cluster, request.group, span, self._filter_for(requester)
+            )
         else:
-            nodes, moves, interruptions = await self._of_node(cluster, request.node, span, self._sees(asker))
-        course = await self._figures.course(cluster.id, nodes, begin, end)
+            nodes, moves, interruptions = await self._node_history(
+                cluster, request.node, span, self._filter_for(requester)
+            )
+        series = await self._metrics.series(cluster.id, nodes, begin, end)
         return pb.CourseResponse(
-            step=lasted(course.step * _SECOND), moves=map(move, moves), interruptions=map(interruption, interruptions),
+            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_message, moves), interruptions=map(interruption_message, interruptions),
             nodes=[
                 pb.NodeCourse(
-                    node=node, cpu=kinds[0], memory=kinds[1], received=kinds[2], sent=kinds[3], read=kinds[4],
-                    written=kinds[5],
+                    node=node, cpu=values[0], memory=values[1], received=values[2], sent=values[3], read=values[4],
+                    written=values[5],
                 )
-                for node, kinds in course.nodes.items()
+                for node, values in series.nodes.items()
             ],
-            **{"from": stamp(course.begin * _SECOND)},
+            **{"from": timestamp_from_micros(series.begin * _MICROS_PER_SECOND)},
         )  # fmt: skip
 
-    async def _of_group(
-        self, cluster: Cluster, group: str, span: Span, sees: Sees
-    ) -> tuple[list[str], list[Moved], list[Stretch]]:
-        news = cluster.picture.group(group)
-        if not sees(cluster, news or pb.GroupNews()):
+    async def _group_history(
+        self, cluster: WatchedCluster, group: str, span: TimeSpan, can_see: GroupFilter
+    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        update = cluster.state.group(group)
+        if not can_see(cluster, update or pb.GroupNews()):
             return [], [], []
-        moves = await self._history.moves(Wanted((of_group(cluster.id, group),)), span, MOVES)
-        now = news.view if news is not None else None
-        serves = None if news is None else last_known_serving(cluster, news)
-        interruptions = await self._history.interruptions(cluster.id, group, span, serves, now.epoch if now else 0)
-        nodes = {*now.nodes, *now.hindered} if now is not None else set[str]()
-        return sorted(nodes | {one.line.node for one in moves}), moves, list(interruptions)
+        moves = await self._history.moves(SearchQuery((group_terms(cluster.id, group),)), span, MAX_MOVES)
+        view = update.view if update is not None else None
+        serving = None if update is None else last_known_serving(cluster, update)
+        interruptions = await self._history.interruptions(cluster.id, group, span, serving, view.epoch if view else 0)
+        nodes = {*view.nodes, *view.hindered} if view is not None else set[str]()
+        return sorted(nodes | {item.timeline.node for item in moves}), moves, list(interruptions)
 
-    async def _of_node(
-        self, cluster: Cluster, node: str, span: Span, sees: Sees
-    ) -> tuple[list[str], list[Moved], list[Stretch]]:
-        moves = await self._history.moves(Wanted(((Word(mark("cluster", cluster.id)),),)), span, MOVES)
-        own = [
-            one
-            for one in moves
-            if node in (one.line.node, one.line.previous)
-            and sees(cluster, cluster.picture.group(one.line.group) or pb.GroupNews())
+    async def _node_history(
+        self, cluster: WatchedCluster, node: str, span: TimeSpan, can_see: GroupFilter
+    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+        moves = await self._history.moves(
+            SearchQuery(((SearchTerm(field_term("cluster", cluster.id)),),)), span, MAX_MOVES
+        )
+        visible = [
+            item
+            for item in moves
+            if node in (item.timeline.node, item.timeline.previous)
+            and can_see(cluster, cluster.state.group(item.timeline.group) or pb.GroupNews())
         ]
-        return [node], own, await self._history.absences(cluster.id, node, span)
+        return [node], visible, await self._history.node_absences(cluster.id, node, span)

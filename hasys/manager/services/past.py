@@ -10,35 +10,37 @@ from datetime import datetime, tzinfo
 from functools import partial
 
 from hasys.api.schema.errors import Invalid
-from hasys.manager.accounts import Accounts
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Cluster, Clusters
-from hasys.manager.live import Sees
+from hasys.manager.accounts import AccountStore
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.live import GroupFilter
 from hasys.manager.outages.log import OutageLog
-from hasys.manager.past.asked import read
-from hasys.manager.past.events import ALWAYS, Events, Kept, Span
-from hasys.manager.past.history import History, moves_of, of_group, reasons
-from hasys.manager.past.keeping import Keeping
-from hasys.manager.past.sheets import TYPES, sheet
-from hasys.manager.past.shown import availability, move, stamp
-from hasys.manager.past.words import NODE_REASONS, Wanted, Word, mark
+from hasys.manager.past.asked import parse_query
+from hasys.manager.past.events import ALL_TIME, EventStore, StoredEvent, TimeSpan
+from hasys.manager.past.history import GroupHistory, assign_moves, group_terms, reason_terms
+from hasys.manager.past.keeping import RetentionPolicy
+from hasys.manager.past.sheets import MEDIA_TYPES, export_events
+from hasys.manager.past.shown import availability_message, move_message, timestamp_from_micros
+from hasys.manager.past.words import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
 from hasys.manager.redaction import Redactor
-from hasys.manager.telling.advice import advice
-from hasys.manager.telling.rules import check_zone, zone
+from hasys.manager.telling.advice import advice_for
+from hasys.manager.telling.rules import check_time_zone, get_time_zone
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Grade
+from hasys.model.events import Severity
 from hasys.model.records import Phase
 
-USUAL, MOST = 100, 1_000
+DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """Events of one answer."""
-MOVES = 50
-EXPORTED = 100_000
-BARS = 60
+MOVES_PAGE_SIZE = 50
+MAX_EXPORTED_EVENTS = 100_000
+MAX_BARS = 60
 """At most so many."""
-_SECOND = 10**6
-_WIDTHS = tuple(_SECOND * s for s in (1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600, 43_200, 86_400, 604_800, 2_592_000))
-_MONTH = re.compile(r"(20\d\d)-(0[1-9]|1[0-2])")
-SERVING = (Phase.RUNNING.value, Phase.DEGRADED.value)
+_MICROS_PER_SECOND = 10**6
+_BAR_WIDTHS = tuple(
+    _MICROS_PER_SECOND * s for s in (1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600, 43_200, 86_400, 604_800, 2_592_000)
+)
+_MONTH_PATTERN = re.compile(r"(20\d\d)-(0[1-9]|1[0-2])")
+SERVING_PHASES = (Phase.RUNNING.value, Phase.DEGRADED.value)
 """Phases of a group that somebody can use."""
 
 
@@ -47,187 +49,206 @@ class Past:
 
     def __init__(
         self,
-        events: Events,
-        keeping: Keeping,
-        clusters: Clusters,
-        accounts: Accounts,
-        sees: Callable[[Asker], Sees],
-        acknowledged: Callable[[int], pb.Acknowledgement | None] = lambda event: None,
+        events: EventStore,
+        retention: RetentionPolicy,
+        clusters: ClusterRegistry,
+        accounts: AccountStore,
+        filter_for: Callable[[Requester], GroupFilter],
+        get_acknowledgement: Callable[[int], pb.Acknowledgement | None] = lambda event: None,
         outages: OutageLog | None = None,
         is_behind: Callable[[str], bool] = lambda cluster: False,
     ) -> None:
         """``is_behind`` returns whether events of a cluster are still waiting for the database."""
         self._is_behind = is_behind
-        self._acknowledged = acknowledged
+        self._get_acknowledgement = get_acknowledgement
         self._events = events
-        self._history = History(events, outages)
-        self._keeping = keeping
+        self._history = GroupHistory(events, outages)
+        self._retention = retention
         self._clusters = clusters
         self._accounts = accounts
-        self._sees = sees
+        self._filter_for = filter_for
 
     # ------------------------------------------------------------ events
-    async def events(self, request: pb.EventsRequest, asker: Asker) -> pb.EventsResponse:
-        wanted, span = self._asked(request, asker)
-        limit = min(request.limit or USUAL, MOST)
-        page = Span(span.begin, min(span.end, _cursor(request.after)))
-        found = self._redacted(await self._events.find(wanted, page, limit + 1), asker)
-        response = pb.EventsResponse(after=str(found[limit - 1].id) if len(found) > limit else "")
-        belonging = moves_of(found[:limit])
-        for one in found[:limit]:
+    async def events(self, request: pb.EventsRequest, requester: Requester) -> pb.EventsResponse:
+        search, span = self._build_search(request, requester)
+        limit = min(request.limit or DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)
+        page = TimeSpan(span.begin, min(span.end, _parse_cursor(request.after)))
+        results = self._redact(await self._events.find(search, page, limit + 1), requester)
+        response = pb.EventsResponse(after=str(results[limit - 1].id) if len(results) > limit else "")
+        move_names = assign_moves(results[:limit])
+        for stored in results[:limit]:
             response.events.add(
-                cluster=one.cluster, event=one.event, gap=one.gap is not None, move=belonging.get(one.id, ""),
-                advice=advice(one.event), acknowledged=self._acknowledged(one.id),
+                cluster=stored.cluster, event=stored.event, gap=stored.gap_start is not None, move=move_names.get(stored.id, ""),
+                advice=advice_for(stored.event), acknowledged=self._get_acknowledgement(stored.id),
             )  # fmt: skip
         if request.counts:
-            response.bars.extend(await self._bars(wanted, span))
+            response.bars.extend(await self._histogram(search, span))
         return response
 
-    async def _bars(self, wanted: Wanted, span: Span) -> list[pb.Bar]:
-        end = min(span.end, round(self._accounts.now() * 1e6) + _SECOND)
+    async def _histogram(self, search: SearchQuery, span: TimeSpan) -> list[pb.Bar]:
+        end = min(span.end, round(self._accounts.now() * 1e6) + _MICROS_PER_SECOND)
         begin = span.begin
         if not begin:
-            oldest = await self._events.find(wanted, span, 1, oldest=True)
+            oldest = await self._events.find(search, span, 1, oldest_first=True)
             begin = oldest[0].id if oldest else end
-        width = next((one for one in _WIDTHS if one * BARS >= end - begin), (end - begin) // BARS + 1)
+        width = next(
+            (candidate for candidate in _BAR_WIDTHS if candidate * MAX_BARS >= end - begin),
+            (end - begin) // MAX_BARS + 1,
+        )
         if not span.begin:
             begin -= begin % width
-        counts = await self._events.count(wanted, Span(begin, end), width)
+        counts = await self._events.histogram(search, TimeSpan(begin, end), width)
         return [
             pb.Bar(
-                begin=stamp(at), end=stamp(min(at + width, end)), normal=counts[Grade.NORMAL].get(number, 0),
-                warning=counts[Grade.WARNING].get(number, 0), critical=counts[Grade.CRITICAL].get(number, 0),
+                begin=timestamp_from_micros(start), end=timestamp_from_micros(min(start + width, end)), normal=counts[Severity.NORMAL].get(index, 0),
+                warning=counts[Severity.WARNING].get(index, 0), critical=counts[Severity.CRITICAL].get(index, 0),
             )
-            for number, at in enumerate(range(begin, end, width))
+            for index, start in enumerate(range(begin, end, width))
         ]  # fmt: skip
 
-    async def export(self, request: pb.ExportRequest, asker: Asker) -> pb.File:
-        if request.format not in TYPES:
-            raise Invalid((), f"format: give {', '.join(TYPES)}")
-        place = _place(request.time_zone)
-        wanted, span = self._asked(request.search, asker)
-        found = self._redacted(await self._events.find(wanted, span, EXPORTED), asker)
-        data = await asyncio.to_thread(sheet, request.format, found, self._named, place, request.language)
-        day = datetime.fromtimestamp(self._accounts.now(), place)
-        return pb.File(name=f"hasys-{day:%Y-%m-%d}.{request.format}", type=TYPES[request.format], data=data)
+    async def export(self, request: pb.ExportRequest, requester: Requester) -> pb.File:
+        if request.format not in MEDIA_TYPES:
+            raise Invalid((), f"format: give {', '.join(MEDIA_TYPES)}")
+        time_zone = _parse_time_zone(request.time_zone)
+        search, span = self._build_search(request.search, requester)
+        results = self._redact(await self._events.find(search, span, MAX_EXPORTED_EVENTS), requester)
+        data = await asyncio.to_thread(
+            export_events, request.format, results, self._cluster_name, time_zone, request.language
+        )
+        day = datetime.fromtimestamp(self._accounts.now(), time_zone)
+        return pb.File(name=f"hasys-{day:%Y-%m-%d}.{request.format}", type=MEDIA_TYPES[request.format], data=data)
 
     # ------------------------------------------------------------ moves, interruptions
-    async def moves(self, request: pb.MovesRequest, asker: Asker) -> pb.MovesResponse:
-        parts = self._limits(asker)
+    async def moves(self, request: pb.MovesRequest, requester: Requester) -> pb.MovesResponse:
+        required = self._visibility_terms(requester)
         if request.cluster and request.group:
-            parts.append(of_group(request.cluster, request.group))
+            required.append(group_terms(request.cluster, request.group))
         elif request.cluster or request.group:
             field, value = ("cluster", request.cluster) if request.cluster else ("group", request.group)
-            parts.append((Word(mark(field, value)),))
-        found = await self._history.moves(Wanted(tuple(parts)), Span(0, _cursor(request.after)), MOVES + 1)
-        after = str(found[MOVES - 1].id) if len(found) > MOVES else ""
-        return pb.MovesResponse(moves=map(move, found[:MOVES]), after=after)
+            required.append((SearchTerm(field_term(field, value)),))
+        records = await self._history.moves(
+            SearchQuery(tuple(required)), TimeSpan(0, _parse_cursor(request.after)), MOVES_PAGE_SIZE + 1
+        )
+        after = str(records[MOVES_PAGE_SIZE - 1].id) if len(records) > MOVES_PAGE_SIZE else ""
+        return pb.MovesResponse(moves=map(move_message, records[:MOVES_PAGE_SIZE]), after=after)
 
-    async def availability(self, request: pb.AvailabilityRequest, asker: Asker) -> pb.AvailabilityResponse:
-        month = _month(request.month, _place(request.time_zone))
+    async def availability(self, request: pb.AvailabilityRequest, requester: Requester) -> pb.AvailabilityResponse:
+        month = _parse_month(request.month, _parse_time_zone(request.time_zone))
         now = round(self._accounts.now() * 1e6)
-        sees = self._sees(asker)
-        clusters = [one for one in self._clusters if request.cluster in ("", one.id)]
-        reach = await self._events.reach([one.id for one in clusters])
+        can_see = self._filter_for(requester)
+        clusters = [item for item in self._clusters if request.cluster in ("", item.id)]
+        coverage = await self._events.coverage([item.id for item in clusters])
         response = pb.AvailabilityResponse(month=request.month)
         spans = []
         for cluster in clusters:
-            first, last = reach.get(cluster.id, (now, now))
+            first, last = coverage.get(cluster.id, (now, now))
             if not self._is_behind(cluster.id):
                 last = max(last, cluster.outages.observed_until)
-            span = Span(max(month.begin, first), min(month.end, max(now, cluster.outages.observed_until), last))
+            span = TimeSpan(max(month.begin, first), min(month.end, max(now, cluster.outages.observed_until), last))
             if span.begin >= span.end:
                 continue
             spans.append(span)
-            there = {news.view.name: news for news in cluster.picture.groups()}
-            serving = {name: last_known_serving(cluster, news) for name, news in there.items()}
-            epochs = {name: news.view.epoch for name, news in there.items()}
-            wanted = partial(_may_see, sees, cluster, there)
-            found = await self._history.records(cluster.id, span, serving, epochs, wanted)
-            response.groups.extend(availability(cluster.id, name, one) for name, one in found.items())
+            existing = {update.view.name: update for update in cluster.state.groups()}
+            serving = {name: last_known_serving(cluster, update) for name, update in existing.items()}
+            epochs = {name: update.view.epoch for name, update in existing.items()}
+            include = partial(_can_see_group, can_see, cluster, existing)
+            records = await self._history.availability(cluster.id, span, serving, epochs, include)
+            response.groups.extend(availability_message(cluster.id, name, item) for name, item in records.items())
         if spans:
-            getattr(response, "from").CopyFrom(stamp(min(span.begin for span in spans)))
-            response.until.CopyFrom(stamp(max(span.end for span in spans)))
+            getattr(response, "from").CopyFrom(timestamp_from_micros(min(span.begin for span in spans)))
+            response.until.CopyFrom(timestamp_from_micros(max(span.end for span in spans)))
         return response
 
     # ------------------------------------------------------------ how long they are kept
-    async def kept(self, request: pb.KeptRequest, asker: Asker) -> pb.KeptResponse:
-        count, size, first = await self._events.size()
-        since = None if first is None else stamp(first)
-        return pb.KeptResponse(days=await self._keeping.days(), events=count, bytes=size, since=since)
+    async def kept(self, request: pb.KeptRequest, requester: Requester) -> pb.KeptResponse:
+        count, size, first = await self._events.statistics()
+        since = None if first is None else timestamp_from_micros(first)
+        return pb.KeptResponse(days=await self._retention.days(), events=count, bytes=size, since=since)
 
-    async def keep(self, request: pb.KeepRequest, asker: Asker) -> pb.KeptResponse:
-        await self._keeping.set(request.days)
-        await self._accounts.note(asker.name, f"events are kept for {request.days} days", asker.address)
-        return await self.kept(pb.KeptRequest(), asker)
+    async def keep(self, request: pb.KeepRequest, requester: Requester) -> pb.KeptResponse:
+        await self._retention.set_days(request.days)
+        await self._accounts.audit(requester.name, f"events are kept for {request.days} days", requester.address)
+        return await self.kept(pb.KeptRequest(), requester)
 
     # ------------------------------------------------------------ who sees what
-    def _asked(self, request: pb.EventsRequest, asker: Asker) -> tuple[Wanted, Span]:
-        line = read(request.text, lambda name: [one.id for one in self._clusters if name in (one.id, one.name)])
+    def _build_search(self, request: pb.EventsRequest, requester: Requester) -> tuple[SearchQuery, TimeSpan]:
+        query = parse_query(
+            request.text, lambda name: [cluster.id for cluster in self._clusters if name in (cluster.id, cluster.name)]
+        )
         begin = getattr(request, "from").ToMicroseconds() if request.HasField("from") else 0
-        end = request.until.ToMicroseconds() if request.HasField("until") else ALWAYS.end
-        return Wanted((*line.all, *self._limits(asker)), line.none), Span(max(0, begin), end)
+        end = request.until.ToMicroseconds() if request.HasField("until") else ALL_TIME.end
+        return SearchQuery((*query.required, *self._visibility_terms(requester)), query.excluded), TimeSpan(
+            max(0, begin), end
+        )
 
-    def _limits(self, asker: Asker) -> list[tuple[Word, ...]]:
+    def _visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
         """Nothing for somebody who sees every group."""
-        sees = self._sees(asker)
-        parts = {cluster.id: self._seen(cluster, sees) for cluster in self._clusters}
-        if all(whole for whole, _ in parts.values()):
+        can_see = self._filter_for(requester)
+        by_cluster = {cluster.id: self._visible_terms(cluster, can_see) for cluster in self._clusters}
+        if all(sees_all for sees_all, _ in by_cluster.values()):
             return []
-        visible = tuple(word for _, words in parts.values() for word in words)
-        about_no_group = {word for cluster in parts for word in of_group(cluster, "")}
-        own = tuple(word for word in visible if word not in about_no_group)
-        return [visible or (Word(mark("seen", "")),), (*own, *reasons(NODE_REASONS))]  # no event has an empty mark
-
-    def _redacted(self, found: Sequence[Kept], asker: Asker) -> list[Kept]:
-        sees = self._sees(asker)
-        redactors = {one.id: Redactor(one.picture.groups(), partial(sees, one)) for one in self._clusters}
+        visible = tuple(term for _, terms in by_cluster.values() for term in terms)
+        about_no_group = {term for cluster in by_cluster for term in group_terms(cluster, "")}
+        of_groups = tuple(term for term in visible if term not in about_no_group)
         return [
-            replace(one, event=redactors[one.cluster].event(one.event)) if one.cluster in redactors else one
-            for one in found
+            visible or (SearchTerm(field_term("seen", "")),),
+            (*of_groups, *reason_terms(PUBLIC_REASONS)),
+        ]  # no event has an empty mark
+
+    def _redact(self, results: Sequence[StoredEvent], requester: Requester) -> list[StoredEvent]:
+        can_see = self._filter_for(requester)
+        redactors = {item.id: Redactor(item.state.groups(), partial(can_see, item)) for item in self._clusters}
+        return [
+            replace(item, event=redactors[item.cluster].redact_event(item.event)) if item.cluster in redactors else item
+            for item in results
         ]
 
-    def _seen(self, cluster: Cluster, sees: Sees) -> tuple[bool, list[Word]]:
+    def _visible_terms(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
         """Whether somebody sees all of a cluster, and what stands for what he sees."""
-        groups = cluster.picture.groups()
-        seen = [news.view.name for news in groups if sees(cluster, news)]
-        if len(seen) == len(groups) and sees(cluster, pb.GroupNews()):  # one that is gone has no labels
-            return True, [Word(mark("cluster", cluster.id))]
-        return False, [word for name in ("", *seen) if seen for word in of_group(cluster.id, name)]
+        groups = cluster.state.groups()
+        visible = [update.view.name for update in groups if can_see(cluster, update)]
+        if len(visible) == len(groups) and can_see(cluster, pb.GroupNews()):  # one that is gone has no labels
+            return True, [SearchTerm(field_term("cluster", cluster.id))]
+        return False, [term for name in ("", *visible) if visible for term in group_terms(cluster.id, name)]
 
-    def _named(self, cluster: str) -> str:
-        return next((one.name for one in self._clusters if one.id == cluster), cluster)
+    def _cluster_name(self, cluster_id: str) -> str:
+        return next((cluster.name for cluster in self._clusters if cluster.id == cluster_id), cluster_id)
 
 
-def last_known_serving(cluster: Cluster, news: pb.GroupNews) -> bool:
+def last_known_serving(cluster: WatchedCluster, update: pb.GroupNews) -> bool:
     """Return whether the group served when the cluster last had a majority. Observed outages are added separately."""
-    tracked = cluster.outages.groups.get(news.view.name)
-    return news.view.phase in SERVING if tracked is None else tracked.serving
+    tracked = cluster.outages.groups.get(update.view.name)
+    return update.view.phase in SERVING_PHASES if tracked is None else tracked.serving
 
 
-def _may_see(sees: Sees, cluster: Cluster, there: Mapping[str, pb.GroupNews], group: str) -> bool:
+def _can_see_group(
+    can_see: GroupFilter, cluster: WatchedCluster, existing: Mapping[str, pb.GroupNews], group: str
+) -> bool:
     """One that is gone has no name to give rights for: whoever sees all sees it."""
-    return sees(cluster, there.get(group, pb.GroupNews()))
+    return can_see(cluster, existing.get(group, pb.GroupNews()))
 
 
-def _place(name: str) -> tzinfo:
+def _parse_time_zone(name: str) -> tzinfo:
     """Raises ``Refused``: a report in another zone than its reader's would mislead him."""
-    check_zone(name)
-    return zone(name)
+    check_time_zone(name)
+    return get_time_zone(name)
 
 
-def _month(text: str, place: tzinfo) -> Span:
+def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
     """Raises ``Invalid``."""
-    found = _MONTH.fullmatch(text)
-    if found is None:
+    match = _MONTH_PATTERN.fullmatch(text)
+    if match is None:
         raise Invalid((), "month: write it like 2026-12")
-    year, month = int(found[1]), int(found[2])
-    ends = (datetime(year, month, 1, tzinfo=place), datetime(year + month // 12, month % 12 + 1, 1, tzinfo=place))
-    return Span(*(int(one.timestamp()) * _SECOND for one in ends))
+    year, month = int(match[1]), int(match[2])
+    bounds = (
+        datetime(year, month, 1, tzinfo=time_zone),
+        datetime(year + month // 12, month % 12 + 1, 1, tzinfo=time_zone),
+    )
+    return TimeSpan(*(int(bound.timestamp()) * _MICROS_PER_SECOND for bound in bounds))
 
 
-def _cursor(after: str) -> int:
+def _parse_cursor(after: str) -> int:
     """Raises ``Invalid``."""
     if after and not (after.isascii() and after.isdecimal() and len(after) < 19):
         raise Invalid((), "after: give what the last answer had there")
-    return int(after) if after else ALWAYS.end
+    return int(after) if after else ALL_TIME.end

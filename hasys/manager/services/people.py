@@ -9,115 +9,135 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from hasys.api.schema.access import Role
-from hasys.manager.accounts import LINK_HOURS, Accounts, Person, spelled
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Cluster, Clusters
-from hasys.manager.services.door import at
-from hasys.manager.sessions import Sessions
-from hasys.manager.signon import SignOn
+from hasys.manager.accounts import LINK_VALIDITY_HOURS, AccountStore, User, normalize_name
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.services.door import timestamp_from_seconds
+from hasys.manager.sessions import SessionStore
+from hasys.manager.signon import SingleSignOn
 from hasys.manager.v1 import manager_pb2 as pb
 
-_PAGE = 200
+_PAGE_SIZE = 200
 """Lines of the log in one answer."""
 _USER, _GROUP = "user", "group"
-_GROUPS = 50
+_MAX_SUGGESTED_GROUPS = 50
 """Of a directory, that are offered for somebody."""
 
 
 class People:
     """Each change is in the log."""
 
-    def __init__(self, accounts: Accounts, sessions: Sessions, clusters: Clusters, sign_on: SignOn) -> None:
+    def __init__(
+        self, accounts: AccountStore, sessions: SessionStore, clusters: ClusterRegistry, sign_on: SingleSignOn
+    ) -> None:
         self._accounts = accounts
         self._sessions = sessions
         self._clusters = clusters
         self._sign_on = sign_on
 
-    async def list(self, request: pb.ListPeopleRequest, asker: Asker) -> pb.ListPeopleResponse:
-        accounts = await self._accounts.people()
-        names = _access_names(accounts)
-        people = [
+    async def list(self, request: pb.ListPeopleRequest, requester: Requester) -> pb.ListPeopleResponse:
+        accounts = await self._accounts.list_users()
+        names = _suggest_access_names(accounts)
+        users = [
             pb.Person(
-                name=one.name, administrator=one.administrator, locked=one.locked, invited=one.invited,
-                seen=None if one.seen is None else at(one.seen),
-                groups=one.groups,
-                standings=[_standing(cluster, one, asker, names) for cluster in self._clusters],
+                name=user.name, administrator=user.administrator, locked=user.locked, invited=user.passwordless,
+                seen=None if user.last_login is None else timestamp_from_seconds(user.last_login),
+                groups=user.groups,
+                standings=[_cluster_roles(cluster, user, requester, names) for cluster in self._clusters],
             )
-            for one in accounts
+            for user in accounts
         ]  # fmt: skip
-        without_rights = {one.name for one in people if all(standing.access for standing in one.standings)}
+        without_rights = {user.name for user in users if all(status.access for status in user.standings)}
         warnings = [text for name, text in self._sign_on.warnings.items() if name in without_rights]
-        return pb.ListPeopleResponse(people=people, trouble=self._sign_on.trouble or "".join(warnings[-1:]))
+        return pb.ListPeopleResponse(people=users, trouble=self._sign_on.error or "".join(warnings[-1:]))
 
-    async def put(self, request: pb.Person, asker: Asker) -> pb.ListPeopleResponse:
-        name = spelled(request.name)
-        old = next((one for one in await self._accounts.people() if one.name == name), None)
-        new = Person(name, request.administrator, request.locked)
+    async def put(self, request: pb.Person, requester: Requester) -> pb.ListPeopleResponse:
+        name = normalize_name(request.name)
+        old = next((user for user in await self._accounts.list_users() if user.name == name), None)
+        new = User(name, request.administrator, request.locked)
         await self._accounts.put(new)
         if new.locked:
-            await self._sessions.end(name)
-        if what := "; ".join(_changes(old, new)):
-            await self._accounts.note(asker.name, what, asker.address)
-        return await self.list(pb.ListPeopleRequest(), asker)
+            await self._sessions.revoke(name)
+        if action := "; ".join(_describe_changes(old, new)):
+            await self._accounts.audit(requester.name, action, requester.address)
+        return await self.list(pb.ListPeopleRequest(), requester)
 
-    async def delete(self, request: pb.DeletePersonRequest, asker: Asker) -> pb.ListPeopleResponse:
+    async def delete(self, request: pb.DeletePersonRequest, requester: Requester) -> pb.ListPeopleResponse:
         await self._accounts.delete(request.name)
-        await self._sessions.end(request.name)
-        await self._accounts.note(asker.name, f"deleted {request.name}", asker.address)
-        return await self.list(pb.ListPeopleRequest(), asker)
+        await self._sessions.revoke(request.name)
+        await self._accounts.audit(requester.name, f"deleted {request.name}", requester.address)
+        return await self.list(pb.ListPeopleRequest(), requester)
 
-    async def invite(self, request: pb.InviteRequest, asker: Asker) -> pb.InviteResponse:
+    async def invite(self, request: pb.InviteRequest, requester: Requester) -> pb.InviteResponse:
         token = await self._accounts.invite(request.name)
-        await self._accounts.note(asker.name, f"made a link for {request.name}", asker.address)
-        return pb.InviteResponse(path=f"/enter#{token}", ends=at(self._accounts.now() + LINK_HOURS * 3600))
+        await self._accounts.audit(requester.name, f"made a link for {request.name}", requester.address)
+        return pb.InviteResponse(
+            path=f"/enter#{token}", ends=timestamp_from_seconds(self._accounts.now() + LINK_VALIDITY_HOURS * 3600)
+        )
 
-    async def log(self, request: pb.LogRequest, asker: Asker) -> pb.LogResponse:
-        rows = await self._accounts.deeds(int(request.before) if request.before.isdecimal() else 0, _PAGE + 1)
-        deeds = [
-            pb.Deed(id=str(r.id), time=at(r.time), person=r.person, what=r.what, address=r.address)
-            for r in rows[:_PAGE]
+    async def log(self, request: pb.LogRequest, requester: Requester) -> pb.LogResponse:
+        rows = await self._accounts.audit_entries(
+            int(request.before) if request.before.isdecimal() else 0, _PAGE_SIZE + 1
+        )
+        entries = [
+            pb.Deed(
+                id=str(row.id),
+                time=timestamp_from_seconds(row.time),
+                person=row.person,
+                what=row.what,
+                address=row.address,
+            )
+            for row in rows[:_PAGE_SIZE]
         ]
-        return pb.LogResponse(deeds=deeds, before=deeds[-1].id if len(rows) > _PAGE else "")
+        return pb.LogResponse(deeds=entries, before=entries[-1].id if len(rows) > _PAGE_SIZE else "")
 
 
-def _changes(old: Person | None, new: Person) -> Iterator[str]:
+def _describe_changes(old: User | None, new: User) -> Iterator[str]:
     """For the log."""
     if old is None:
         yield f"added {new.name}"
-    before = old or Person(new.name)
+    before = old or User(new.name)
     if new.administrator != before.administrator:
         yield f"made {new.name} administrator" if new.administrator else f"took administration from {new.name}"
     if new.locked != before.locked:
         yield f"locked {new.name}" if new.locked else f"unlocked {new.name}"
 
 
-def _standing(cluster: Cluster, person: Person, asker: Asker, names: Mapping[tuple[str, str], str]) -> pb.Standing:
+def _cluster_roles(
+    cluster: WatchedCluster, user: User, requester: Requester, names: Mapping[tuple[str, str], str]
+) -> pb.Standing:
     """Groups that the asker does not see show nowhere, here neither."""
-    his, seen = cluster.rights(person), cluster.rights(asker.known)
-    made = pb.Standing(cluster=cluster.id)
-    if his.everywhere > Role.NOBODY:
-        made.role = str(his.everywhere)
-    made.groups.update(
-        {name: str(role) for name, role in his.groups.items() if role > his.everywhere and seen.sees(name)}
+    rights, requester_rights = cluster.rights(user), cluster.rights(requester.current_user)
+    status = pb.Standing(cluster=cluster.id)
+    if rights.global_role > Role.NOBODY:
+        status.role = str(rights.global_role)
+    status.groups.update(
+        {
+            name: str(role)
+            for name, role in rights.group_roles.items()
+            if role > rights.global_role and requester_rights.can_view(name)
+        }
     )
-    if his.anywhere == Role.NOBODY:
-        free = partial(cluster.picture.free_name, "Access")
-        made.access = free(names[_USER, person.name])
-        made.directory.update({group: free(names[_GROUP, group]) for group in person.groups[:_GROUPS]})
-    return made
+    if rights.highest_role == Role.NOBODY:
+        unused_name = partial(cluster.state.unused_name, "Access")
+        status.access = unused_name(names[_USER, user.name])
+        status.directory.update(
+            {group: unused_name(names[_GROUP, group]) for group in user.groups[:_MAX_SUGGESTED_GROUPS]}
+        )
+    return status
 
 
-def _access_names(people: Sequence[Person]) -> dict[tuple[str, str], str]:
+def _suggest_access_names(users: Sequence[User]) -> dict[tuple[str, str], str]:
     """Propose a name for the Access object of each user and directory group, keyed by kind and name.
 
     Applying an object replaces the one of the same name, and an administrator may copy several commands before running
     any. So two subjects must never be offered the same name.
     """
-    subjects = {(_USER, one.name) for one in people} | {(_GROUP, group) for one in people for group in one.groups}
-    plain = {subject: re.sub(r"[^a-z0-9]+", "-", subject[1].lower())[:50].strip("-") for subject in subjects}
-    uses = Counter(plain.values())
+    subjects = {(_USER, user.name) for user in users} | {(_GROUP, group) for user in users for group in user.groups}
+    slugs = {subject: re.sub(r"[^a-z0-9]+", "-", subject[1].lower())[:50].strip("-") for subject in subjects}
+    uses = Counter(slugs.values())
     names = {}
-    for (kind, name), label in plain.items():
+    for (kind, name), label in slugs.items():
         digest = hashlib.sha256(f"{kind} {name}".encode("utf-8", "replace")).hexdigest()[:8]
         names[kind, name] = label if label and name.isascii() and uses[label] == 1 else f"{label or kind}-{digest}"
     return names

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from hasys.api.schema.formats import person
+from hasys.api.schema.formats import check_user_name
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class ExternalIdentity:
     """Of a directory."""
 
     name: str
@@ -18,6 +18,8 @@ class Member:
     """Why the groups may not grant the rights that an administrator expects."""
 
 
-def member(name: str, groups: Iterable[object]) -> Member:
+def make_identity(name: str, groups: Iterable[object]) -> ExternalIdentity:
     """Groups whose names no cluster could show are left out."""
-    return Member(name, tuple(sorted({one for one in groups if isinstance(one, str) and not person(one)})))
+    return ExternalIdentity(
+        name, tuple(sorted({group for group in groups if isinstance(group, str) and not check_user_name(group)}))
+    )

@@ -12,8 +12,8 @@ import yaml
 from hasys.config.reading import read_yaml
 from hasys.model.errors import ConfigRefused
 
-_Part = TypeVar("_Part", "OpenID", "Ldap")
-_HERE = ("localhost", "127.0.0.1", "::1")
+_Section = TypeVar("_Section", "OpenID", "Ldap")
+_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,19 +47,19 @@ class Ldap:
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class SignOnSettings:
     """Of both; None: not used."""
 
     openid: OpenID | None = None
     ldap: Ldap | None = None
 
 
-def is_here(url: str) -> bool:
+def is_loopback(url: str) -> bool:
     """On this machine nobody else reads what is sent in the clear."""
-    return urlsplit(url).hostname in _HERE
+    return urlsplit(url).hostname in _LOOPBACK_HOSTS
 
 
-def read(path: Path) -> Settings:
+def load_settings(path: Path) -> SignOnSettings:
     """Raises ``ConfigRefused``."""
     try:
         raw = read_yaml(path.read_text("utf-8"))
@@ -67,27 +67,27 @@ def read(path: Path) -> Settings:
         raise ConfigRefused(f"{path}: cannot be read: {str(error).splitlines()[0]}") from None
     if not isinstance(raw, dict) or not raw or not raw.keys() <= {"openid", "ldap"}:
         raise ConfigRefused(f"{path}: expected openid, ldap, or both")
-    openid = _part(path, "openid", OpenID, raw["openid"]) if "openid" in raw else None
-    ldap = _part(path, "ldap", Ldap, raw["ldap"]) if "ldap" in raw else None
-    if openid and not (openid.issuer.startswith("https://") or is_here(openid.issuer)):
+    openid = _parse_section(path, "openid", OpenID, raw["openid"]) if "openid" in raw else None
+    ldap = _parse_section(path, "ldap", Ldap, raw["ldap"]) if "ldap" in raw else None
+    if openid and not (openid.issuer.startswith("https://") or is_loopback(openid.issuer)):
         raise ConfigRefused(f"{path}: openid.issuer: {openid.issuer!r}: an address that begins with https:// is needed")
     if ldap and urlsplit(ldap.server).scheme not in ("ldap", "ldaps"):
         raise ConfigRefused(f"{path}: ldap.server: {ldap.server!r}: write ldaps://HOST, or ldap://HOST for StartTLS")
     if ldap and ldap.user.count("{name}") != 1:
         raise ConfigRefused(f"{path}: ldap.user: {ldap.user!r}: write {{name}} where the name of the person belongs")
-    return Settings(openid, ldap)
+    return SignOnSettings(openid, ldap)
 
 
-def _part(path: Path, where: str, kind: type[_Part], raw: Any) -> _Part:
-    known = {one.name: one.default is MISSING for one in fields(kind)}
+def _parse_section(path: Path, section: str, section_type: type[_Section], raw: Any) -> _Section:
+    is_required = {field.name: field.default is MISSING for field in fields(section_type)}
     if not isinstance(raw, dict):
-        raise ConfigRefused(f"{path}: {where}: expected {', '.join(known)}")
+        raise ConfigRefused(f"{path}: {section}: expected {', '.join(is_required)}")
     for key, value in raw.items():
-        if key not in known:
-            raise ConfigRefused(f"{path}: {where}.{key}: unknown field; known are {', '.join(known)}")
+        if key not in is_required:
+            raise ConfigRefused(f"{path}: {section}.{key}: unknown field; known are {', '.join(is_required)}")
         if not isinstance(value, str) or not value:
-            raise ConfigRefused(f"{path}: {where}.{key}: expected text")
-    for key, needed in known.items():
-        if needed and key not in raw:
-            raise ConfigRefused(f"{path}: {where}.{key}: missing")
-    return kind(**raw)
+            raise ConfigRefused(f"{path}: {section}.{key}: expected text")
+    for key, required in is_required.items():
+        if required and key not in raw:
+            raise ConfigRefused(f"{path}: {section}.{key}: missing")
+    return section_type(**raw)

@@ -9,20 +9,20 @@ from hasys.manager.telling import observed
 from hasys.v1 import objects_pb2 as objects
 
 
-def advice(event: objects.Event) -> str:
+def advice_for(event: objects.Event) -> str:
     """In English, with the names of the event; empty: there is nothing to do."""
-    said = _table().get(event.reason, "")
-    return "" if said.startswith("Nothing") else said
+    text = _advice_table().get(event.reason, "")
+    return "" if text.startswith("Nothing") else text
 
 
-def named(text: str, event: objects.Event) -> str:
+def fill_placeholders(text: str, event: objects.Event) -> str:
     """The commands in it, as they are typed for this event."""
     group = event.regarding.name if event.regarding.kind == "Group" else event.regarding.group
     return text.replace(" GROUP", f" {group or 'GROUP'}").replace(" NODE", f" {event.node or 'NODE'}")
 
 
 @cache
-def _table() -> dict[str, str]:
+def _advice_table() -> dict[str, str]:
     page = (files("hasys") / "pages" / "reference" / "events.md").read_text("utf-8")
     rows = [row.strip("|\n").split(" | ") for row in page.splitlines() if "` | " in row]
     return {row[0].strip(): row[-2].strip() for row in rows} | dict(observed.ADVICE)

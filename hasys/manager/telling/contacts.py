@@ -12,54 +12,58 @@ from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import Message
 
 from hasys.files import write_new
-from hasys.manager.telling.rules import check_zone, minutes
+from hasys.manager.telling.rules import check_time_zone, parse_minutes
 from hasys.manager.telling.ways import service, web
-from hasys.manager.telling.ways.answers import NotSent, tls
+from hasys.manager.telling.ways.answers import SendError, create_tls_context
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
-_NAME, _RECIPIENTS, _LONGEST = 64, 50, 2000
+_MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
 """Most characters of a name, most recipients of a mail, most characters of anything else."""
 
 
 # ------------------------------------------------------------ secrets
-def secrets(contact: pb.Contact) -> Iterator[tuple[str, pb.Secret]]:
+def secret_fields(contact: pb.Contact) -> Iterator[tuple[str, pb.Secret]]:
     """The secrets of its way, by the names of their fields."""
     kind = contact.WhichOneof("way")
-    way: Message | None = getattr(contact, kind) if kind else None
-    for field in way.DESCRIPTOR.fields if way is not None else ():
+    channel: Message | None = getattr(contact, kind) if kind else None
+    for field in channel.DESCRIPTOR.fields if channel is not None else ():
         if field.message_type is pb.Secret.DESCRIPTOR:
-            yield field.name, getattr(way, field.name)
+            yield field.name, getattr(channel, field.name)
 
 
-def shown(contact: pb.Contact) -> pb.Contact:
+def without_secrets(contact: pb.Contact) -> pb.Contact:
     """As a browser may see it."""
-    made = pb.Contact()
-    made.CopyFrom(contact)
-    for _, secret in secrets(made):
+    masked = pb.Contact()
+    masked.CopyFrom(contact)
+    for _, secret in secret_fields(masked):
         secret.known, secret.value = bool(secret.value), ""
-    return made
+    return masked
 
 
-def keep_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
+def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
     """Fill in those that the browser could not send. Raises ``Refused`` when another server would get them."""
-    same_way = old is not None and old.WhichOneof("way") == new.WhichOneof("way")
-    known = dict(secrets(old)) if old is not None and same_way else {}
-    elsewhere = old is None or any(name == "url" and one.value for name, one in secrets(new)) or _way(new) != _way(old)
-    for name, secret in secrets(new):
+    same_channel = old is not None and old.WhichOneof("way") == new.WhichOneof("way")
+    stored = dict(secret_fields(old)) if old is not None and same_channel else {}
+    is_redirected = (
+        old is None
+        or any(name == "url" and secret.value for name, secret in secret_fields(new))
+        or _destination(new) != _destination(old)
+    )
+    for name, secret in secret_fields(new):
         if secret.known and not secret.value:
-            if name not in known or not known[name].value:
+            if name not in stored or not stored[name].value:
                 raise Refused(f"{name}: give it: none is stored")
-            if elsewhere:
+            if is_redirected:
                 raise Refused(f"{name}: give it again: the one that is stored was given for another server")
-            secret.value = known[name].value
+            secret.value = stored[name].value
         secret.known = False
 
 
-def _way(contact: pb.Contact) -> tuple[object, ...]:
+def _destination(contact: pb.Contact) -> tuple[object, ...]:
     """Who gets the secrets, and how they are kept from others."""
-    way = getattr(contact, contact.WhichOneof("way") or "")
-    return (*(getattr(way, name, None) for name in ("server", "port", "security")), contact.authority)
+    channel = getattr(contact, contact.WhichOneof("way") or "")
+    return (*(getattr(channel, name, None) for name in ("server", "port", "security")), contact.authority)
 
 
 class Vault:
@@ -71,47 +75,49 @@ class Vault:
             write_new(path, Fernet.generate_key())
         self._key = Fernet(path.read_bytes())
 
-    def seal(self, contact: pb.Contact) -> str:
-        return self._key.encrypt(json.dumps({name: one.value for name, one in secrets(contact)}).encode()).decode()
+    def encrypt_secrets(self, contact: pb.Contact) -> str:
+        return self._key.encrypt(
+            json.dumps({name: secret.value for name, secret in secret_fields(contact)}).encode()
+        ).decode()
 
-    def open(self, contact: pb.Contact, sealed: str) -> None:
+    def decrypt_secrets(self, contact: pb.Contact, ciphertext: str) -> None:
         """Put them into the contact. With another key it has none, and says so when it is used."""
         try:
-            known = json.loads(self._key.decrypt(sealed.encode()))
+            values = json.loads(self._key.decrypt(ciphertext.encode()))
         except InvalidToken:
             return
-        for name, secret in secrets(contact):
-            secret.value, secret.known = known.get(name, ""), False
+        for name, secret in secret_fields(contact):
+            secret.value, secret.known = values.get(name, ""), False
 
 
 # ------------------------------------------------------------ checks
-def check(contact: pb.Contact) -> None:
+def check_contact(contact: pb.Contact) -> None:
     """Raises ``Refused`` with what is wrong. Fills in what answers show of the secrets."""
-    if not contact.name.strip() or len(contact.name) > _NAME or not contact.name.isprintable():
-        raise Refused(f"name: give 1 to {_NAME} characters in one line")
+    if not contact.name.strip() or len(contact.name) > _MAX_NAME_LENGTH or not contact.name.isprintable():
+        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters in one line")
     if contact.language not in ("ko", "en"):
         raise Refused("language: give ko or en")
-    check_zone(contact.time_zone)
+    check_time_zone(contact.time_zone)
     if contact.daily:
-        minutes(contact.daily)
+        parse_minutes(contact.daily)
     if contact.page:
-        web.check(contact.page)
+        web.check_url(contact.page)
     if contact.authority:
         try:
-            tls(contact.authority)
-        except NotSent as error:
+            create_tls_context(contact.authority)
+        except SendError as error:
             raise Refused(str(error)) from None
     match contact.WhichOneof("way"):
         case "mail":
             _check_mail(contact.mail)
         case "service":
-            contact.service.name = service.name_of(contact.service.url.value)
+            contact.service.name = service.service_name(contact.service.url.value)
         case "webhook":
-            web.check(contact.webhook.url.value)
-            contact.webhook.host = web.host(contact.webhook.url.value)
+            web.check_url(contact.webhook.url.value)
+            contact.webhook.host = web.url_origin(contact.webhook.url.value)
         case "heartbeat":
-            web.check(contact.heartbeat.url.value)
-            contact.heartbeat.host = web.host(contact.heartbeat.url.value)
+            web.check_url(contact.heartbeat.url.value)
+            contact.heartbeat.host = web.url_origin(contact.heartbeat.url.value)
         case "syslog":
             _check_server(contact.syslog.server, contact.syslog.port)
             if contact.syslog.protocol not in ("udp", "tcp", "tls"):
@@ -128,25 +134,25 @@ def _check_mail(mail: pb.Mail) -> None:
         raise Refused("security: give starttls, tls or none")
     if mail.security == "none" and mail.user:
         raise Refused("security: without TLS everybody on the way could read the password: give starttls or tls")
-    if not 1 <= len(mail.recipients) <= _RECIPIENTS:
-        raise Refused(f"recipients: give 1 to {_RECIPIENTS}")
-    for field, text in (("sender", mail.sender), *(("recipients", one) for one in mail.recipients)):
-        if not _is_address(text):
+    if not 1 <= len(mail.recipients) <= _MAX_RECIPIENTS:
+        raise Refused(f"recipients: give 1 to {_MAX_RECIPIENTS}")
+    for field, text in (("sender", mail.sender), *(("recipients", secret) for secret in mail.recipients)):
+        if not _is_mail_address(text):
             raise Refused(f"{field}: {text[:80]!r} is no address: write NAME@HOST, or Kim <NAME@HOST>")
 
 
-def _is_address(text: str) -> bool:
-    found = getaddresses([text])
-    if len(found) != 1 or not text.isprintable() or len(text) > _LONGEST:
+def _is_mail_address(text: str) -> bool:
+    parsed = getaddresses([text])
+    if len(parsed) != 1 or not text.isprintable() or len(text) > _MAX_ADDRESS_LENGTH:
         return False
     try:
-        return bool(Address(found[0][0], addr_spec=found[0][1]).domain)
+        return bool(Address(parsed[0][0], addr_spec=parsed[0][1]).domain)
     except (ValueError, IndexError):
         return False
 
 
 def _check_server(server: str, port: int) -> None:
-    if not server or not server.isprintable() or any(mark in server for mark in " /@") or len(server) > 253:
+    if not server or not server.isprintable() or any(character in server for character in " /@") or len(server) > 253:
         raise Refused("server: give its name or address alone")
     if port > 65535:
         raise Refused("port: give 1 to 65535, or 0 for the usual one")

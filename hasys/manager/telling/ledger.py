@@ -13,43 +13,43 @@ from hasys.manager.database import Database
 _Key = tuple[sa.Table, tuple[object, ...]]
 
 
-class Ledger:
+class StateWriter:
     """Rows as they are in memory, by table and key."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._changed: dict[_Key, Mapping[str, Any] | None] = {}
-        self._one = asyncio.Lock()
+        self._dirty: dict[_Key, Mapping[str, Any] | None] = {}
+        self._flush_lock = asyncio.Lock()
         """Of two transactions the older one must not end last."""
 
     def put(self, table: sa.Table, **row: Any) -> None:
         """Make or replace a row."""
-        self._changed[table, tuple(row[column.name] for column in table.primary_key)] = row
+        self._dirty[table, tuple(row[column.name] for column in table.primary_key)] = row
 
-    def drop(self, table: sa.Table, *key: object) -> None:
-        self._changed[table, key] = None
+    def delete(self, table: sa.Table, *key: object) -> None:
+        self._dirty[table, key] = None
 
-    def rows(self, table: sa.Table) -> dict[tuple[object, ...], Mapping[str, Any] | None]:
+    def pending_rows(self, table: sa.Table) -> dict[tuple[object, ...], Mapping[str, Any] | None]:
         """Return the unwritten rows of a table by key. None marks a row to delete."""
-        return {key: row for (of, key), row in self._changed.items() if of is table}
+        return {key: row for (row_table, key), row in self._dirty.items() if row_table is table}
 
-    async def write(self) -> None:
+    async def flush(self) -> None:
         """Raises ``Unavailable``: then all of it waits for the next time."""
-        async with self._one:
-            taken, self._changed = self._changed, {}
-            if not taken:
+        async with self._flush_lock:
+            batch, self._dirty = self._dirty, {}
+            if not batch:
                 return
             try:
-                await self._database.do(lambda connection: _write(connection, taken))
+                await self._database.transact(lambda connection: _write_rows(connection, batch))
             except BaseException:
-                self._changed = {**taken, **self._changed}
+                self._dirty = {**batch, **self._dirty}
                 raise
 
 
-def _write(connection: sa.Connection, rows: Mapping[_Key, Mapping[str, Any] | None]) -> None:
+def _write_rows(connection: sa.Connection, rows: Mapping[_Key, Mapping[str, Any] | None]) -> None:
     for (table, key), row in rows.items():
-        own = sa.and_(*(column == value for column, value in zip(table.primary_key, key, strict=True)))
+        where = sa.and_(*(column == value for column, value in zip(table.primary_key, key, strict=True)))
         if row is None:
-            connection.execute(sa.delete(table).where(own))
-        elif connection.execute(sa.update(table).where(own).values(**row)).rowcount == 0:
+            connection.execute(sa.delete(table).where(where))
+        elif connection.execute(sa.update(table).where(where).values(**row)).rowcount == 0:
             connection.execute(sa.insert(table).values(**row))

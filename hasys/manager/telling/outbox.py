@@ -6,22 +6,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from hasys.manager.telling.incidents import join
-from hasys.manager.telling.rules import is_open, is_silent, matches
+from hasys.manager.telling.incidents import merge_incidents
+from hasys.manager.telling.rules import is_rule_active, is_silenced, rule_matches
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Grade
+from hasys.model.events import Severity
 
-FIRST, LONGEST = 30.0, 900.0
+INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 30.0, 900.0
 """Seconds until a message that was not taken is tried again: at first, and at last."""
-DAY, TRIES = 86400.0, 10
+GIVE_UP_SECONDS, GIVE_UP_ATTEMPTS = 86400.0, 10
 """A message is given up after so many seconds and so many attempts: a clock that jumps gives nothing up."""
-MACHINES = ("syslog", "trap")
+MACHINE_CHANNELS = ("syslog", "trap")
 """Ways to other systems, which are told everything at any time."""
 SILENCED = "silenced"
 WAITING, DELIVERED, FAILED, DROPPED = "waiting", "delivered", "failed", "dropped"
 
 
-class Decision(Enum):
+class SendDecision(Enum):
     """What to do with a parcel that is ready, if other processes can send it too."""
 
     SEND = auto()
@@ -30,46 +30,46 @@ class Decision(Enum):
 
 
 @dataclass(slots=True, eq=False)
-class Parcel:
+class OutboxEntry:
     """One incident for one contact. Without events: the sign of life."""
 
     id: str
     contact: str
     created: float
     incident: pb.Incident
-    hushed: bool = False
+    was_silenced: bool = False
     """A silence held it back: when that ends, only what is still wrong is told."""
     attempts: int = 0
-    tried: float | None = None
+    first_attempt: float | None = None
     """For the first time."""
-    next: float = 0.0
-    answer: str = ""
+    next_attempt: float = 0.0
+    detail: str = ""
     sending: bool = False
-    finished: frozenset[str] = frozenset()
+    finished_recipients: frozenset[str] = frozenset()
     """Mail addresses that need no further attempt, while the server defers others."""
 
     @property
-    def about(self) -> tuple[str, str, str]:
+    def subject(self) -> tuple[str, str, str]:
         return self.incident.cluster, self.incident.group, self.incident.node
 
-    def failed(self, answer: str, now: float) -> bool:
+    def record_failure(self, detail: str, now: float) -> bool:
         """Note an attempt that failed; False: it was the last one."""
-        self.answer, self.sending = answer, False
-        self.tried = now if self.tried is None else min(self.tried, now)
-        self.next = now + min(LONGEST, FIRST * 2 ** min(self.attempts, 10))
+        self.detail, self.sending = detail, False
+        self.first_attempt = now if self.first_attempt is None else min(self.first_attempt, now)
+        self.next_attempt = now + min(MAX_BACKOFF_SECONDS, INITIAL_BACKOFF_SECONDS * 2 ** min(self.attempts, 10))
         self.attempts += 1
-        return now - self.tried < DAY or self.attempts < TRIES
+        return now - self.first_attempt < GIVE_UP_SECONDS or self.attempts < GIVE_UP_ATTEMPTS
 
 
 @dataclass(slots=True)
-class Leaving:
+class OutboxScan:
     """What becomes of the parcels now."""
 
-    ready: dict[str, list[Parcel]] = field(default_factory=dict)
+    ready: dict[str, list[OutboxEntry]] = field(default_factory=dict)
     """By contact: what one message is to tell."""
-    held: list[Parcel] = field(default_factory=list)
+    held: list[OutboxEntry] = field(default_factory=list)
     """Those that begin to wait for something; their answer says for what."""
-    dropped: list[Parcel] = field(default_factory=list)
+    dropped: list[OutboxEntry] = field(default_factory=list)
     """Those that are not told any more; their answer says why."""
 
 
@@ -77,87 +77,94 @@ class Leaving:
 class Outbox:
     """All that was not delivered yet."""
 
-    parcels: dict[str, Parcel] = field(default_factory=dict)
+    entries: dict[str, OutboxEntry] = field(default_factory=dict)
 
-    def add(self, parcel: Parcel) -> Parcel:
+    def add(self, entry: OutboxEntry) -> OutboxEntry:
         """What waits about the same group and follows is told together with it. Returns what holds it now."""
-        waiting = [one for one in self.parcels.values() if one.contact == parcel.contact]
-        if parcel.incident.grade == Grade.CRITICAL or any(one.finished for one in waiting):
-            pause_is_over(waiting)  # neither an emergency nor a reachable recipient waits for an earlier backoff
-        for known in self.parcels.values():
-            same = known.contact == parcel.contact and known.about == parcel.about
-            if same and not known.sending and known.incident.events and parcel.incident.events:
-                known.incident, known.finished = join(known.incident, parcel.incident), frozenset()
-                return known
-        self.parcels[parcel.id] = parcel
-        return parcel
+        waiting = [other for other in self.entries.values() if other.contact == entry.contact]
+        if entry.incident.grade == Severity.CRITICAL or any(other.finished_recipients for other in waiting):
+            reset_backoff(waiting)  # neither an emergency nor a reachable recipient waits for an earlier backoff
+        for existing in self.entries.values():
+            is_same_subject = existing.contact == entry.contact and existing.subject == entry.subject
+            if is_same_subject and not existing.sending and existing.incident.events and entry.incident.events:
+                existing.incident, existing.finished_recipients = (
+                    merge_incidents(existing.incident, entry.incident),
+                    frozenset(),
+                )
+                return existing
+        self.entries[entry.id] = entry
+        return entry
 
-    def ready(
+    def scan(
         self,
         contacts: Mapping[str, pb.Contact],
         rules: Sequence[pb.Rule],
         silences: Sequence[pb.SilenceEntry],
         now: float,
-    ) -> Leaving:
+    ) -> OutboxScan:
         """Look through all of them."""
-        found = Leaving()
-        for parcel in self.parcels.values():
-            if parcel.sending:
-                found.ready.setdefault(parcel.contact, []).append(parcel)
-            elif why := _in_vain(parcel, contacts, rules):
-                parcel.answer = why
-                found.dropped.append(parcel)
-            elif why := _waits_for(parcel, contacts[parcel.contact], rules, silences, now):
-                parcel.hushed = parcel.hushed or why == SILENCED
-                if parcel.answer != why:
-                    parcel.answer = why
-                    found.held.append(parcel)
+        result = OutboxScan()
+        for entry in self.entries.values():
+            if entry.sending:
+                result.ready.setdefault(entry.contact, []).append(entry)
+            elif reason := _drop_reason(entry, contacts, rules):
+                entry.detail = reason
+                result.dropped.append(entry)
+            elif reason := _hold_reason(entry, contacts[entry.contact], rules, silences, now):
+                entry.was_silenced = entry.was_silenced or reason == SILENCED
+                if entry.detail != reason:
+                    entry.detail = reason
+                    result.held.append(entry)
             else:
-                found.ready.setdefault(parcel.contact, []).append(parcel)
-        found.ready = {contact: own for contact, own in found.ready.items() if _may_try(own, now)}
-        return found
+                result.ready.setdefault(entry.contact, []).append(entry)
+        result.ready = {contact: batch for contact, batch in result.ready.items() if _can_attempt(batch, now)}
+        return result
 
 
-def _in_vain(parcel: Parcel, contacts: Mapping[str, pb.Contact], rules: Iterable[pb.Rule]) -> str:
-    contact = contacts.get(parcel.contact)
+def _drop_reason(entry: OutboxEntry, contacts: Mapping[str, pb.Contact], rules: Iterable[pb.Rule]) -> str:
+    contact = contacts.get(entry.contact)
     if contact is None or contact.off:
         return "the contact was deleted or switched off"
-    if parcel.incident.events and not any(_is_for(rule, parcel) for rule in rules):
+    if entry.incident.events and not any(_rule_applies(rule, entry) for rule in rules):
         return "no rule tells it any more"
-    if parcel.hushed and parcel.incident.over and any(one.type != Grade.NORMAL for one in parcel.incident.events):
+    if (
+        entry.was_silenced
+        and entry.incident.over
+        and any(event.type != Severity.NORMAL for event in entry.incident.events)
+    ):
         return "it was over before the silence was"
     return ""
 
 
-def _waits_for(
-    parcel: Parcel, contact: pb.Contact, rules: Iterable[pb.Rule], silences: Iterable[pb.SilenceEntry], now: float
+def _hold_reason(
+    entry: OutboxEntry, contact: pb.Contact, rules: Iterable[pb.Rule], silences: Iterable[pb.SilenceEntry], now: float
 ) -> str:
     """Empty: for nothing. A silence is for people: the records of other systems stay complete."""
-    if not parcel.incident.events:
+    if not entry.incident.events:
         return ""
-    if contact.WhichOneof("way") not in MACHINES and is_silent(silences, parcel.incident, now):
+    if contact.WhichOneof("way") not in MACHINE_CHANNELS and is_silenced(silences, entry.incident, now):
         return SILENCED
-    return "" if _is_time(parcel, rules, now) else "waits for the hours of its rule"
+    return "" if _is_within_hours(entry, rules, now) else "waits for the hours of its rule"
 
 
-def _is_for(rule: pb.Rule, parcel: Parcel) -> bool:
-    return parcel.contact in rule.contacts and matches(rule, parcel.incident)
+def _rule_applies(rule: pb.Rule, entry: OutboxEntry) -> bool:
+    return entry.contact in rule.contacts and rule_matches(rule, entry.incident)
 
 
-def _is_time(parcel: Parcel, rules: Iterable[pb.Rule], now: float) -> bool:
-    return any(_is_for(rule, parcel) and is_open(rule, now) for rule in rules)
+def _is_within_hours(entry: OutboxEntry, rules: Iterable[pb.Rule], now: float) -> bool:
+    return any(_rule_applies(rule, entry) and is_rule_active(rule, now) for rule in rules)
 
 
-def _may_try(parcels: Sequence[Parcel], now: float) -> bool:
+def _can_attempt(entries: Sequence[OutboxEntry], now: float) -> bool:
     """One message at a time to each contact, and a pause after one that was not taken, which a clock that was set back
     does not make longer."""
-    if any(parcel.sending for parcel in parcels):
+    if any(entry.sending for entry in entries):
         return False
-    due = max(parcel.next for parcel in parcels)
-    return not now < due <= now + LONGEST
+    due = max(entry.next_attempt for entry in entries)
+    return not now < due <= now + MAX_BACKOFF_SECONDS
 
 
-def pause_is_over(parcels: Iterable[Parcel]) -> None:
+def reset_backoff(entries: Iterable[OutboxEntry]) -> None:
     """Try at once: somebody changed the contact."""
-    for parcel in parcels:
-        parcel.next = 0.0
+    for entry in entries:
+        entry.next_attempt = 0.0

@@ -4,45 +4,45 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.manager.clusters import Cluster
+from hasys.manager.clusters import WatchedCluster
 from hasys.manager.outages.tracker import is_serving
 from hasys.manager.telling import observed
 from hasys.manager.telling.conditions import describe_cluster, describe_group
-from hasys.manager.telling.incidents import LASTING, leading_event, trouble_key
+from hasys.manager.telling.incidents import PROBLEM_REASONS, leading_event, problem_key
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Grade
+from hasys.model.events import Severity
 from hasys.v1 import objects_pb2 as objects
 
 RESOLVED = "resolved"
-_CLAIMS_TO_RUN = (
+_RUNNING_REASONS = (
     "GroupRunning", "GroupDegraded", "RedundancyLost", "RedundancyBack", "OathAdopted", "MoveTurnedBack",
     observed.GROUP_RECOVERED,
 )  # fmt: skip
 """Events that state that the group runs on the event's node."""
 
 
-def current_state(incident: pb.Incident, cluster: Cluster, troubles: Mapping[str, str]) -> str:
+def current_state(incident: pb.Incident, cluster: WatchedCluster, problems: Mapping[str, str]) -> str:
     """Return the current state if it contradicts the incident's headline, or else an empty string.
 
-    ``troubles`` are the open troubles of the incident's group or node.
+    ``problems`` are the open troubles of the incident's group or node.
     """
     event = leading_event(incident)
-    if event.reason in LASTING and trouble_key(event) not in troubles:
-        if incident.group and (cluster.outages.is_lost or cluster.picture.group(incident.group) is not None):
+    if event.reason in PROBLEM_REASONS and problem_key(event) not in problems:
+        if incident.group and (cluster.outages.is_lost or cluster.state.group(incident.group) is not None):
             return describe_group(cluster, incident.group)
         return describe_cluster(cluster) if event.reason in observed.CLUSTER_ALERTS else RESOLVED
-    if event.reason in observed.GRADES and event.reason not in observed.RECOVERIES:
+    if event.reason in observed.SEVERITIES and event.reason not in observed.RECOVERIES:
         return ""  # the condition monitor keeps its open alerts current
     if cluster.outages.is_lost:
         if incident.group:
             return describe_group(cluster, incident.group)
-        return describe_cluster(cluster) if event.type == Grade.NORMAL else ""
+        return describe_cluster(cluster) if event.type == Severity.NORMAL else ""
     return describe_group(cluster, incident.group) if _runs_elsewhere(event, cluster, incident.group) else ""
 
 
-def _runs_elsewhere(event: objects.Event, cluster: Cluster, group: str) -> bool:
+def _runs_elsewhere(event: objects.Event, cluster: WatchedCluster, group: str) -> bool:
     """Return whether the event places the group on a node on which it does not serve now."""
-    news = cluster.picture.group(group)
-    if event.reason not in _CLAIMS_TO_RUN or not event.node or news is None:
+    update = cluster.state.group(group)
+    if event.reason not in _RUNNING_REASONS or not event.node or update is None:
         return False
-    return not is_serving(news.view) or (not news.view.seats and news.view.active != event.node)
+    return not is_serving(update.view) or (not update.view.seats and update.view.active != event.node)

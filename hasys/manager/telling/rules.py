@@ -7,61 +7,65 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
-from hasys.manager.telling.incidents import rank
+from hasys.manager.telling.incidents import severity_rank
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 
-DAYS = 7
+DAYS_PER_WEEK = 7
 
 
-def matches(rule: pb.Rule, incident: pb.Incident) -> bool:
+def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
     """Is it for the readers of this rule, whatever the time?"""
-    if rule.off or rank(incident.grade) < rank(rule.grade):
+    if rule.off or severity_rank(incident.grade) < severity_rank(rule.grade):
         return False
     if rule.clusters and incident.cluster not in rule.clusters:
         return False
     if not rule.groups and not rule.labels:
         return True
-    own = {f"{key}={value}" for key, value in incident.labels.items()}
-    return bool(incident.group) and (incident.group in rule.groups or not own.isdisjoint(rule.labels))
+    labels = {f"{key}={value}" for key, value in incident.labels.items()}
+    return bool(incident.group) and (incident.group in rule.groups or not labels.isdisjoint(rule.labels))
 
 
-def readers(rules: Iterable[pb.Rule], incident: pb.Incident) -> set[str]:
+def select_contacts(rules: Iterable[pb.Rule], incident: pb.Incident) -> set[str]:
     """Ids of the contacts that are told of it, now or later."""
-    return {contact for rule in rules if matches(rule, incident) for contact in rule.contacts}
+    return {contact for rule in rules if rule_matches(rule, incident) for contact in rule.contacts}
 
 
-def is_open(rule: pb.Rule, now: float) -> bool:
+def is_rule_active(rule: pb.Rule, now: float) -> bool:
     """Does it tell at this time? Clock times are those of the rule's zone, also where summer time begins or ends."""
     if not rule.HasField("hours"):
         return True
     hours = rule.hours
-    here = datetime.fromtimestamp(now, zone(hours.time_zone))
-    begin, end = minutes(hours.begin or "00:00"), minutes(hours.end or "24:00")
-    at = here.hour * 60 + here.minute
+    local_time = datetime.fromtimestamp(now, get_time_zone(hours.time_zone))
+    begin, end = parse_minutes(hours.begin or "00:00"), parse_minutes(hours.end or "24:00")
+    minute = local_time.hour * 60 + local_time.minute
     if begin < end:
-        return begin <= at < end and _is_day(hours.days, here)
-    return (at >= begin and _is_day(hours.days, here)) or (at < end and _is_day(hours.days, here - timedelta(days=1)))
-
-
-def _is_day(days: Sequence[int], here: datetime) -> bool:
-    return not days or here.isoweekday() in days
-
-
-def is_silent(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
-    """Did somebody ask not to be told of it now?"""
-    return any(
-        not is_past(one, now) and one.cluster in ("", incident.cluster) and one.group in ("", incident.group)
-        for one in silences
+        return begin <= minute < end and _is_active_day(hours.days, local_time)
+    return (minute >= begin and _is_active_day(hours.days, local_time)) or (
+        minute < end and _is_active_day(hours.days, local_time - timedelta(days=1))
     )
 
 
-def is_past(silence: pb.SilenceEntry, now: float) -> bool:
+def _is_active_day(days: Sequence[int], local_time: datetime) -> bool:
+    return not days or local_time.isoweekday() in days
+
+
+def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
+    """Did somebody ask not to be told of it now?"""
+    return any(
+        not is_expired(silence, now)
+        and silence.cluster in ("", incident.cluster)
+        and silence.group in ("", incident.group)
+        for silence in silences
+    )
+
+
+def is_expired(silence: pb.SilenceEntry, now: float) -> bool:
     return silence.until.ToNanoseconds() / 1e9 <= now
 
 
 @lru_cache(maxsize=64)
-def zone(name: str) -> tzinfo:
+def get_time_zone(name: str) -> tzinfo:
     """UTC for one that this machine does not know: a message at another hour is better than none."""
     try:
         return ZoneInfo(name) if name else UTC
@@ -69,13 +73,13 @@ def zone(name: str) -> tzinfo:
         return UTC
 
 
-def check_zone(name: str) -> None:
+def check_time_zone(name: str) -> None:
     """Raises ``Refused``."""
-    if name and zone(name) is UTC:
+    if name and get_time_zone(name) is UTC:
         raise Refused(f"time zone {name[:64]!r} is not known here: write it like Asia/Seoul")
 
 
-def minutes(text: str) -> int:
+def parse_minutes(text: str) -> int:
     """Since midnight. Raises ``Refused``."""
     hour, colon, minute = text.partition(":")
     if colon and hour.isdecimal() and minute.isdecimal() and text.isascii() and len(minute) == 2 and len(hour) <= 2:
@@ -85,18 +89,18 @@ def minutes(text: str) -> int:
     raise Refused(f"{text[:16]!r} is no time: write it like 08:00")
 
 
-def check(rule: pb.Rule) -> None:
+def check_rule(rule: pb.Rule) -> None:
     """Raises ``Refused`` with what is wrong."""
     if not rule.contacts:
         raise Refused("contacts: name somebody who is told")
     if rule.grade not in ("Normal", "Warning", "Critical"):
         raise Refused("grade: give Normal, Warning or Critical")
-    if wrong := [label for label in rule.labels if "=" not in label]:
-        raise Refused(f"labels: {wrong[0][:64]!r}: write KEY=VALUE")
+    if invalid := [label for label in rule.labels if "=" not in label]:
+        raise Refused(f"labels: {invalid[0][:64]!r}: write KEY=VALUE")
     if rule.HasField("hours"):
-        check_zone(rule.hours.time_zone)
-        begin, end = minutes(rule.hours.begin or "00:00"), minutes(rule.hours.end or "24:00")
+        check_time_zone(rule.hours.time_zone)
+        begin, end = parse_minutes(rule.hours.begin or "00:00"), parse_minutes(rule.hours.end or "24:00")
         if begin == end:
             raise Refused("hours: begin and end are the same: leave both out for the whole day")
-        if any(not 1 <= day <= DAYS for day in rule.hours.days):
+        if any(not 1 <= day <= DAYS_PER_WEEK for day in rule.hours.days):
             raise Refused("hours: days are 1 (Monday) to 7 (Sunday)")

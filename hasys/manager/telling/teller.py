@@ -11,17 +11,17 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
-from hasys.manager.clusters import Cluster
-from hasys.manager.telling.book import Book, new_id
+from hasys.manager.clusters import WatchedCluster
+from hasys.manager.telling.book import NotificationState, new_id
 from hasys.manager.telling.conditions import ConditionMonitor
-from hasys.manager.telling.incidents import OLD
-from hasys.manager.telling.outbox import DELIVERED, DROPPED, FAILED, WAITING, Decision, Parcel, pause_is_over
+from hasys.manager.telling.incidents import LATE_SECONDS
+from hasys.manager.telling.outbox import DELIVERED, DROPPED, FAILED, WAITING, OutboxEntry, SendDecision, reset_backoff
 from hasys.manager.telling.outdated import current_state
-from hasys.manager.telling.rules import is_past, minutes, readers, zone
-from hasys.manager.telling.threads import in_thread
-from hasys.manager.telling.ways import NotSent, send
-from hasys.manager.telling.ways.answers import PartlySent
-from hasys.manager.telling.wording import Message, Writer
+from hasys.manager.telling.rules import get_time_zone, is_expired, parse_minutes, select_contacts
+from hasys.manager.telling.threads import run_in_thread
+from hasys.manager.telling.ways import SendError, send
+from hasys.manager.telling.ways.answers import PartialSendError
+from hasys.manager.telling.wording import Message, MessageFormatter
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 from hasys.model.records import Phase
@@ -30,64 +30,64 @@ from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.manager")
 
-TURN = 1.0
+PASS_INTERVAL_SECONDS = 1.0
 """Seconds between two looks."""
-WRITE_TIMEOUT = 3.0
+FLUSH_TIMEOUT_SECONDS = 3.0
 """Seconds after which messages are sent although the database has not stored them. It may be down with the cluster."""
-KEPT = 30 * 86400.0
+DELIVERY_RETENTION_SECONDS = 30 * 86400.0
 """Seconds for which ended deliveries are shown."""
-_SIGN = 4 * 60
+_DAILY_GRACE_MINUTES = 4 * 60
 """Minutes after its time in which a sign of life still comes, when the manager was off."""
 
-_DAY = 12 * 3600.0
+_MIN_DAILY_INTERVAL_SECONDS = 12 * 3600.0
 """Seconds between two signs of life at least, also while the clock is set back and forth."""
 
-Send = Callable[[pb.Contact, Message], Awaitable[str]]
+SendFunction = Callable[[pb.Contact, Message], Awaitable[str]]
 
 
-async def by_thread(contact: pb.Contact, message: Message) -> str:
+async def send_in_thread(contact: pb.Contact, message: Message) -> str:
     """How messages leave outside of tests."""
-    return await in_thread(lambda: send(contact, message))
+    return await run_in_thread(lambda: send(contact, message))
 
 
-class Teller:
+class Dispatcher:
     """Of one manager."""
 
     def __init__(
         self,
-        book: Book,
-        clusters: Iterable[Cluster],
+        store: NotificationState,
+        clusters: Iterable[WatchedCluster],
         clock: Callable[[], float] = time.time,
         monotonic: Callable[[], float] = time.monotonic,
-        send: Send = by_thread,
+        send: SendFunction = send_in_thread,
         sender: str = "",
     ) -> None:
         """``sender`` is the member on which a fallback notifier runs. It is empty in the manager."""
-        self.decide: Callable[[Parcel], Decision] = lambda parcel: Decision.SEND
-        self.on_delivered: Callable[[Sequence[Parcel]], None] = lambda parcels: None
-        self.last_turn = monotonic()
+        self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
+        self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
+        self.last_pass = monotonic()
         """When the loop last completed a turn."""
         self._sender = sender
-        self.book = book
+        self.store = store
         self.clock = clock
         self._clusters = clusters
         self._monotonic = monotonic
         self._send = send
-        self._sending: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         self._monitors: dict[str, ConditionMonitor] = {}
-        self._beats: dict[str, float] = {}
-        self._signs: dict[str, float] = {}
+        self._next_heartbeat: dict[str, float] = {}
+        self._last_daily_at: dict[str, float] = {}
         """Contact -> when it got its last sign of life, by the clock that never jumps."""
-        self.troubles: dict[str, str] = {}
+        self.contact_errors: dict[str, str] = {}
         """Contact -> why its last message did not arrive."""
-        self._pruned = monotonic()
-        self._full = False
-        self._writing: asyncio.Future[None] | None = None
+        self._pruned_at = monotonic()
+        self._flush_failing = False
+        self._flush_task: asyncio.Future[None] | None = None
 
-    async def told(self, cluster: Cluster, events: Sequence[objects.Event]) -> None:
+    async def on_events(self, cluster: WatchedCluster, events: Sequence[objects.Event]) -> None:
         """Listens to the events of all clusters. Never raises: what goes wrong here is no trouble of the cluster."""
         try:
-            self.book.learn(cluster.id, cluster.name, events, self.clock(), cluster.ahead)
+            self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
         except Exception:
             log.exception("notifications: events of %s", cluster.name)
 
@@ -95,237 +95,258 @@ class Teller:
         """Until cancelled."""
         while True:
             try:
-                await self.turn()
+                await self.run_once()
             except Exception:  # whatever it is, people want to hear of the next failure
                 log.exception("notifications")
-            await asyncio.sleep(TURN)
+            await asyncio.sleep(PASS_INTERVAL_SECONDS)
 
-    async def turn(self) -> None:
+    async def run_once(self) -> None:
         """One look."""
         now = self.clock()
         self._observe_clusters(now)
-        self._gathered(now)
-        self._give_signs(now)
-        self._forget_silences(now)
-        book = self.book
-        leaving = book.outbox.ready(book.contacts, [*book.rules.values()], [*book.silences.values()], now)
-        for parcel in leaving.held:
-            book.put_parcel(parcel)
-        for parcel in leaving.dropped:
-            book.put_parcel(parcel, DROPPED, now)
-        sendable = {contact: self._sendable(parcels, now) for contact, parcels in leaving.ready.items()}
-        ready = [(book.contacts[contact], parcels) for contact, parcels in sendable.items() if parcels]
-        for _, parcels in ready:
-            for parcel in parcels:
-                parcel.sending = True
-        if self._writing is None or self._writing.done():
-            self._writing = self._start(self._write())
-            await asyncio.wait([self._writing], timeout=WRITE_TIMEOUT)
-        for contact, parcels in ready:
-            self._start(self._deliver(contact, parcels))
-        self._beat()
-        self.last_turn = self._monotonic()
-        if self._monotonic() - self._pruned > 3600:
-            self._pruned = self._monotonic()
-            self._start(book.prune(now - KEPT))
+        self._enqueue_due_incidents(now)
+        self._enqueue_daily_reports(now)
+        self._delete_expired_silences(now)
+        store = self.store
+        scan = store.outbox.scan(store.contacts, [*store.rules.values()], [*store.silences.values()], now)
+        for entry in scan.held:
+            store.save_entry(entry)
+        for entry in scan.dropped:
+            store.save_entry(entry, DROPPED, now)
+        sendable = {contact: self._select_sendable(entries, now) for contact, entries in scan.ready.items()}
+        ready = [(store.contacts[contact], entries) for contact, entries in sendable.items() if entries]
+        for _, entries in ready:
+            for entry in entries:
+                entry.sending = True
+        if self._flush_task is None or self._flush_task.done():
+            self._flush_task = self._start_task(self._flush())
+            await asyncio.wait([self._flush_task], timeout=FLUSH_TIMEOUT_SECONDS)
+        for contact, entries in ready:
+            self._start_task(self._deliver(contact, entries))
+        self._start_heartbeats()
+        self.last_pass = self._monotonic()
+        if self._monotonic() - self._pruned_at > 3600:
+            self._pruned_at = self._monotonic()
+            self._start_task(store.prune(now - DELIVERY_RETENTION_SECONDS))
 
-    async def idle(self) -> None:
+    async def wait_idle(self) -> None:
         """When all that was begun has ended."""
-        while self._sending:
-            await asyncio.wait(set(self._sending))
+        while self._tasks:
+            await asyncio.wait(set(self._tasks))
 
     async def close(self) -> None:
         """What is under way is not waited for: it is sent again after the next start, with the same id."""
-        for task in self._sending:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._sending, return_exceptions=True)
-        await self._write()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._flush()
 
-    async def test(self, contact: pb.Contact) -> tuple[bool, str]:
+    async def send_test(self, contact: pb.Contact) -> tuple[bool, str]:
         """Was it taken, and what did the other side say?"""
         now = self.clock()
         try:
-            answer = await self._send(contact, Writer(contact, self._sender).test(new_id(now), now))
-        except NotSent as error:
+            response = await self._send(contact, MessageFormatter(contact, self._sender).test_message(new_id(now), now))
+        except SendError as error:
             return False, str(error)
-        if contact.id in self.book.contacts:
-            self.changed(contact.id)
-        return True, answer
+        if contact.id in self.store.contacts:
+            self.on_contact_changed(contact.id)
+        return True, response
 
-    def changed(self, contact: str) -> None:
+    def on_contact_changed(self, contact_id: str) -> None:
         """Somebody mended it: what waits is tried at once."""
-        self.troubles.pop(contact, None)
-        self._beats.pop(contact, None)
-        pause_is_over(one for one in self.book.outbox.parcels.values() if one.contact == contact)
+        self.contact_errors.pop(contact_id, None)
+        self._next_heartbeat.pop(contact_id, None)
+        reset_backoff(entry for entry in self.store.outbox.entries.values() if entry.contact == contact_id)
 
     # ------------------------------------------------------------ what there is to tell
-    def _gathered(self, now: float) -> None:
-        pictures = {cluster.id: cluster.picture for cluster in self._clusters}
-        rules = [*self.book.rules.values()]
-        for key, gathering in list(self.book.gatherings.items()):
-            if gathering.is_due(now):
-                incident = gathering.incident
-                picture = pictures.get(incident.cluster)
-                if picture is not None and (news := picture.group(incident.group)) is not None:
-                    incident.labels.update(news.labels)
-                incident.late = incident.late or now - gathering.first > OLD
-                told = {one for one in readers(rules, incident) if one in self.book.contacts}
-                taken = gathering.take(now, told=bool(told))
-                for contact in sorted(told):
-                    self.book.post(contact, taken, now)
-                self.book.put_gathering(key)
-            if gathering.is_past(now):
-                self.book.forget(key)
+    def _enqueue_due_incidents(self, now: float) -> None:
+        states = {cluster.id: cluster.state for cluster in self._clusters}
+        rules = [*self.store.rules.values()]
+        for key, aggregator in list(self.store.aggregators.items()):
+            if aggregator.is_due(now):
+                incident = aggregator.incident
+                state = states.get(incident.cluster)
+                if state is not None and (update := state.group(incident.group)) is not None:
+                    incident.labels.update(update.labels)
+                incident.late = incident.late or now - aggregator.first > LATE_SECONDS
+                recipients = {
+                    contact_id for contact_id in select_contacts(rules, incident) if contact_id in self.store.contacts
+                }
+                due = aggregator.take(now, has_recipients=bool(recipients))
+                for contact in sorted(recipients):
+                    self.store.enqueue_incident(contact, due, now)
+                self.store.save_aggregator(key)
+            if aggregator.is_idle(now):
+                self.store.delete_aggregator(key)
 
     def _observe_clusters(self, now: float) -> None:
         """Raise and clear the alerts that follow from the observed state."""
-        book, known = self.book, {cluster.id: cluster for cluster in self._clusters}
-        for gone in book.followed.keys() - known.keys():
-            book.forget_cluster(gone)
-            self._monitors.pop(gone, None)
-        for cluster in known.values():
-            book.follow(cluster.id, now)
-            alerted = [one.incident.group for (of, _), one in book.gatherings.items() if of == cluster.id]
+        store, clusters = self.store, {cluster.id: cluster for cluster in self._clusters}
+        for removed in store.cursors.keys() - clusters.keys():
+            store.delete_cluster(removed)
+            self._monitors.pop(removed, None)
+        for cluster in clusters.values():
+            store.ensure_cursor(cluster.id, now)
+            alerted = [
+                aggregator.incident.group
+                for (cluster_id, _), aggregator in store.aggregators.items()
+                if cluster_id == cluster.id
+            ]
             monitor = self._monitors.setdefault(cluster.id, ConditionMonitor())
-            for event in monitor.events(cluster, alerted, partial(book.troubles, cluster.id), self._monotonic()):
-                event.time.FromNanoseconds(int((now + cluster.ahead) * 1e9))
-                book.gather(cluster.id, cluster.name, event, 0.0, now)
-                book.put_followed(cluster.id)
+            for event in monitor.evaluate(
+                cluster, alerted, partial(store.open_problems, cluster.id), self._monotonic()
+            ):
+                event.time.FromNanoseconds(int((now + cluster.clock_skew) * 1e9))
+                store.aggregate(cluster.id, cluster.name, event, 0.0, now)
+                store.save_cursor(cluster.id)
 
-    def _sendable(self, parcels: Sequence[Parcel], now: float) -> list[Parcel]:
+    def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
         """Select the parcels that this process sends now, and discard those that another process has sent.
 
         Messages are held back for the few seconds in which it is unclear whether their cluster is still up.
         """
         undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_undecided}
-        found = []
-        for parcel in parcels:
-            decision = Decision.WAIT if parcel.incident.cluster in undecided else self.decide(parcel)
-            if decision is Decision.SEND:
-                found.append(parcel)
-            elif decision is Decision.DISCARD:
-                parcel.answer = "already sent by another notifier"
-                self.book.put_parcel(parcel, DROPPED, now)
-        return found
+        sendable = []
+        for entry in entries:
+            decision = SendDecision.WAIT if entry.incident.cluster in undecided else self.decide(entry)
+            if decision is SendDecision.SEND:
+                sendable.append(entry)
+            elif decision is SendDecision.DISCARD:
+                entry.detail = "already sent by another notifier"
+                self.store.save_entry(entry, DROPPED, now)
+        return sendable
 
-    def _as_of_now(self, incident: pb.Incident) -> pb.Incident:
+    def _with_current_state(self, incident: pb.Incident) -> pb.Incident:
         """Return a copy of a queued incident that names the current state if its headline is outdated."""
-        made = pb.Incident()
-        made.CopyFrom(incident)
+        updated = pb.Incident()
+        updated.CopyFrom(incident)
         for cluster in self._clusters:
-            if cluster.id == made.cluster:
-                made.current = current_state(made, cluster, self.book.troubles(made.cluster, made.group, made.node))
-        return made
+            if cluster.id == updated.cluster:
+                updated.current = current_state(
+                    updated, cluster, self.store.open_problems(updated.cluster, updated.group, updated.node)
+                )
+        return updated
 
-    def _give_signs(self, now: float) -> None:
-        for contact in list(self.book.contacts.values()):
-            day, steady = sign_day(contact, now), self._monotonic()
-            if steady - self._signs.get(contact.id, -_DAY) < _DAY:
+    def _enqueue_daily_reports(self, now: float) -> None:
+        for contact in list(self.store.contacts.values()):
+            day, monotonic = daily_report_date(contact, now), self._monotonic()
+            if (
+                monotonic - self._last_daily_at.get(contact.id, -_MIN_DAILY_INTERVAL_SECONDS)
+                < _MIN_DAILY_INTERVAL_SECONDS
+            ):
                 continue
-            if day and not contact.off and self.book.alive.get(contact.id) != day:
-                self._signs[contact.id] = steady
-                self.book.sign(contact.id, day, now)
+            if day and not contact.off and self.store.last_daily.get(contact.id) != day:
+                self._last_daily_at[contact.id] = monotonic
+                self.store.enqueue_daily(contact.id, day, now)
 
-    def _forget_silences(self, now: float) -> None:
-        for entry in list(self.book.silences.values()):
-            if is_past(entry, now):
-                self.book.delete_silence(entry.id)
+    def _delete_expired_silences(self, now: float) -> None:
+        for silence in list(self.store.silences.values()):
+            if is_expired(silence, now):
+                self.store.delete_silence(silence.id)
 
     # ------------------------------------------------------------ sending
-    async def _deliver(self, contact: pb.Contact, parcels: Sequence[Parcel]) -> None:
+    async def _deliver(self, contact: pb.Contact, entries: Sequence[OutboxEntry]) -> None:
         """Whatever goes wrong, the parcels are tried again."""
-        refusal = ""
+        failure = ""
         try:
-            finished = frozenset.intersection(*(parcel.finished for parcel in parcels))
-            answer = await self._send(
-                contact, replace(self._message(contact, parcels, self.clock()), finished=finished)
+            skipped = frozenset.intersection(*(entry.finished_recipients for entry in entries))
+            response = await self._send(
+                contact, replace(self._build_message(contact, entries, self.clock()), finished_recipients=skipped)
             )
-        except NotSent as error:
-            refusal = str(error)
-            if isinstance(error, PartlySent):
-                for parcel in parcels:
-                    parcel.finished |= error.finished
+        except SendError as error:
+            failure = str(error)
+            if isinstance(error, PartialSendError):
+                for entry in entries:
+                    entry.finished_recipients |= error.finished_recipients
         except Exception as error:
             log.exception("notifications: message to %s", contact.name)
-            refusal = f"the manager made a mistake: {error!r}"
+            failure = f"the manager made a mistake: {error!r}"
         now = self.clock()
-        for parcel in parcels:
-            if refusal:
-                state, ended = (WAITING, None) if parcel.failed(refusal, now) else (FAILED, now)
+        for entry in entries:
+            if failure:
+                state, ended = (WAITING, None) if entry.record_failure(failure, now) else (FAILED, now)
             else:
-                parcel.attempts, parcel.answer, state, ended = parcel.attempts + 1, answer, DELIVERED, now
-            self.book.put_parcel(parcel, state, ended)
-        if not refusal:
-            self.on_delivered(parcels)
-        self._note(contact, refusal)
-        await self._write()
+                entry.attempts, entry.detail, state, ended = entry.attempts + 1, response, DELIVERED, now
+            self.store.save_entry(entry, state, ended)
+        if not failure:
+            self.on_delivered(entries)
+        self._set_contact_error(contact, failure)
+        await self._flush()
 
-    def _note(self, contact: pb.Contact, refusal: str) -> None:
+    def _set_contact_error(self, contact: pb.Contact, failure: str) -> None:
         """For the page: does anything reach this contact?"""
-        self.troubles.pop(contact.id, None)
-        if refusal:
-            self.troubles[contact.id] = refusal
+        self.contact_errors.pop(contact.id, None)
+        if failure:
+            self.contact_errors[contact.id] = failure
 
-    def _message(self, contact: pb.Contact, parcels: Sequence[Parcel], now: float) -> Message:
+    def _build_message(self, contact: pb.Contact, entries: Sequence[OutboxEntry], now: float) -> Message:
         """All that is due for this contact. The same parcels have the same id when they are sent again."""
-        key = hashlib.sha256(" ".join(sorted(parcel.id for parcel in parcels)).encode()).hexdigest()[:32]
-        incidents = [self._as_of_now(parcel.incident) for parcel in parcels if parcel.incident.events]
+        message_id = hashlib.sha256(" ".join(sorted(entry.id for entry in entries)).encode()).hexdigest()[:32]
+        incidents = [self._with_current_state(entry.incident) for entry in entries if entry.incident.events]
         if incidents:
-            return Writer(contact, self._sender).about(incidents, key, now)
-        groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.picture.views()]
-        wrong = [(f"{name}/{view.name}", said) for name, view in groups if (said := _wrong(view))]
-        silent = [cluster.name for cluster in self._clusters if cluster.trouble or cluster.outages.is_lost]
-        return Writer(contact).daily(key, now, len(groups), wrong, silent)
+            return MessageFormatter(contact, self._sender).incident_message(incidents, message_id, now)
+        groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.state.group_views()]
+        unhealthy = [(f"{name}/{view.name}", problem) for name, view in groups if (problem := _describe_problem(view))]
+        unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_lost]
+        return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
 
-    def _beat(self) -> None:
+    def _start_heartbeats(self) -> None:
         """Heartbeats say that the manager runs, not that all is well."""
         now = self._monotonic()
-        for contact in self.book.contacts.values():
-            often = 60.0 * (contact.heartbeat.minutes or 1)
-            if contact.WhichOneof("way") != "heartbeat" or contact.off or now < self._beats.get(contact.id, 0.0):
+        for contact in self.store.contacts.values():
+            interval = 60.0 * (contact.heartbeat.minutes or 1)
+            if (
+                contact.WhichOneof("way") != "heartbeat"
+                or contact.off
+                or now < self._next_heartbeat.get(contact.id, 0.0)
+            ):
                 continue
-            self._beats[contact.id] = now + often
-            self._start(self._send_beat(contact))
+            self._next_heartbeat[contact.id] = now + interval
+            self._start_task(self._send_heartbeat(contact))
 
-    async def _send_beat(self, contact: pb.Contact) -> None:
+    async def _send_heartbeat(self, contact: pb.Contact) -> None:
         try:
-            await self._send(contact, Writer(contact).test("", self.clock()))
-            self._note(contact, "")
-        except NotSent as error:
-            self._note(contact, str(error))
+            await self._send(contact, MessageFormatter(contact).test_message("", self.clock()))
+            self._set_contact_error(contact, "")
+        except SendError as error:
+            self._set_contact_error(contact, str(error))
 
-    def _start(self, work: Awaitable[None]) -> asyncio.Future[None]:
+    def _start_task(self, work: Awaitable[None]) -> asyncio.Future[None]:
         task = asyncio.ensure_future(work)
-        self._sending.add(task)
-        task.add_done_callback(self._ended)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Future[None]) -> None:
-        self._sending.discard(task)
+    def _on_task_done(self, task: asyncio.Future[None]) -> None:
+        self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("notifications: %r", error)
 
-    async def _write(self) -> None:
+    async def _flush(self) -> None:
         """When the disk is full people are told all the same."""
         try:
-            await self.book.write()
-            self._full = False
+            await self.store.flush()
+            self._flush_failing = False
         except Unavailable as error:
-            if not self._full:
+            if not self._flush_failing:
                 log.error("notifications: %s", error)
-            self._full = True
+            self._flush_failing = True
 
 
-def sign_day(contact: pb.Contact, now: float) -> str:
+def daily_report_date(contact: pb.Contact, now: float) -> str:
     """The day whose sign of life should be there by now; empty: none is due at this time."""
     if not contact.daily:
         return ""
-    here = datetime.fromtimestamp(now, zone(contact.time_zone))
-    late = here.hour * 60 + here.minute - minutes(contact.daily)
-    return (here - timedelta(days=late < 0)).date().isoformat() if late % (24 * 60) < _SIGN else ""
+    local_time = datetime.fromtimestamp(now, get_time_zone(contact.time_zone))
+    minutes_late = local_time.hour * 60 + local_time.minute - parse_minutes(contact.daily)
+    return (
+        (local_time - timedelta(days=minutes_late < 0)).date().isoformat()
+        if minutes_late % (24 * 60) < _DAILY_GRACE_MINUTES
+        else ""
+    )
 
 
-def _wrong(view: api.GroupView) -> str:
+def _describe_problem(view: api.GroupView) -> str:
     """How a group is that needs somebody; empty: it needs nobody."""
     if view.phase != Phase.RUNNING and not view.stopped:
         return f"{view.phase}: {view.reason}" if view.reason else view.phase

@@ -12,18 +12,18 @@ from typing import TypeVar
 _Result = TypeVar("_Result")
 
 
-async def in_thread(work: Callable[[], _Result]) -> _Result:
+async def run_in_thread(work: Callable[[], _Result]) -> _Result:
     """Raises what ``work`` raises."""
     loop = asyncio.get_running_loop()
-    done: asyncio.Future[_Result] = loop.create_future()
+    future: asyncio.Future[_Result] = loop.create_future()
 
     def settle(result: _Result | None, error: BaseException | None) -> None:
-        if done.cancelled():
+        if future.cancelled():
             return
         if error is not None:
-            done.set_exception(error)
+            future.set_exception(error)
         else:
-            done.set_result(result)  # type: ignore[arg-type]
+            future.set_result(result)  # type: ignore[arg-type]
 
     def run() -> None:
         result, error = None, None
@@ -35,4 +35,4 @@ async def in_thread(work: Callable[[], _Result]) -> _Result:
             loop.call_soon_threadsafe(settle, result, error)
 
     threading.Thread(target=run, name="message", daemon=True).start()
-    return await done
+    return await future

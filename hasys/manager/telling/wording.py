@@ -10,22 +10,22 @@ from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import quote
 
-from hasys.korean import korean
+from hasys.korean import korean_catalog
 from hasys.manager.telling import observed
-from hasys.manager.telling.advice import advice, named
-from hasys.manager.telling.incidents import completed_failover, leading_event, rank
-from hasys.manager.telling.rules import zone
+from hasys.manager.telling.advice import advice_for, fill_placeholders
+from hasys.manager.telling.incidents import completed_failover, leading_event, severity_rank
+from hasys.manager.telling.rules import get_time_zone
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Grade
+from hasys.model.events import Severity
 from hasys.model.lines import one_line
 from hasys.v1 import objects_pb2 as objects
 
-SUBJECT, LINE, BRIEF = 100, 500, 300
+MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
 """Most characters of a subject, of a line of the text, and of a text for SMS."""
-INCIDENTS, EVENTS = 20, 30
+MAX_INCIDENTS, MAX_EVENTS = 20, 30
 """Most of them in one text; the page has all."""
 
-_WORDS = {
+_TEMPLATES = {
     "en": {
         "Normal": "Info", "Warning": "Warning", "Critical": "Critical", "over": "OK",
         "cause": "Cause", "do": "What to do", "events": "What happened, {zone} time",
@@ -64,162 +64,194 @@ class Message:
     id: str
     """The same when it is sent again: the other side can know it."""
     created: float
-    grade: str
+    severity: str
     subject: str
     text: str
     brief: str
     """For what takes few characters."""
     incidents: tuple[pb.Incident, ...] = ()
-    finished: frozenset[str] = frozenset()
+    finished_recipients: frozenset[str] = frozenset()
     """Mail addresses for which an earlier attempt was final."""
 
 
-class Writer:
+class MessageFormatter:
     """For one contact."""
 
     def __init__(self, contact: pb.Contact, sender: str = "") -> None:
         """``sender`` is the member whose fallback notifier sends the message, or empty for the manager."""
         self._contact = contact
         self._sender = sender
-        self._words = _WORDS["ko" if contact.language == "ko" else "en"]
-        self._zone = zone(contact.time_zone)
+        self._templates = _TEMPLATES["ko" if contact.language == "ko" else "en"]
+        self._zone = get_time_zone(contact.time_zone)
 
     # ------------------------------------------------------------ messages
-    def about(self, incidents: Sequence[pb.Incident], key: str, now: float) -> Message:
+    def incident_message(self, incidents: Sequence[pb.Incident], message_id: str, now: float) -> Message:
         """What happened. The subject is about the worst."""
-        found = sorted(incidents, key=_begun)
-        worst = max(found, key=_importance)
+        ordered = sorted(incidents, key=_chronological_key)
+        worst = max(ordered, key=_importance)
         subject = self.headline(worst)
-        if len(found) > 1:
-            subject = self._say("more", subject=shorten(subject, SUBJECT - 30), count=len(found) - 1)
-        mark = self._words["over"] if _only_good(worst) else self._words.get(worst.grade, self._words["Critical"])
-        text = [self._words["late"], ""] if any(one.late for one in found) else []
-        parts = [self._part(one, now, alone=len(found) == 1) for one in found[:INCIDENTS]]
-        text += [line for part in parts for line in (*part, "")]
-        if len(found) > INCIDENTS:
-            text += [self._say("others", count=len(found) - INCIDENTS), ""]
-        link = self._link(worst if len(found) == 1 else None)
-        lines = "\n".join((*text, *self._signature(), link)).strip() + "\n"
-        head = f"[{mark}] {shorten(subject, SUBJECT)}"
-        short = shorten(f"{head} - {worst.cluster_name}\n{self._cause(worst)}".strip(), BRIEF - len(link) - 1)
-        subject = f"{head} - {shorten(worst.cluster_name, 40)}"
-        return Message(key, now, worst.grade, subject, lines, f"{short}\n{link}".strip(), tuple(found))
+        if len(ordered) > 1:
+            subject = self._render("more", subject=truncate(subject, MAX_SUBJECT_LENGTH - 30), count=len(ordered) - 1)
+        label = (
+            self._templates["over"]
+            if _is_recovery(worst)
+            else self._templates.get(worst.grade, self._templates["Critical"])
+        )
+        text = [self._templates["late"], ""] if any(incident.late for incident in ordered) else []
+        sections = [
+            self._incident_section(incident, now, alone=len(ordered) == 1) for incident in ordered[:MAX_INCIDENTS]
+        ]
+        text += [line for section in sections for line in (*section, "")]
+        if len(ordered) > MAX_INCIDENTS:
+            text += [self._render("others", count=len(ordered) - MAX_INCIDENTS), ""]
+        link = self._page_link(worst if len(ordered) == 1 else None)
+        body = "\n".join((*text, *self._signature(), link)).strip() + "\n"
+        title = f"[{label}] {truncate(subject, MAX_SUBJECT_LENGTH)}"
+        brief = truncate(
+            f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
+        )
+        subject = f"{title} - {truncate(worst.cluster_name, 40)}"
+        return Message(message_id, now, worst.grade, subject, body, f"{brief}\n{link}".strip(), tuple(ordered))
 
-    def test(self, key: str, now: float) -> Message:
+    def test_message(self, message_id: str, now: float) -> Message:
         """By the button of the page."""
-        said = self._say("tested", name=self._contact.name)
-        return self._plain(key, now, self._words["test"], [said, *self._signature()])
+        text = self._render("tested", name=self._contact.name)
+        return self._plain_message(message_id, now, self._templates["test"], [text, *self._signature()])
 
-    def daily(
-        self, key: str, now: float, groups: int, wrong: Iterable[tuple[str, str]], unheard: Iterable[str]
+    def daily_report(
+        self,
+        message_id: str,
+        now: float,
+        group_count: int,
+        unhealthy: Iterable[tuple[str, str]],
+        unreachable: Iterable[str],
     ) -> Message:
-        """The sign of life. ``wrong``: groups, each with how it is; ``unheard``: clusters."""
-        lines = [f"{name}: {self._said(state)}" for name, state in wrong]
-        silent = [self._say("unheard", name=name) for name in unheard]
-        subject = self._say("daily" if lines else "well", groups=groups, wrong=len(lines))
-        if silent:
-            subject = f"{subject}; {silent[0]}"
-        return self._plain(key, now, subject, [*silent, *lines[:EVENTS], "", self._words["alive"]])
+        """The sign of life. ``unhealthy``: groups, each with how it is; ``unreachable``: clusters."""
+        lines = [f"{name}: {self._translate(state)}" for name, state in unhealthy]
+        outages = [self._render("unheard", name=name) for name in unreachable]
+        subject = self._render("daily" if lines else "well", groups=group_count, wrong=len(lines))
+        if outages:
+            subject = f"{subject}; {outages[0]}"
+        return self._plain_message(
+            message_id, now, subject, [*outages, *lines[:MAX_EVENTS], "", self._templates["alive"]]
+        )
 
-    def _plain(self, key: str, now: float, subject: str, lines: list[str]) -> Message:
-        text = "\n".join((*(shorten(line, LINE) for line in lines), "", self._link(None))).strip() + "\n"
-        return Message(key, now, str(Grade.NORMAL), shorten(subject, SUBJECT), text, shorten(subject, BRIEF))
+    def _plain_message(self, message_id: str, now: float, subject: str, lines: list[str]) -> Message:
+        text = (
+            "\n".join((*(truncate(line, MAX_LINE_LENGTH) for line in lines), "", self._page_link(None))).strip() + "\n"
+        )
+        return Message(
+            message_id,
+            now,
+            str(Severity.NORMAL),
+            truncate(subject, MAX_SUBJECT_LENGTH),
+            text,
+            truncate(subject, MAX_BRIEF_LENGTH),
+        )
 
     # ------------------------------------------------------------ parts
     def headline(self, incident: pb.Incident) -> str:
         """One line for all of it; without events it is the sign of life."""
         events = incident.events
         if not events:
-            return self._words["sign"]
+            return self._templates["sign"]
         event = leading_event(incident)
-        said = self._event(event)
+        text = self._event_text(event)
         if event.reason == "GroupRunning" and completed_failover(incident) is not None:
-            said = self._say("moved", group=incident.group, node=event.node)
-        return self._say("earlier", current=self._said(incident.current), subject=said) if incident.current else said
+            text = self._render("moved", group=incident.group, node=event.node)
+        return (
+            self._render("earlier", current=self._translate(incident.current), subject=text)
+            if incident.current
+            else text
+        )
 
-    def _part(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
+    def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
         """Why, what to do, what happened; beside others only the first two."""
-        first = None if incident.current or _only_good(incident) else _trouble(incident)
+        problem = None if incident.current or _is_recovery(incident) else _first_problem(incident)
         headline, cause = self.headline(incident), self._cause(incident)
-        lines = [headline if alone else f"{self._time(incident.events[0], now)}  {headline}"]
+        lines = [headline if alone else f"{self._format_time(incident.events[0], now)}  {headline}"]
         if cause and cause not in headline:
-            lines.append(f"{self._words['cause']}: {cause}")
-        todo = next((said for event in _by_grade(incident) if (said := advice(event))), "") if first else ""
-        if todo:
-            event = next(event for event in _by_grade(incident) if advice(event) == todo)
-            lines.append(f"{self._words['do']}: {named(self._said(todo), event)}")
+            lines.append(f"{self._templates['cause']}: {cause}")
+        action = (
+            next((text for event in _events_by_importance(incident) if (text := advice_for(event))), "")
+            if problem
+            else ""
+        )
+        if action:
+            event = next(event for event in _events_by_importance(incident) if advice_for(event) == action)
+            lines.append(f"{self._templates['do']}: {fill_placeholders(self._translate(action), event)}")
         if not alone:
-            return [shorten(line, LINE) for line in lines]
-        lines += ["", self._say("events", zone=self._contact.time_zone or "UTC") + ":"]
-        shown = incident.events[-EVENTS:]
-        left = incident.left_out + len(incident.events) - len(shown)
-        lines += [f"{self._time(event, now)}  {self._event(event)}" for event in shown]
-        if left:
-            lines.append(self._say("others", count=left))
-        lines += ["", f"{self._words['cluster']}: {incident.cluster_name}"]
-        return [shorten(line, LINE) for line in lines]
+            return [truncate(line, MAX_LINE_LENGTH) for line in lines]
+        lines += ["", self._render("events", zone=self._contact.time_zone or "UTC") + ":"]
+        shown = incident.events[-MAX_EVENTS:]
+        omitted = incident.left_out + len(incident.events) - len(shown)
+        lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in shown]
+        if omitted:
+            lines.append(self._render("others", count=omitted))
+        lines += ["", f"{self._templates['cluster']}: {incident.cluster_name}"]
+        return [truncate(line, MAX_LINE_LENGTH) for line in lines]
 
     def _signature(self) -> list[str]:
-        return [self._say("sender", node=self._sender)] if self._sender else []
+        return [self._render("sender", node=self._sender)] if self._sender else []
 
     def _cause(self, incident: pb.Incident) -> str:
         """What began it."""
-        if (leading := leading_event(incident)).reason in observed.GRADES:
-            return self._said(leading.cause)
-        first = _trouble(incident)
-        return "" if first is None else self._said(first.cause) or self._event(first)
+        if (leading := leading_event(incident)).reason in observed.SEVERITIES:
+            return self._translate(leading.cause)
+        problem = _first_problem(incident)
+        return "" if problem is None else self._translate(problem.cause) or self._event_text(problem)
 
-    def _event(self, event: objects.Event) -> str:
-        return self._said(event.message) or event.reason
+    def _event_text(self, event: objects.Event) -> str:
+        return self._translate(event.message) or event.reason
 
-    def _said(self, text: str) -> str:
+    def _translate(self, text: str) -> str:
         """A text of hasys: in one line, whatever programs and people wrote into it."""
-        return one_line(korean().said(text) if self._contact.language == "ko" else text)
+        return one_line(korean_catalog().translate(text) if self._contact.language == "ko" else text)
 
-    def _say(self, key: str, **parts: object) -> str:
-        return self._words[key].format(**{name: one_line(str(part)) for name, part in parts.items()})
+    def _render(self, template: str, **values: object) -> str:
+        return self._templates[template].format(**{name: one_line(str(value)) for name, value in values.items()})
 
-    def _time(self, event: objects.Event, now: float) -> str:
-        at = datetime.fromtimestamp(event.time.ToNanoseconds() / 1e9, self._zone)
-        today = at.date() == datetime.fromtimestamp(now, self._zone).date()
-        return at.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S")
+    def _format_time(self, event: objects.Event, now: float) -> str:
+        time = datetime.fromtimestamp(event.time.ToNanoseconds() / 1e9, self._zone)
+        today = time.date() == datetime.fromtimestamp(now, self._zone).date()
+        return time.strftime("%H:%M:%S" if today else "%Y-%m-%d %H:%M:%S")
 
-    def _link(self, incident: pb.Incident | None) -> str:
+    def _page_link(self, incident: pb.Incident | None) -> str:
         page = self._contact.page.rstrip("/")
         if not page or incident is None:
             return page
-        of_group = f"/groups/{quote(incident.group, safe='')}" if incident.group else ""
-        return f"{page}/clusters/{quote(incident.cluster, safe='')}{of_group}"
+        group_path = f"/groups/{quote(incident.group, safe='')}" if incident.group else ""
+        return f"{page}/clusters/{quote(incident.cluster, safe='')}{group_path}"
 
 
-def shorten(text: str, most: int) -> str:
-    return text if len(text) <= most else text[: max(0, most - 1)].rstrip() + "…"
+def truncate(text: str, limit: int) -> str:
+    return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
 
 
-def _begun(incident: pb.Incident) -> tuple[int, int]:
+def _chronological_key(incident: pb.Incident) -> tuple[int, int]:
     """What happened first, first: a lost node comes before the groups that left it."""
     return (incident.events[0].time.ToNanoseconds() if incident.events else 0, bool(incident.group))
 
 
-def _only_good(incident: pb.Incident) -> bool:
+def _is_recovery(incident: pb.Incident) -> bool:
     """It tells the end of a trouble that was told before."""
     if incident.current:
         return False
     if incident.events and leading_event(incident).reason in observed.RECOVERIES:
         return True
-    return incident.over and incident.grade != Grade.NORMAL and _trouble(incident) is None
+    return incident.over and incident.grade != Severity.NORMAL and _first_problem(incident) is None
 
 
 def _importance(incident: pb.Incident) -> tuple[int | bool, ...]:
     """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
-    is_outage = leading_event(incident).reason in observed.GRADES and not incident.group
-    is_open = not _only_good(incident) and not incident.current
-    return rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
+    is_outage = leading_event(incident).reason in observed.SEVERITIES and not incident.group
+    is_open = not _is_recovery(incident) and not incident.current
+    return severity_rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
 
 
-def _trouble(incident: pb.Incident) -> objects.Event | None:
-    return next((event for event in incident.events if event.type != Grade.NORMAL), None)
+def _first_problem(incident: pb.Incident) -> objects.Event | None:
+    return next((event for event in incident.events if event.type != Severity.NORMAL), None)
 
 
-def _by_grade(incident: pb.Incident) -> list[objects.Event]:
-    return [leading_event(incident), *sorted(incident.events, key=lambda event: -rank(event.type))]
+def _events_by_importance(incident: pb.Incident) -> list[objects.Event]:
+    return [leading_event(incident), *sorted(incident.events, key=lambda event: -severity_rank(event.type))]

@@ -8,23 +8,23 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from hasys.model.errors import HasysError, Unavailable, Unknown
-from hasys.store.etcd.client import Full
-from hasys.store.etcd.keys import PIECE, absence, entry, packed
-from hasys.store.etcd.leading import Leadership
-from hasys.store.etcd.log import PATIENCE, Log
+from hasys.store.etcd.client import QuotaExceeded
+from hasys.store.etcd.keys import MAX_VALUE_BYTES, build_absence_check, build_entry_txns, pack_commands
+from hasys.store.etcd.leading import Election
+from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.port import Applied
-from hasys.store.raft.log import Failure
-from hasys.store.raft.proposals import Settle
+from hasys.store.port import ApplyResult
+from hasys.store.raft.log import ProposalFailure
+from hasys.store.raft.proposals import OutcomeCallback
 
 
 @dataclass(slots=True)
-class Entry:
+class PendingEntry:
     """Commands, and who waits for each."""
 
     name: str = field(default_factory=lambda: secrets.token_hex(8))
     commands: list[bytes] = field(default_factory=list)
-    callers: list[Settle] = field(default_factory=list)
+    callbacks: list[OutcomeCallback] = field(default_factory=list)
     size: int = 0
     settled: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -32,83 +32,85 @@ class Entry:
 class Appender:
     """Takes proposals as the embedded engine's core does; the engine has each entry of :meth:`take` written."""
 
-    def __init__(self, log: Log, leadership: Leadership) -> None:
+    def __init__(self, log: EtcdLog, leadership: Election) -> None:
         self._log, self._leadership = log, leadership
-        self._new: list[Entry] = []
-        self._open: dict[str, Entry] = {}
+        self._queued: list[PendingEntry] = []
+        self._in_flight: dict[str, PendingEntry] = {}
 
-    def takes_proposals(self) -> bool:
-        return self._leadership.hears(asyncio.get_running_loop().time())
+    def can_propose(self) -> bool:
+        return self._leadership.has_leader(asyncio.get_running_loop().time())
 
-    def propose(self, now: float, command: bytes, done: Settle) -> None:
-        if not self._new or self._new[-1].size + len(command) > PIECE:
-            self._new.append(Entry())
-        last = self._new[-1]
+    def propose(self, now: float, command: bytes, on_done: OutcomeCallback) -> None:
+        if not self._queued or self._queued[-1].size + len(command) > MAX_VALUE_BYTES:
+            self._queued.append(PendingEntry())
+        last = self._queued[-1]
         last.commands.append(command)
-        last.callers.append(done)
+        last.callbacks.append(on_done)
         last.size += len(command)
 
-    def take(self) -> list[Entry]:
+    def take_entries(self) -> list[PendingEntry]:
         """What was proposed since the last call."""
-        new, self._new = self._new, []
-        self._open.update((one.name, one) for one in new)
-        return new
+        entries, self._queued = self._queued, []
+        self._in_flight.update((pending.name, pending) for pending in entries)
+        return entries
 
-    def applied(self, name: str, answers: Sequence[Applied]) -> None:
+    def on_applied(self, name: str, results: Sequence[ApplyResult]) -> None:
         """The log has brought that entry, which may be another member's."""
-        if (ours := self._open.pop(name, None)) is not None:
-            ours.settled.set()
-            for done, answer in zip(ours.callers, answers, strict=True):
-                done(answer)
+        if (pending := self._in_flight.pop(name, None)) is not None:
+            pending.settled.set()
+            for on_done, result in zip(pending.callbacks, results, strict=True):
+                on_done(result)
 
     def stop(self) -> None:
-        for one in tuple(self._open.values()):
-            self._fail(one, Unknown("this member stops: the change may have been made"))
+        for pending in tuple(self._in_flight.values()):
+            self._fail(pending, Unknown("this member stops: the change may have been made"))
 
-    async def write(self, one: Entry) -> None:
+    async def write(self, pending: PendingEntry) -> None:
         """Until each of its callers was told what became of it."""
         try:
-            async with asyncio.timeout(PATIENCE):
-                await self._write(one)
+            async with asyncio.timeout(TXN_TIMEOUT_SECONDS):
+                await self._write_with_retries(pending)
         except TimeoutError:
-            self._fail(one, Unknown("etcd does not say what became of the change: it may still be made"))
+            self._fail(pending, Unknown("etcd does not say what became of the change: it may still be made"))
 
-    async def _write(self, one: Entry) -> None:
-        parts, whole = entry(self._log.names, one.name, packed(one.commands), self._log.saved_at)
-        unknown = False
-        while not one.settled.is_set():
+    async def _write_with_retries(self, pending: PendingEntry) -> None:
+        parts, final = build_entry_txns(
+            self._log.keys, pending.name, pack_commands(pending.commands), self._log.snapshot_revision
+        )
+        maybe_written = False
+        while not pending.settled.is_set():
             try:
-                for step in (*parts, whole):  # a server that is silent is soon left for another
-                    answer = await self._log.txn(step, timeout=self._leadership.timing.leader_fallback)
+                for txn in (*parts, final):  # a server that is silent is soon left for another
+                    response = await self._log.txn(txn, timeout=self._leadership.timing.leader_fallback)
             except HasysError as e:
-                if not unknown and isinstance(e, Full):
-                    await self._settle_at_quota(one, whole, e)
+                if not maybe_written and isinstance(e, QuotaExceeded):
+                    await self._settle_at_quota(pending, final, e)
                     return
-                if not unknown and not isinstance(e, Unknown):
-                    self._fail(one, Failure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
+                if not maybe_written and not isinstance(e, Unknown):
+                    self._fail(pending, ProposalFailure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
                     return
-                if unknown:
+                if maybe_written:
                     await asyncio.sleep(self._leadership.timing.heartbeat / 4)
-                unknown = True  # the same once more, which does nothing if it is there
+                maybe_written = True  # the same once more, which does nothing if it is there
             else:
-                if not (answer.succeeded or unknown):  # a snapshot came between
-                    self._fail(one, Failure.NOT_ACCEPTED)
-                await one.settled.wait()
+                if not (response.succeeded or maybe_written):  # a snapshot came between
+                    self._fail(pending, ProposalFailure.NOT_ACCEPTED)
+                await pending.settled.wait()
 
-    async def _settle_at_quota(self, one: Entry, write: pb.TxnRequest, full: Full) -> None:
+    async def _settle_at_quota(self, pending: PendingEntry, write: pb.TxnRequest, error: QuotaExceeded) -> None:
         """Report a refusal only if a read proves that the entry is absent. Otherwise wait for the log to bring it."""
         try:
             timeout = self._leadership.timing.leader_fallback
-            answer = await self._log.txn(absence(write), timeout=timeout)
+            response = await self._log.txn(build_absence_check(write), timeout=timeout)
         except HasysError:
-            self._fail(one, Unknown(f"{full}: the change may have been made"))
+            self._fail(pending, Unknown(f"{error}: the change may have been made"))
             return
-        if answer.succeeded:
-            self._fail(one, full)
-        await one.settled.wait()
+        if response.succeeded:
+            self._fail(pending, error)
+        await pending.settled.wait()
 
-    def _fail(self, one: Entry, why: Failure | HasysError) -> None:
-        if self._open.pop(one.name, None) is not None:
-            one.settled.set()
-            for done in one.callers:
-                done(why)
+    def _fail(self, pending: PendingEntry, error: ProposalFailure | HasysError) -> None:
+        if self._in_flight.pop(pending.name, None) is not None:
+            pending.settled.set()
+            for on_done in pending.callbacks:
+                on_done(error)

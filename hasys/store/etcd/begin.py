@@ -7,80 +7,92 @@ import secrets
 import zlib
 from contextlib import suppress
 
-from hasys.config import Etcd as Access
-from hasys.config import NodeConfig
+from hasys.config import EtcdConfig, NodeConfig
 from hasys.model.errors import HasysError, Refused
-from hasys.model.records import JUMP
-from hasys.store.etcd.client import Etcd, Tls
+from hasys.model.records import RECOVERY_JUMP
+from hasys.store.etcd.client import EtcdClient, TlsFiles
 from hasys.store.etcd.engine import EtcdEngine
-from hasys.store.etcd.keys import Names, Saved, after, at, delete, get, pieces_of, put
-from hasys.store.etcd.leading import Leader
+from hasys.store.etcd.keys import (
+    KeyLayout,
+    SnapshotManifest,
+    delete,
+    get,
+    prefix_end,
+    put,
+    revision_equals,
+    split_into_chunks,
+)
+from hasys.store.etcd.leading import LeaderRecord
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.held import ETCD, backup_of
-from hasys.store.machine import Machine
+from hasys.store.held import ETCD_PREFIX, build_backup
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.raft.membership import Membership
-from hasys.store.restore import Backup, advanced, check_silent, members_of
+from hasys.store.restore import Backup, check_all_stopped, prepare_state, store_members
 from hasys.v1 import store_pb2
 
-PATIENCE = 10.0
+TXN_TIMEOUT_SECONDS = 10.0
 """Seconds for each transaction."""
 
 
-def client(where: Access) -> Etcd:
-    return Etcd(where.servers, Tls(where.ca, where.certificate, where.key))
+def create_client(settings: EtcdConfig) -> EtcdClient:
+    return EtcdClient(settings.servers, TlsFiles(settings.ca, settings.certificate, settings.key))
 
 
-async def begin(etcd: Etcd, names: Names, state: store_pb2.Snapshot, term: int, members: Membership) -> bool:
+async def initialize_log(
+    etcd: EtcdClient, keys: KeyLayout, state: store_pb2.Snapshot, term: int, members: Membership
+) -> bool:
     """The log goes on from this state, and leaders come after ``term``. False: there is a log already, and nothing was
     changed. Raises ``Unavailable``, ``Unknown``, ``Refused``; then the same may be tried again."""
-    name, size, crc, number = secrets.token_hex(8), 0, 0, 0
-    for number, piece in enumerate(pieces_of([state.SerializeToString(deterministic=True)]), 1):
+    snapshot_id, size, crc, number = secrets.token_hex(8), 0, 0, 0
+    for number, piece in enumerate(split_into_chunks([state.SerializeToString(deterministic=True)]), 1):
         size, crc = size + len(piece), zlib.crc32(piece, crc)
-        one = put(names.pieces + f"{name}/{number:06}".encode(), piece)
-        await etcd.txn(pb.TxnRequest(success=[one]), timeout=PATIENCE)
-    saved = Saved(name, state.index, 0, 0, number, size, crc)
-    leader = Leader(term, "", secrets.token_hex(8))
-    written = [
-        put(names.saved, saved.encode()),
-        put(names.leader, leader.encode()),
-        put(names.members, members.encode()),
+        put_piece = put(keys.snapshot_chunks + f"{snapshot_id}/{number:06}".encode(), piece)
+        await etcd.txn(pb.TxnRequest(success=[put_piece]), timeout=TXN_TIMEOUT_SECONDS)
+    manifest = SnapshotManifest(snapshot_id, state.index, 0, 0, number, size, crc)
+    leader = LeaderRecord(term, "", secrets.token_hex(8))
+    writes = [
+        put(keys.snapshot, manifest.encode()),
+        put(keys.leader, leader.encode()),
+        put(keys.members, members.encode()),
     ]
-    fresh = [at(key, 0) for key in (names.saved, names.last, names.leader)]
-    done = (await etcd.txn(pb.TxnRequest(compare=fresh, success=written), timeout=PATIENCE)).succeeded
-    if not done:
-        mine = names.pieces + name.encode() + b"/"
+    absent = [revision_equals(key, 0) for key in (keys.snapshot, keys.last, keys.leader)]
+    succeeded = (await etcd.txn(pb.TxnRequest(compare=absent, success=writes), timeout=TXN_TIMEOUT_SECONDS)).succeeded
+    if not succeeded:
+        prefix = keys.snapshot_chunks + snapshot_id.encode() + b"/"
         with suppress(HasysError):  # the next snapshot removes them too
-            await etcd.txn(pb.TxnRequest(success=[delete(mine, after(mine))]), timeout=PATIENCE)
-    return done
+            await etcd.txn(pb.TxnRequest(success=[delete(prefix, prefix_end(prefix))]), timeout=TXN_TIMEOUT_SECONDS)
+    return succeeded
 
 
-async def last_state(config: NodeConfig) -> Backup:
+async def read_last_state(config: NodeConfig) -> Backup:
     """What etcd has, while no store runs. Raises ``HasysError``."""
-    machine = Machine()
+    machine = ClusterStateMachine()
     engine = EtcdEngine(config, config.seed_timing(), machine)
-    term = await engine.read_once()
+    term = await engine.load_once()
     state = store_pb2.Snapshot.FromString(machine.snapshot())
-    return backup_of(config, f"{ETCD}{config.name}", term, 0, state)
+    return build_backup(config, f"{ETCD_PREFIX}{config.name}", term, 0, state)
 
 
 def restore(config: NodeConfig, backup: Backup) -> None:
-    """Fill the empty name space of this cluster. Raises ``Refused``, and what :func:`begin` does."""
+    """Fill the empty name space of this cluster. Raises ``Refused``, and what :func:`initialize_log` does."""
     assert config.etcd is not None, "node.yaml names an etcd"
-    state = advanced(backup, config)
-    members = members_of(state, config)
-    check_silent(members, config.name)
-    asyncio.run(_restore(config.etcd, state, backup.header.term + JUMP, Membership(members)))
+    state = prepare_state(backup, config)
+    members = store_members(state, config)
+    check_all_stopped(members, config.name)
+    asyncio.run(_restore(config.etcd, state, backup.header.term + RECOVERY_JUMP, Membership(members)))
 
 
-async def _restore(where: Access, state: store_pb2.Snapshot, term: int, members: Membership) -> None:
-    etcd, names = client(where), Names(where.space)
+async def _restore(settings: EtcdConfig, state: store_pb2.Snapshot, term: int, members: Membership) -> None:
+    etcd, keys = create_client(settings), KeyLayout(settings.space)
     try:
-        look = pb.TxnRequest(success=[get(names.saved, keys_only=True), get(names.last, keys_only=True)])
-        found = (await etcd.txn(look, timeout=PATIENCE)).responses
-        if any(one.response_range.kvs for one in found) or not await begin(etcd, names, state, term, members):
+        read = pb.TxnRequest(success=[get(keys.snapshot, keys_only=True), get(keys.last, keys_only=True)])
+        responses = (await etcd.txn(read, timeout=TXN_TIMEOUT_SECONDS)).responses
+        if any(response.response_range.kvs for response in responses) or not await initialize_log(
+            etcd, keys, state, term, members
+        ):
             raise Refused(
                 f"etcd has a state of this cluster, and nothing is overwritten: save it if you need it, then remove it"
-                f" with 'etcdctl del --prefix {where.space}'"
+                f" with 'etcdctl del --prefix {settings.space}'"
             )
     finally:
         await etcd.close()

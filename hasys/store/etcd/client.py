@@ -12,30 +12,30 @@ from pathlib import Path
 import grpc
 
 from hasys.model.errors import Refused, Unavailable, Unknown
-from hasys.model.timing import show
+from hasys.model.timing import format_seconds
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-LARGEST = 256 * 1024 * 1024
+MAX_RESPONSE_BYTES = 256 * 1024 * 1024
 """Bytes of one answer: a page of large entries."""
-_OPTIONS = (
+_CHANNEL_OPTIONS = (
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 500),
     ("grpc.max_reconnect_backoff_ms", 500),
-    ("grpc.max_receive_message_length", LARGEST),
+    ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
     ("grpc.enable_retries", 0),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),
 )
 """etcd refuses who asks for a sign of life more often than every 5 s."""
-RENEWED = 5.0
+CERT_CHECK_SECONDS = 5.0
 """Seconds between two looks whether the certificate is a new one."""
-OWING = 0.5
+SLOW_SERVER_SECONDS = 0.5
 """Seconds after which a server that still owes an answer is asked nothing more, if there are others."""
-_LED = (("hasleader", "true"),)
+_REQUIRE_LEADER = (("hasleader", "true"),)
 """A server without a leader then refuses at once, instead of waiting for one."""
-_NOTHING_DONE = (
+_NOT_APPLIED_ERRORS = (
     "etcdserver: no leader",
     "etcdserver: too many requests",
     "etcdserver: not capable",
@@ -46,10 +46,10 @@ _NOTHING_DONE = (
 )
 """What begins the text of an error that proves that nothing has changed, and that may pass: the last two come when
 somebody changes etcd's users or roles meanwhile."""
-_NO_SPACE = "etcdserver: mvcc: database space exceeded"
+_NO_SPACE_ERROR = "etcdserver: mvcc: database space exceeded"
 
 
-class Full(Unavailable):
+class QuotaExceeded(Unavailable):
     """etcd has reached its quota: it takes no writes until an operator makes room.
 
     The write that crosses the quota gets this answer although etcd has applied it (``quotaApplierV3.Txn``). A caller
@@ -57,12 +57,12 @@ class Full(Unavailable):
     """
 
 
-class Compacted(Exception):
+class RevisionCompacted(Exception):
     """etcd has forgotten that revision."""
 
 
 @dataclass(frozen=True, slots=True)
-class Tls:
+class TlsFiles:
     """How we and etcd prove who we are."""
 
     ca: Path
@@ -70,26 +70,26 @@ class Tls:
     key: Path
 
     @property
-    def stamp(self) -> tuple[int, ...]:
+    def mtimes(self) -> tuple[int, ...]:
         """Another one after the files were renewed. Raises OSError."""
         return tuple(file.stat().st_mtime_ns for file in (self.ca, self.certificate, self.key))
 
 
-class Etcd:
-    """``places``: ``host:port`` of each server. Use within one event loop."""
+class EtcdClient:
+    """``endpoints``: ``host:port`` of each server. Use within one event loop."""
 
-    def __init__(self, places: Sequence[str], tls: Tls | None = None) -> None:
-        self.places = tuple(places)
+    def __init__(self, endpoints: Sequence[str], tls: TlsFiles | None = None) -> None:
+        self.endpoints = tuple(endpoints)
         self._tls = tls
         self._channels: dict[str, grpc.aio.Channel] = {}
-        self._stamp, self._looked = (tls.stamp if tls is not None else ()), 0.0
+        self._tls_mtimes, self._tls_checked_at = (tls.mtimes if tls is not None else ()), 0.0
         self._closing: set[asyncio.Task[None]] = set()
-        self._turn = 0
-        self.asked: dict[str, list[float]] = {place: [] for place in self.places}
+        self._endpoint_index = 0
+        self.in_flight: dict[str, list[float]] = {endpoint: [] for endpoint in self.endpoints}
         """By server: when that was asked which it has not answered."""
-        self.answered = self.places[0]
+        self.current_endpoint = self.endpoints[0]
         """Who did last."""
-        self.troubles: dict[str, str] = {}
+        self.errors: dict[str, str] = {}
         """By server: why its last answer is missing."""
 
     async def close(self) -> None:
@@ -97,134 +97,138 @@ class Etcd:
         for channel in channels.values():
             await channel.close(None)
 
-    def next_place(self) -> str:
+    def next_endpoint(self) -> str:
         """Each in its turn: what is sent again and again reaches a living server whichever is dead."""
-        since = asyncio.get_running_loop().time() - OWING
-        self._turn += 1
-        turns = [(self._turn + step) % len(self.places) for step in range(len(self.places))]
-        prompt = (turn for turn in turns if min(self.asked[self.places[turn]], default=since) >= since)
-        self._turn = next(prompt, turns[0])
-        return self.places[self._turn]
+        cutoff = asyncio.get_running_loop().time() - SLOW_SERVER_SECONDS
+        self._endpoint_index += 1
+        order = [(self._endpoint_index + step) % len(self.endpoints) for step in range(len(self.endpoints))]
+        responsive = (index for index in order if min(self.in_flight[self.endpoints[index]], default=cutoff) >= cutoff)
+        self._endpoint_index = next(responsive, order[0])
+        return self.endpoints[self._endpoint_index]
 
-    def owing(self, patience: float) -> dict[str, str]:
+    def overdue_endpoints(self, timeout: float) -> dict[str, str]:
         """What to say of the servers that have not answered for so many seconds, though they still may."""
-        since = asyncio.get_running_loop().time() - patience
-        late = (place for place, asked in self.asked.items() if min(asked, default=since) < since)
-        return {place: f"etcd at {place} did not answer within {show(patience)}" for place in late}
+        cutoff = asyncio.get_running_loop().time() - timeout
+        late = (endpoint for endpoint, sent_times in self.in_flight.items() if min(sent_times, default=cutoff) < cutoff)
+        return {endpoint: f"etcd at {endpoint} did not answer within {format_seconds(timeout)}" for endpoint in late}
 
-    async def txn(self, request: pb.TxnRequest, *, timeout: float, place: str = "") -> pb.TxnResponse:
-        """Raises ``Unavailable`` when nothing has changed (but see :class:`Full`), ``Unknown`` when it may have,
+    async def txn(self, request: pb.TxnRequest, *, timeout: float, endpoint: str = "") -> pb.TxnResponse:
+        """Raises ``Unavailable`` when nothing has changed (but see :class:`QuotaExceeded`), ``Unknown`` when it may have,
         ``Refused`` when it never can."""
-        place = place or self.answered
-        call = self._channel(place).unary_unary(
+        endpoint = endpoint or self.current_endpoint
+        call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.KV/Txn", pb.TxnRequest.SerializeToString, pb.TxnResponse.FromString
         )
-        asked = asyncio.get_running_loop().time()
-        self.asked[place].append(asked)
+        sent_at = asyncio.get_running_loop().time()
+        self.in_flight[endpoint].append(sent_at)
         try:
-            answer: pb.TxnResponse = await call(request, timeout=timeout, metadata=_LED)
+            response: pb.TxnResponse = await call(request, timeout=timeout, metadata=_REQUIRE_LEADER)
         except grpc.aio.AioRpcError as e:
-            if place == self.answered:
-                self.answered = self.next_place()
-            meaning = _meaning(e, place, timeout)
-            if not isinstance(meaning, Full):
-                self._note(place, str(meaning))
-            raise meaning from None
+            if endpoint == self.current_endpoint:
+                self.current_endpoint = self.next_endpoint()
+            error = _translate_error(e, endpoint, timeout)
+            if not isinstance(error, QuotaExceeded):
+                self._record_error(endpoint, str(error))
+            raise error from None
         finally:
-            self.asked[place].remove(asked)
-        self._note(place, "")
-        self.answered = place
-        return answer
+            self.in_flight[endpoint].remove(sent_at)
+        self._record_error(endpoint, "")
+        self.current_endpoint = endpoint
+        return response
 
-    def _note(self, place: str, trouble: str) -> None:
+    def _record_error(self, endpoint: str, error: str) -> None:
         """Say once that a server fails, and that it answers again."""
-        before = self.troubles.pop(place, "")
-        if trouble:
-            self.troubles[place] = trouble
-        if bool(before) != bool(trouble):
-            log.warning("%s", trouble or f"etcd at {place} answers again")
+        previous = self.errors.pop(endpoint, "")
+        if error:
+            self.errors[endpoint] = error
+        if bool(previous) != bool(error):
+            log.warning("%s", error or f"etcd at {endpoint} answers again")
 
-    async def watch(self, create: pb.WatchCreateRequest, place: str) -> AsyncGenerator[pb.WatchResponse, None]:
-        """What happens from ``start_revision`` on. Raises :class:`Compacted`, and ``Unavailable`` when it breaks."""
-        watch = self._channel(place).stream_stream(
+    async def watch(self, create: pb.WatchCreateRequest, endpoint: str) -> AsyncGenerator[pb.WatchResponse, None]:
+        """What happens from ``start_revision`` on. Raises :class:`RevisionCompacted`, and ``Unavailable`` when it breaks."""
+        watch = self._get_channel(endpoint).stream_stream(
             "/etcdserverpb.Watch/Watch", pb.WatchRequest.SerializeToString, pb.WatchResponse.FromString
         )
-        call = watch(metadata=_LED)  # type: ignore[call-arg]  # it lasts as long as we might say more
+        call = watch(metadata=_REQUIRE_LEADER)  # type: ignore[call-arg]  # it lasts as long as we might say more
         try:
             await call.write(pb.WatchRequest(create_request=create))
-            async for answer in call:
-                if answer.compact_revision:
-                    raise Compacted(f"{place} keeps nothing before revision {answer.compact_revision}")
-                if answer.canceled:
-                    raise Unavailable(f"etcd at {place} ended the watch: {answer.cancel_reason or 'without a reason'}")
-                yield answer
-            raise Unavailable(f"etcd at {place} ended the watch")
+            async for response in call:
+                if response.compact_revision:
+                    raise RevisionCompacted(f"{endpoint} keeps nothing before revision {response.compact_revision}")
+                if response.canceled:
+                    raise Unavailable(
+                        f"etcd at {endpoint} ended the watch: {response.cancel_reason or 'without a reason'}"
+                    )
+                yield response
+            raise Unavailable(f"etcd at {endpoint} ended the watch")
         except grpc.aio.AioRpcError as e:
-            raise _meaning(e, place, 0.0) from None
+            raise _translate_error(e, endpoint, 0.0) from None
         finally:
             call.cancel()
 
-    async def alarms(self, *, timeout: float) -> frozenset[str]:
+    async def list_alarms(self, *, timeout: float) -> frozenset[str]:
         """What etcd complains of: ``NOSPACE``, ``CORRUPT``. Raises as :meth:`txn`."""
-        place = self.answered
-        call = self._channel(place).unary_unary(
+        endpoint = self.current_endpoint
+        call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest.SerializeToString, pb.AlarmResponse.FromString
         )
         try:
-            answer: pb.AlarmResponse = await call(pb.AlarmRequest(), timeout=timeout)
+            response: pb.AlarmResponse = await call(pb.AlarmRequest(), timeout=timeout)
         except grpc.aio.AioRpcError as e:
-            raise _meaning(e, place, timeout) from None
-        return frozenset(pb.AlarmType.Name(one.alarm) for one in answer.alarms)
+            raise _translate_error(e, endpoint, timeout) from None
+        return frozenset(pb.AlarmType.Name(alarm.alarm) for alarm in response.alarms)
 
-    async def version(self, place: str, *, timeout: float) -> str:
+    async def get_version(self, endpoint: str, *, timeout: float) -> str:
         """Return the release that a server runs, such as ``3.5.16``. Raises as :meth:`txn`."""
-        call = self._channel(place).unary_unary("/etcdserverpb.Maintenance/Status", bytes, pb.StatusResponse.FromString)
+        call = self._get_channel(endpoint).unary_unary(
+            "/etcdserverpb.Maintenance/Status", bytes, pb.StatusResponse.FromString
+        )
         try:
-            answer: pb.StatusResponse = await call(b"", timeout=timeout)
+            response: pb.StatusResponse = await call(b"", timeout=timeout)
         except grpc.aio.AioRpcError as e:
-            raise _meaning(e, place, timeout) from None
-        return answer.version
+            raise _translate_error(e, endpoint, timeout) from None
+        return response.version
 
-    def _renew(self) -> None:
+    def _reconnect_if_renewed(self) -> None:
         """Connect anew after somebody has renewed the certificate: connections that are there show the old one until
         they break, and the next would show it too."""
         now = asyncio.get_running_loop().time()
-        if self._tls is None or now < self._looked + RENEWED:
+        if self._tls is None or now < self._tls_checked_at + CERT_CHECK_SECONDS:
             return
-        self._looked = now
+        self._tls_checked_at = now
         with suppress(OSError):  # they are being replaced
-            stamp = self._tls.stamp
-            if stamp != self._stamp:
-                self._stamp, channels, self._channels = stamp, self._channels, {}
+            mtimes = self._tls.mtimes
+            if mtimes != self._tls_mtimes:
+                self._tls_mtimes, channels, self._channels = mtimes, self._channels, {}
                 for channel in channels.values():
-                    closing = asyncio.create_task(channel.close(RENEWED))
+                    closing = asyncio.create_task(channel.close(CERT_CHECK_SECONDS))
                     self._closing.add(closing)
                     closing.add_done_callback(self._closing.discard)
 
-    def _channel(self, place: str) -> grpc.aio.Channel:
-        self._renew()
-        if place not in self._channels:
+    def _get_channel(self, endpoint: str) -> grpc.aio.Channel:
+        self._reconnect_if_renewed()
+        if endpoint not in self._channels:
             if self._tls is None:
-                self._channels[place] = grpc.aio.insecure_channel(place, _OPTIONS)
+                self._channels[endpoint] = grpc.aio.insecure_channel(endpoint, _CHANNEL_OPTIONS)
             else:
                 credentials = grpc.ssl_channel_credentials(
                     self._tls.ca.read_bytes(), self._tls.key.read_bytes(), self._tls.certificate.read_bytes()
                 )
-                self._channels[place] = grpc.aio.secure_channel(place, credentials, _OPTIONS)
-        return self._channels[place]
+                self._channels[endpoint] = grpc.aio.secure_channel(endpoint, credentials, _CHANNEL_OPTIONS)
+        return self._channels[endpoint]
 
 
-def _meaning(error: grpc.aio.AioRpcError, place: str, timeout: float) -> Exception:
+def _translate_error(error: grpc.aio.AioRpcError, endpoint: str, timeout: float) -> Exception:
     """By etcd's own error texts: its codes do not tell whether something has changed."""
     text = error.details() or ""
     if "required revision has been compacted" in text:
-        return Compacted(f"{place}: {text}")
-    if text.startswith(_NO_SPACE):
-        return Full(f"etcd at {place} is full: {text}")
-    if text.startswith(_NOTHING_DONE):
-        return Unavailable(f"etcd at {place}: {text}")
+        return RevisionCompacted(f"{endpoint}: {text}")
+    if text.startswith(_NO_SPACE_ERROR):
+        return QuotaExceeded(f"etcd at {endpoint} is full: {text}")
+    if text.startswith(_NOT_APPLIED_ERRORS):
+        return Unavailable(f"etcd at {endpoint}: {text}")
     if error.code() in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED):
-        return Refused(f"etcd at {place}: {text}")
+        return Refused(f"etcd at {endpoint}: {text}")
     if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Unknown(f"etcd at {place} did not answer within {show(timeout)}")
-    return Unknown(f"etcd at {place}: {text}")
+        return Unknown(f"etcd at {endpoint} did not answer within {format_seconds(timeout)}")
+    return Unknown(f"etcd at {endpoint}: {text}")

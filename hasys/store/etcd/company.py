@@ -11,78 +11,82 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from hasys.config import Member, NodeConfig
 from hasys.model.timing import Timing
 from hasys.store.raft.links import TlsContexts
-from hasys.store.raft.state import Outgoing
-from hasys.store.raft.transport import Callbacks, Transport
+from hasys.store.raft.state import OutgoingMessage
+from hasys.store.raft.transport import Transport, TransportCallbacks
 from hasys.v1 import raft_pb2 as pb
 
 
-def needed(places: Iterable[str], failing: Container[str], members: Iterable[Member]) -> frozenset[str]:
-    """Members on whose machines a server of etcd runs without which etcd would have no majority. ``places``: all of
+def quorum_critical_members(
+    endpoints: Iterable[str], failing: Container[str], members: Iterable[Member]
+) -> frozenset[str]:
+    """Members on whose machines a server of etcd runs without which etcd would have no majority. ``endpoints``: all of
     etcd's servers, as ``host:port``; several of one machine are one server."""
-    owners = _owners(members)
-    answers: dict[str, bool] = {}
-    for place in places:
-        owner = owners.get(_host(place), place)
-        answers[owner] = answers.get(owner, False) or place not in failing
-    there = {owner for owner, answer in answers.items() if answer}
-    return frozenset(there & {*owners.values()}) if 2 * (len(there) - 1) <= len(answers) else frozenset()
+    owners = _members_by_address(members)
+    is_up: dict[str, bool] = {}
+    for endpoint in endpoints:
+        owner = owners.get(_host_of(endpoint), endpoint)
+        is_up[owner] = is_up.get(owner, False) or endpoint not in failing
+    live = {owner for owner, up in is_up.items() if up}
+    return frozenset(live & {*owners.values()}) if 2 * (len(live) - 1) <= len(is_up) else frozenset()
 
 
-def troubles(places: Sequence[str], failing: Mapping[str, str], members: Iterable[Member]) -> list[str]:
+def server_errors(endpoints: Sequence[str], failing: Mapping[str, str], members: Iterable[Member]) -> list[str]:
     """What to say of servers that fail. One that answers at another address is well: its member tells of the lost
     network."""
-    owners = _owners(members)
-    well = {owners.get(_host(place), place) for place in places if place not in failing}
-    return [failing[place] for place in sorted(failing) if owners.get(_host(place), place) not in well]
+    owners = _members_by_address(members)
+    healthy = {owners.get(_host_of(endpoint), endpoint) for endpoint in endpoints if endpoint not in failing}
+    return [
+        failing[endpoint] for endpoint in sorted(failing) if owners.get(_host_of(endpoint), endpoint) not in healthy
+    ]
 
 
-def _owners(members: Iterable[Member]) -> dict[str, str]:
+def _members_by_address(members: Iterable[Member]) -> dict[str, str]:
     return {address: member.name for member in members for address in member.addresses}
 
 
-def _host(place: str) -> str:
-    return place.rpartition(":")[0].strip("[]")
+def _host_of(endpoint: str) -> str:
+    return endpoint.rpartition(":")[0].strip("[]")
 
 
-class Company:
+class PeerMonitor:
     """The other members with a store, as this one sees them."""
 
-    def __init__(self, config: NodeConfig, tells: Callable[[], bytes], changed: Callable[[], None]) -> None:
-        self._config, self._tells, self._changed = config, tells, changed
+    def __init__(self, config: NodeConfig, get_report: Callable[[], bytes], on_change: Callable[[], None]) -> None:
+        self._config, self._get_report, self._on_change = config, get_report, on_change
         self._members = config.stores
         self.transport: Transport | None = None
-        self.sights: dict[str, tuple[float, pb.Sight]] = {}
+        self.reports: dict[str, tuple[float, pb.Sight]] = {}
         """What each said last, and when it came."""
-        self._rounds: dict[str, int] = {}
+        self._peer_rounds: dict[str, int] = {}
         """The newest round of each that was heard here: milliseconds of its clock."""
-        self._echoed: dict[str, int] = {}
+        self._echoed_rounds: dict[str, int] = {}
         """Our newest round that each has heard."""
-        self._begun = _milliseconds()
+        self._started_ms = _now_ms()
 
-    async def run(self, timing: Callable[[], Timing]) -> None:
-        """Serve until cancelled. Raises :class:`CannotListen`, ``ConfigRefused``."""
+    async def run(self, get_timing: Callable[[], Timing]) -> None:
+        """Serve until cancelled. Raises :class:`ListenError`, ``ConfigRefused``."""
         contexts = await asyncio.to_thread(TlsContexts.load, self._config)
         failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-        def failed(error: BaseException) -> None:
+        def on_failure(error: BaseException) -> None:
             if not failure.done():
                 failure.set_exception(error)
 
-        callbacks = Callbacks(
-            message=self.heard,
-            connected=lambda peer: self._changed(),
-            disconnected=lambda peer: self._changed(),
-            closed=lambda peer: None,
-            failed=failed,
-            networks=self._changed,
+        callbacks = TransportCallbacks(
+            on_message=self.on_message,
+            on_connected=lambda peer: self._on_change(),
+            on_disconnected=lambda peer: self._on_change(),
+            on_peer_closed=lambda peer: None,
+            on_failure=on_failure,
+            on_paths_change=self._on_change,
         )
         self.transport = transport = Transport(self._config, contexts, callbacks)
         transport.set_members(self._members)
         try:
             await transport.start()
             while not failure.done():
-                self._tell(transport)
-                await asyncio.wait([failure], timeout=timing().heartbeat)
+                self._send_heartbeats(transport)
+                await asyncio.wait([failure], timeout=get_timing().heartbeat)
             await failure
         finally:
             self.transport = None
@@ -93,40 +97,40 @@ class Company:
         self._members = members
         if self.transport is not None:
             self.transport.set_members(members)
-        for name in self._echoed.keys() - {member.name for member in members}:
-            del self._echoed[name]
-            self.sights.pop(name, None)
+        for name in self._echoed_rounds.keys() - {member.name for member in members}:
+            del self._echoed_rounds[name]
+            self.reports.pop(name, None)
 
-    def _tell(self, transport: Transport) -> None:
-        sight = pb.Sight(reached=transport.reached(), told=self._tells())
+    def _send_heartbeats(self, transport: Transport) -> None:
+        report = pb.Sight(reached=transport.writable_peers(), told=self._get_report())
         for name in transport.peers:
-            transport.send(Outgoing(name, self.word(name, sight)))
+            transport.send(OutgoingMessage(name, self.build_heartbeat(name, report)))
 
-    def word(self, peer: str, sight: pb.Sight) -> pb.Message:
+    def build_heartbeat(self, peer: str, report: pb.Sight) -> pb.Message:
         """What that member is told now."""
-        answer = pb.HeartbeatAnswer(round=_milliseconds(), match=self._rounds.get(peer, 0), sight=sight)
+        answer = pb.HeartbeatAnswer(round=_now_ms(), match=self._peer_rounds.get(peer, 0), sight=report)
         return pb.Message(heartbeat_answer=answer)
 
-    def heard(self, peer: str, message: pb.Message, network: int = 0) -> None:
+    def on_message(self, peer: str, message: pb.Message, network: int = 0) -> None:
         if message.HasField("heartbeat_answer"):
-            said = message.heartbeat_answer
-            self.sights[peer] = asyncio.get_running_loop().time(), said.sight
-            self._rounds[peer], self._echoed[peer] = said.round, said.match
+            heartbeat = message.heartbeat_answer
+            self.reports[peer] = asyncio.get_running_loop().time(), heartbeat.sight
+            self._peer_rounds[peer], self._echoed_rounds[peer] = heartbeat.round, heartbeat.match
 
-    def answering(self, within: float) -> frozenset[str]:
+    def responsive_peers(self, within: float) -> frozenset[str]:
         """Who has heard what we said in the last so many seconds, and is heard."""
-        since = _milliseconds() - 1000 * within
-        return frozenset(name for name, echoed in self._echoed.items() if echoed >= since)
+        cutoff = _now_ms() - 1000 * within
+        return frozenset(name for name, echoed in self._echoed_rounds.items() if echoed >= cutoff)
 
-    def apart_from(self, leader: str, within: float) -> frozenset[str]:
+    def partition_without(self, leader: str, within: float) -> frozenset[str]:
         """This member and those that answer it, if none of them is in touch with that leader; else nobody."""
-        near = self.answering(within)
-        if self._begun > _milliseconds() - 1000 * within:
+        responsive = self.responsive_peers(within)
+        if self._started_ms > _now_ms() - 1000 * within:
             return frozenset()  # its connections are only being made
-        if leader in near or any(leader in self.sights[name][1].reached for name in near):
+        if leader in responsive or any(leader in self.reports[name][1].reached for name in responsive):
             return frozenset()
-        return near | {self._config.name}
+        return responsive | {self._config.name}
 
 
-def _milliseconds() -> int:
+def _now_ms() -> int:
     return int(1000 * asyncio.get_running_loop().time())

@@ -10,152 +10,179 @@ from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
-from hasys.model.records import JUMP
-from hasys.model.timing import Timing, show
+from hasys.model.records import RECOVERY_JUMP
+from hasys.model.timing import Timing, format_seconds
 from hasys.store.etcd import snapshots
 from hasys.store.etcd.appending import Appender
-from hasys.store.etcd.client import Etcd, Full, Tls
-from hasys.store.etcd.company import Company, needed, troubles
-from hasys.store.etcd.former import leave
-from hasys.store.etcd.keys import Names, at, claimed, get, has, put, put_back, request
-from hasys.store.etcd.leading import Ask, Kind, Leader, Leadership
-from hasys.store.etcd.log import PATIENCE, Callbacks, Log
-from hasys.store.etcd.roster import Roster
-from hasys.store.etcd.upkeep import Upkeep
+from hasys.store.etcd.client import EtcdClient, QuotaExceeded, TlsFiles
+from hasys.store.etcd.company import PeerMonitor, quorum_critical_members, server_errors
+from hasys.store.etcd.former import retire_local_log
+from hasys.store.etcd.keys import (
+    KeyLayout,
+    build_election_txn,
+    build_recreate_txn,
+    get,
+    parse_claim_response,
+    put,
+    revision_equals,
+    value_equals,
+)
+from hasys.store.etcd.leading import Election, ElectionTxn, LeaderRecord, TxnKind
+from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog, LogCallbacks
+from hasys.store.etcd.roster import EtcdMembership
+from hasys.store.etcd.upkeep import MaintenanceMonitor
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.hearing import joined
+from hasys.store.hearing import merge_faults
 from hasys.store.listeners import Listeners
-from hasys.store.port import Applied, Authority, EngineStatus, StateMachine
+from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof, StateMachine
 from hasys.store.raft.membership import Membership
-from hasys.store.raft.proposals import Proposals
+from hasys.store.raft.proposals import ProposalQueue
 
 log = logging.getLogger(__name__)
 
 
 class EtcdEngine:
-    """See ``hasys.store.port.Engine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
+    """See ``hasys.store.port.ConsensusEngine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
 
     def __init__(self, config: NodeConfig, timing: Timing, machine: StateMachine) -> None:
         assert config.etcd is not None, "node.yaml names an etcd"
-        where, self.name, self._config, self._machine = config.etcd, config.name, config, machine
-        self._etcd = Etcd(where.servers, Tls(where.ca, where.certificate, where.key))
-        self._names = Names(where.space)
-        self._leadership = Leadership(config.name, timing, lambda: secrets.token_hex(8))
-        told = Callbacks(lambda name, answers: self._appender.applied(name, answers), self._saw_members, self._moved_on)
-        self._log = Log(self._etcd, self._names, machine, self._leadership, told)
+        settings, self.name, self._config, self._machine = config.etcd, config.name, config, machine
+        self._etcd = EtcdClient(settings.servers, TlsFiles(settings.ca, settings.certificate, settings.key))
+        self._keys = KeyLayout(settings.space)
+        self._election = Election(config.name, timing, lambda: secrets.token_hex(8))
+        callbacks = LogCallbacks(
+            lambda name, results: self._appender.on_applied(name, results), self._on_members_key, self._on_log_progress
+        )
+        self._log = EtcdLog(self._etcd, self._keys, machine, self._election, callbacks)
         self.replay = self._log.replay
-        self._appender: Appender = Appender(self._log, self._leadership)
+        self._appender: Appender = Appender(self._log, self._election)
         self._proposed = asyncio.Event()
-        self._proposals = Proposals(self._proposed.set)
-        self._upkeep = Upkeep(self._etcd, self._names.leader, where.certificate, lambda: self.replay.revision)
+        self._proposals = ProposalQueue(self._proposed.set)
+        self._maintenance = MaintenanceMonitor(
+            self._etcd, self._keys.leader, settings.certificate, lambda: self.replay.revision
+        )
         self._on_change: Listeners[[]] = Listeners()
         self._on_applied: Listeners[[int]] = Listeners()
-        self._seen: tuple[object, ...] = ()
-        self._seen_applied = 0
-        self._begun = 0.0
-        self._woken = asyncio.Event()
-        self._wiped = False
-        self._moved = asyncio.Event()
+        self._notified_state: tuple[object, ...] = ()
+        self._notified_index = 0
+        self._started_at = 0.0
+        self._election_wakeup = asyncio.Event()
+        self._keys_deleted = False
+        self._progress = asyncio.Event()
         """Set and replaced whenever something was applied, or the leader changed."""
-        self.took: Callable[[float], None] = lambda seconds: None
+        self.on_write_latency: Callable[[float], None] = lambda seconds: None
         """Is told how long each write took."""
-        self.broken: Callable[[], Mapping[str, Sequence[str]]] = dict
+        self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
         """Member -> where else it is not reached."""
-        self.tells: Callable[[], bytes] = lambda: b""
+        self.get_report: Callable[[], bytes] = lambda: b""
         """What other parts of this process say to the leader."""
-        self.handed_over: Callable[[], bool] = lambda: False
+        self.has_successor: Callable[[], bool] = lambda: False
         """It is of one site, and never does."""
-        self._company = Company(config, lambda: self.tells(), self._on_change)
-        self.roster = Roster(config.name, config.stores)
+        self._peers = PeerMonitor(config, lambda: self.get_report(), self._on_change)
+        self.membership = EtcdMembership(config.name, config.stores)
         self._on_members: Listeners[[]] = Listeners()
-        self._leadership.gone = lambda name: name not in self.living()
-        self._leadership.cut_off = self._is_cut_off
-        self.stranded: Callable[[str, Set[str]], bool] = lambda leader, unheard: False
+        self._election.is_unreachable = lambda name: name not in self.live_voters()
+        self._election.is_partitioned = self._is_leader_partitioned
+        self.is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
         """Is that leader worse off than this member, and without those who are not heard here?"""
 
     # ------------------------------------------------------------ the port
     async def run(self) -> None:
-        self._begun = asyncio.get_running_loop().time()
+        self._started_at = asyncio.get_running_loop().time()
         try:
-            await leave(self._config.data_dir, self._etcd, self._names)
+            await retire_local_log(self._config.data_dir, self._etcd, self._keys)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._log.follow())
-                tasks.create_task(self._lead(tasks))
-                tasks.create_task(self._append(tasks))
-                tasks.create_task(self._upkeep.run())
-                tasks.create_task(self._company.run(lambda: self._leadership.timing))
+                tasks.create_task(self._election_loop(tasks))
+                tasks.create_task(self._append_loop(tasks))
+                tasks.create_task(self._maintenance.run())
+                tasks.create_task(self._peers.run(lambda: self._election.timing))
         finally:
             self._appender.stop()
-            self._proposals.fail()
+            self._proposals.shut_down()
             await self._etcd.close()
 
-    async def propose(self, command: bytes, *, timeout: float) -> Applied:
-        begun = asyncio.get_running_loop().time()
-        applied = await self._proposals.wait(command, timeout)
-        self.took(asyncio.get_running_loop().time() - begun)
+    async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
+        started = asyncio.get_running_loop().time()
+        applied = await self._proposals.propose(command, timeout)
+        self.on_write_latency(asyncio.get_running_loop().time() - started)
         return applied
 
-    async def _append(self, tasks: asyncio.TaskGroup) -> None:
+    async def _append_loop(self, tasks: asyncio.TaskGroup) -> None:
         """It wakes in the next turn of the loop: what is proposed until then goes along."""
         while True:
             await self._proposed.wait()
             self._proposed.clear()
-            self._proposals.hand_in(self._appender, asyncio.get_running_loop().time())
-            for entry in self._appender.take():
+            self._proposals.submit(self._appender, asyncio.get_running_loop().time())
+            for entry in self._appender.take_entries():
                 tasks.create_task(self._appender.write(entry))
 
-    async def confirm(self, *, timeout: float) -> None:
-        mine = self._leadership.leader
-        if not self._leadership.leading:
+    async def confirm_leadership(self, *, timeout: float) -> None:
+        leader = self._election.leader
+        if not self._election.is_leader:
             raise Unavailable("this member does not lead")
-        names = self._names
-        look = pb.TxnRequest(compare=[has(names.leader, mine.encode())], success=[get(names.last, keys_only=True)])
+        keys = self._keys
+        read = pb.TxnRequest(
+            compare=[value_equals(keys.leader, leader.encode())], success=[get(keys.last, keys_only=True)]
+        )
         try:
             async with asyncio.timeout(timeout):
-                answer = await self._log.txn(look, timeout=timeout)
-                if not answer.succeeded:
+                response = await self._log.txn(read, timeout=timeout)
+                if not response.succeeded:
                     raise Unavailable("this member does not lead any more")
-                last = max((kv.mod_revision for kv in answer.responses[0].response_range.kvs), default=0)
-                while self.replay.revision < last:
-                    await self._next_move()
+                last_revision = max((kv.mod_revision for kv in response.responses[0].response_range.kvs), default=0)
+                while self.replay.revision < last_revision:
+                    await self._wait_for_progress()
         except (TimeoutError, Unknown):
-            raise Unavailable(f"etcd did not confirm within {show(timeout)} that this member still leads") from None
+            raise Unavailable(
+                f"etcd did not confirm within {format_seconds(timeout)} that this member still leads"
+            ) from None
 
-    def authority(self) -> Authority | None:
-        leadership, now = self._leadership, asyncio.get_running_loop().time()
-        if not leadership.proves(now, self.replay.revision):
+    def leadership_proof(self) -> LeadershipProof | None:
+        election, now = self._election, asyncio.get_running_loop().time()
+        if not election.has_proof(now, self.replay.revision):
             return None
-        return Authority(leadership.term, self.replay.applied, leadership.t_q, leadership.silent_since)
+        return LeadershipProof(election.term, self.replay.applied_index, election.t_q, election.silent_since)
 
     def status(self) -> EngineStatus:
-        leadership, now = self._leadership, asyncio.get_running_loop().time()
-        led, company = leadership.hears(now), self._company
-        leads = leadership.leading and led
-        transport, broken = company.transport, self.broken()
-        cut = transport.cut() if transport is not None else {}
+        election, now = self._election, asyncio.get_running_loop().time()
+        has_leader, peers = election.has_leader(now), self._peers
+        is_leader = election.is_leader and has_leader
+        transport, faults = peers.transport, self.get_path_faults()
+        unreachable = transport.unreachable_addresses() if transport is not None else {}
         return EngineStatus(
-            role="Leader" if leads else "Follower",
-            leader=leadership.leader.name if led else None,
-            term=leadership.term,
-            committed=self.replay.applied,
-            applied=self.replay.applied,
-            voters=self.roster.current.voters,
-            connected=tuple(p.name for p in transport.peers.values() if p.reachable) if transport is not None else (),
-            quorum=led,
-            message=self._trouble(),
-            cut={name: joined(places, broken.get(name, ())) for name, places in cut.items()},
+            role="Leader" if is_leader else "Follower",
+            leader=election.leader.name if has_leader else None,
+            term=election.term,
+            commit_index=self.replay.applied_index,
+            applied_index=self.replay.applied_index,
+            voters=self.membership.current.voters,
+            connected=tuple(p.name for p in transport.peers.values() if p.is_reachable)
+            if transport is not None
+            else (),
+            quorum=has_leader,
+            message=self._status_message(),
+            unreachable={
+                name: merge_faults(addresses, faults.get(name, ())) for name, addresses in unreachable.items()
+            },
             levels=transport.levels() if transport is not None else {},
-            answering=company.answering(leadership.timing.leader_fallback) if leads else None,
-            reached={peer: frozenset(sight.reached) for peer, (_, sight) in company.sights.items()},
-            told={peer: (at, sight.told) for peer, (at, sight) in company.sights.items()},
-            dates={p.name: p.dates for p in transport.peers.values() if p.dates} if transport is not None else {},
-            silent=0.0 if led else max(0.0, now - max(leadership.seen, leadership.t_q, self._begun)),
-            needed=needed(self._etcd.places, self._etcd.troubles, self.roster.current.members),
-            member=self.roster.includes_me,
-            full=leadership.full,
+            responsive=peers.responsive_peers(election.timing.leader_fallback) if is_leader else None,
+            peer_connectivity={peer: frozenset(report.reached) for peer, (_, report) in peers.reports.items()},
+            peer_reports={peer: (at, report.told) for peer, (at, report) in peers.reports.items()},
+            certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error}
+            if transport is not None
+            else {},
+            leaderless_seconds=0.0
+            if has_leader
+            else max(0.0, now - max(election.seen_at, election.t_q, self._started_at)),
+            quorum_critical=quorum_critical_members(
+                self._etcd.endpoints, self._etcd.errors, self.membership.current.members
+            ),
+            is_member=self.membership.includes_self,
+            is_full=election.is_full,
         )
 
-    def elsewhere(self) -> tuple[str, ...]:
+    def awaited_remote_members(self) -> tuple[str, ...]:
         """There is one site."""
         return ()
 
@@ -166,208 +193,222 @@ class EtcdEngine:
         self._on_applied.add(callback)
 
     def members(self) -> tuple[Member, ...] | None:
-        return self.roster.named
+        return self.membership.explicit_members
 
-    def on_members(self, callback: Callable[[], None]) -> None:
+    def on_members_change(self, callback: Callable[[], None]) -> None:
         self._on_members.add(callback)
 
-    async def written(self) -> None:
+    async def wait_durable(self) -> None:
         """All that is applied is on the disks of a majority."""
 
-    async def hand_over(self, to: str = "") -> None:
+    async def transfer_leadership(self, successor: str = "") -> None:
         loop = asyncio.get_running_loop()
-        ask = self._leadership.let_go(loop.time(), to)
-        if ask is None:
+        resignation = self._election.resign(loop.time(), successor)
+        if resignation is None:
             return
-        await self._carry_out(ask)
+        await self._run_election_txn(resignation)
         with suppress(TimeoutError):
-            async with asyncio.timeout(2 * self._leadership.timing.election_max):
-                while self._leadership.leader.name in ("", self.name):
-                    await self._next_move()
+            async with asyncio.timeout(2 * self._election.timing.election_max):
+                while self._election.leader.name in ("", self.name):
+                    await self._wait_for_progress()
 
     # ------------------------------------------------------------ members: see ChangingEngine
     def learners(self) -> frozenset[str]:
         """Nobody copies the log: etcd has it."""
         return frozenset()
 
-    def living(self) -> frozenset[str]:
-        return self._company.answering(self._leadership.timing.leader_fallback) | {self.name}
+    def live_voters(self) -> frozenset[str]:
+        return self._peers.responsive_peers(self._election.timing.leader_fallback) | {self.name}
 
-    def settled(self) -> bool:
+    def is_membership_committed(self) -> bool:
         return True
 
-    def vouch(self) -> tuple[str, ...]:
+    def confirm_no_takeover(self) -> tuple[str, ...]:
         raise Refused("a cluster that keeps its state in etcd is of one site")
 
-    def end(self) -> str:
+    def yield_to_site(self) -> str:
         raise Refused("a cluster that keeps its state in etcd is of one site")
 
     def check_removal(self, name: str) -> None:
-        self.roster.check_leads(self._leadership.leading)
-        self.roster.without(name, self.living())
+        self.membership.require_leader(self._election.is_leader)
+        self.membership.without(name, self.live_voters())
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
-        self.roster.check_leads(self._leadership.leading)
-        wanted = self.roster.with_member(member)
-        if wanted is not None:
-            await self._change_members(wanted, timeout)
+        self.membership.require_leader(self._election.is_leader)
+        desired = self.membership.with_member(member)
+        if desired is not None:
+            await self._change_members(desired, timeout)
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
         self.check_removal(name)
         if name == self.name:
             raise Unavailable(f"{name} leads: it hands over first")
-        await self._change_members(self.roster.without(name, self.living()), timeout)
+        await self._change_members(self.membership.without(name, self.live_voters()), timeout)
 
-    async def _change_members(self, wanted: Membership, timeout: float) -> None:
+    async def _change_members(self, desired: Membership, timeout: float) -> None:
         """While we lead, and if nobody has changed them meanwhile."""
-        names, known = self._names, self.roster.revision
-        compare = [has(names.leader, self._leadership.leader.encode()), at(names.members, known)]
-        change = pb.TxnRequest(compare=compare, success=[put(names.members, wanted.encode())])
+        keys, revision = self._keys, self.membership.revision
+        compare = [value_equals(keys.leader, self._election.leader.encode()), revision_equals(keys.members, revision)]
+        change = pb.TxnRequest(compare=compare, success=[put(keys.members, desired.encode())])
         if not (await self._log.txn(change, timeout=timeout)).succeeded:
             raise Unavailable("another change of the members came first, or another leader: ask again")
         try:
             async with asyncio.timeout(timeout):
-                while self.roster.revision == known:
-                    await self._next_move()
+                while self.membership.revision == revision:
+                    await self._wait_for_progress()
         except TimeoutError:
-            raise Unknown(f"not seen within {show(timeout)}: the members have changed, ask for them") from None
+            raise Unknown(
+                f"not seen within {format_seconds(timeout)}: the members have changed, ask for them"
+            ) from None
 
-    def _saw_members(self, kv: pb.KeyValue) -> None:
-        if self.roster.saw(kv.mod_revision, kv.value):
-            if not self.roster.includes_me:
+    def _on_members_key(self, kv: pb.KeyValue) -> None:
+        if self.membership.update(kv.mod_revision, kv.value):
+            if not self.membership.includes_self:
                 log.warning("%s is no member any more", self.name)
-            self._company.set_members(self.roster.current.members if self.roster.includes_me else ())
+            self._peers.set_members(self.membership.current.members if self.membership.includes_self else ())
             self._on_members()
 
     # ------------------------------------------------------------ beyond the port
     @property
-    def yields(self) -> Callable[[], bool]:
+    def is_low_priority(self) -> Callable[[], bool]:
         """Shall others lead rather than this member?"""
-        return self._leadership.yields
+        return self._election.is_low_priority
 
-    @yields.setter
-    def yields(self, say: Callable[[], bool]) -> None:
-        self._leadership.yields = say
+    @is_low_priority.setter
+    def is_low_priority(self, predicate: Callable[[], bool]) -> None:
+        self._election.is_low_priority = predicate
 
     def set_timing(self, timing: Timing) -> None:
-        self._leadership.retime(asyncio.get_running_loop().time(), timing)
-        self._woken.set()
+        self._election.set_timing(asyncio.get_running_loop().time(), timing)
+        self._election_wakeup.set()
 
-    async def read_once(self) -> int:
+    async def load_once(self) -> int:
         """Only read what there is; returns the term of its last leader. Raises ``HasysError``."""
         try:
             await self._log.load()
-            return self._leadership.term
+            return self._election.term
         finally:
             await self._etcd.close()
 
-    def _moved_on(self) -> None:
+    def _on_log_progress(self) -> None:
         """Something was seen: tell whom it concerns."""
-        if self.replay.applied != self._seen_applied:
-            self._seen_applied = self.replay.applied
-            self._on_applied(self.replay.applied)
-        self._woken.set()
-        self._tell()
+        if self.replay.applied_index != self._notified_index:
+            self._notified_index = self.replay.applied_index
+            self._on_applied(self.replay.applied_index)
+        self._election_wakeup.set()
+        self._notify_changes()
 
     # ------------------------------------------------------------ leading
-    async def _lead(self, tasks: asyncio.TaskGroup) -> None:
+    async def _election_loop(self, tasks: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
-        saving: asyncio.Task[None] | None = None
+        snapshot_task: asyncio.Task[None] | None = None
         while True:
-            self._woken.clear()
+            self._election_wakeup.clear()
             now = loop.time()
-            for ask in self._leadership.due(now) if self.roster.includes_me else ():
-                tasks.create_task(self._carry_out(ask))
-            self._log.look_for_lag(now)
-            self._tell()
-            if self._leadership.leading and snapshots.is_due(self._log) and (saving is None or saving.done()):
-                saving = tasks.create_task(self._save())
-            wait = max(0.001, self._leadership.next_due(now) - now) if self._leadership.revision >= 0 else PATIENCE
+            for election_txn in self._election.due_txns(now) if self.membership.includes_self else ():
+                tasks.create_task(self._run_election_txn(election_txn))
+            self._log.check_watch_lag(now)
+            self._notify_changes()
+            if (
+                self._election.is_leader
+                and snapshots.is_due(self._log)
+                and (snapshot_task is None or snapshot_task.done())
+            ):
+                snapshot_task = tasks.create_task(self._save_snapshot())
+            timeout = (
+                max(0.001, self._election.next_deadline(now) - now)
+                if self._election.revision >= 0
+                else TXN_TIMEOUT_SECONDS
+            )
             with suppress(TimeoutError):
-                async with asyncio.timeout(wait):
-                    await self._woken.wait()
+                async with asyncio.timeout(timeout):
+                    await self._election_wakeup.wait()
 
-    def _is_cut_off(self, leader: str) -> bool:
+    def _is_leader_partitioned(self, leader: str) -> bool:
         """From most of the members; or from this one, while it has nobody else and has lost a link."""
-        ours = self._company.apart_from(leader, self._leadership.timing.election_min)
-        everybody = {member.name for member in self.roster.current.members}
-        if not ours or self._leadership.yields():
+        partition = self._peers.partition_without(leader, self._election.timing.election_min)
+        all_members = {member.name for member in self.membership.current.members}
+        if not partition or self._election.is_low_priority():
             return False
-        return 2 * len(ours) > len(everybody) or self.stranded(leader, everybody - ours - {leader})
+        return 2 * len(partition) > len(all_members) or self.is_leader_stranded(
+            leader, all_members - partition - {leader}
+        )
 
-    async def _carry_out(self, ask: Ask) -> None:
+    async def _run_election_txn(self, txn: ElectionTxn) -> None:
         """Send one transaction of the leadership, and tell it what became of it."""
-        loop, leadership = asyncio.get_running_loop(), self._leadership
-        wanted = request(self._names, ask)
-        often = ask.kind is not Kind.LET_GO  # that goes to a server that answers
-        timeout = leadership.timing.ttl if often else leadership.timing.leader_fallback
+        loop, election = asyncio.get_running_loop(), self._election
+        txn_request = build_election_txn(self._keys, txn)
+        is_repeated = txn.kind is not TxnKind.RESIGN  # that goes to a server that answers
+        timeout = election.timing.ttl if is_repeated else election.timing.leader_fallback
         try:
-            answer = await self._log.txn(wanted, timeout=timeout, place=self._etcd.next_place() if often else "")
+            response = await self._log.txn(
+                txn_request, timeout=timeout, endpoint=self._etcd.next_endpoint() if is_repeated else ""
+            )
         except HasysError as e:
-            leadership.lost(loop.time(), ask, full=isinstance(e, Full))
-            self._woken.set()
+            election.on_failure(loop.time(), txn, full=isinstance(e, QuotaExceeded))
+            self._election_wakeup.set()
             return
-        now, done, revision, marked = loop.time(), answer.succeeded, answer.header.revision, True
-        if ask.kind is Kind.CLAIM and (found := claimed(ask, answer)) is not None:
-            done, (revision, marked) = True, found
+        now, succeeded, revision, marked = loop.time(), response.succeeded, response.header.revision, True
+        if txn.kind is TxnKind.CLAIM and (claim_result := parse_claim_response(txn, response)) is not None:
+            succeeded, (revision, marked) = True, claim_result
         deleted = False
-        if not done or ask.kind is Kind.LOOK:
-            keys = answer.responses[0].response_range.kvs
-            deleted = not keys and leadership.revision > 0
-            for kv in keys:
-                leadership.saw(now, kv.mod_revision, Leader.decode(kv.value))
-        if done:
-            leadership.done(now, ask, revision, marked=marked)
+        if not succeeded or txn.kind is TxnKind.POLL:
+            kvs = response.responses[0].response_range.kvs
+            deleted = not kvs and election.revision > 0
+            for kv in kvs:
+                election.on_leader_key(now, kv.mod_revision, LeaderRecord.decode(kv.value))
+        if succeeded:
+            election.on_success(now, txn, revision, marked=marked)
         else:
-            leadership.lost(now, ask)
-        self._woken.set()
+            election.on_failure(now, txn)
+        self._election_wakeup.set()
         if deleted:
-            await self._put_key_back()
+            await self._recreate_leader_key()
 
-    async def _put_key_back(self) -> None:
+    async def _recreate_leader_key(self) -> None:
         """Terms jump as after a restore: this member may not have seen the last ones."""
-        nobody = Leader(self._leadership.term + JUMP, "", secrets.token_hex(8))
+        vacant = LeaderRecord(self._election.term + RECOVERY_JUMP, "", secrets.token_hex(8))
         with suppress(HasysError):  # the next look finds it missing again
-            answer = await self._log.txn(put_back(self._names, nobody), timeout=PATIENCE)
-            self._wiped = not answer.succeeded and not answer.responses[0].response_range.kvs
-            if answer.succeeded:
+            response = await self._log.txn(build_recreate_txn(self._keys, vacant), timeout=TXN_TIMEOUT_SECONDS)
+            self._keys_deleted = not response.succeeded and not response.responses[0].response_range.kvs
+            if response.succeeded:
                 log.warning("somebody had deleted the key of the leader in etcd: it is there again")
 
-    async def _save(self) -> None:
+    async def _save_snapshot(self) -> None:
         try:
-            await snapshots.save(self._log, self._machine, self._leadership.leader)
+            await snapshots.save(self._log, self._machine, self._election.leader)
         except HasysError as e:
             log.warning("no snapshot: %s", e)
-            await asyncio.sleep(PATIENCE)
+            await asyncio.sleep(TXN_TIMEOUT_SECONDS)
 
     # ------------------------------------------------------------ telling
-    def _trouble(self) -> str:
+    def _status_message(self) -> str:
         """In one line; empty: all is well."""
-        if not self.roster.includes_me:
+        if not self.membership.includes_self:
             return "is no member any more"
-        if self._wiped:
+        if self._keys_deleted:
             return "somebody has deleted this cluster's keys in etcd: begin anew from a backup, with 'hasys restore'"
-        if self._leadership.full:
+        if self._election.is_full:
             return (
                 "etcd is full: what runs goes on, and nothing can change; compact and defragment etcd, then disarm its"
                 " alarm"
             )
-        failing = self._etcd.owing(self._leadership.timing.leader_fallback) | self._etcd.troubles
-        silent = "; ".join(troubles(self._etcd.places, failing, self.roster.current.members))
-        return silent or (self._upkeep.message if self._log.loaded else "reads its state from etcd")
+        failing = self._etcd.overdue_endpoints(self._election.timing.leader_fallback) | self._etcd.errors
+        errors = "; ".join(server_errors(self._etcd.endpoints, failing, self.membership.current.members))
+        return errors or (self._maintenance.message if self._log.loaded else "reads its state from etcd")
 
-    async def _next_move(self) -> None:
-        await self._moved.wait()
+    async def _wait_for_progress(self) -> None:
+        await self._progress.wait()
 
-    def _tell(self) -> None:
-        self._moved.set()
-        self._moved = asyncio.Event()
-        leadership = self._leadership
-        leader = leadership.leader.name if leadership.hears(asyncio.get_running_loop().time()) else None
-        if leader is not None and self._proposals.waiting:
+    def _notify_changes(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()
+        election = self._election
+        leader = election.leader.name if election.has_leader(asyncio.get_running_loop().time()) else None
+        if leader is not None and self._proposals.queued:
             self._proposed.set()
-        seen = (self.authority() is not None, leadership.leading, leader, leadership.term)
-        if seen != self._seen:
-            log.info("%s in term %d, leader %s", self.status().role, leadership.term, leader or "unknown")
-            self._seen = seen
+        state = (self.leadership_proof() is not None, election.is_leader, leader, election.term)
+        if state != self._notified_state:
+            log.info("%s in term %d, leader %s", self.status().role, election.term, leader or "unknown")
+            self._notified_state = state
             self._on_change()

@@ -24,7 +24,7 @@ from hasys.model.timing import Timing
 
 
 @dataclass(frozen=True, slots=True)
-class Leader:
+class LeaderRecord:
     """What the key says."""
 
     term: int
@@ -32,23 +32,23 @@ class Leader:
     """Empty: the last one has let go."""
     token: str
     """Of one election: no two values of the key are equal."""
-    to: str = ""
+    successor: str = ""
     """Who shall lead now."""
 
     def encode(self) -> bytes:
-        return json.dumps({"term": self.term, "name": self.name, "to": self.to, "token": self.token}).encode()
+        return json.dumps({"term": self.term, "name": self.name, "to": self.successor, "token": self.token}).encode()
 
     @classmethod
-    def decode(cls, value: bytes) -> Leader:
+    def decode(cls, value: bytes) -> LeaderRecord:
         """Raises ValueError when nobody can have written that."""
         try:
-            said = json.loads(value)
-            return cls(int(said["term"]), str(said["name"]), str(said["token"]), str(said.get("to", "")))
+            data = json.loads(value)
+            return cls(int(data["term"]), str(data["name"]), str(data["token"]), str(data.get("to", "")))
         except (KeyError, TypeError, AttributeError) as e:
             raise ValueError(f"the key of the leader has {value[:80]!r}") from e
 
 
-class Kind(Enum):
+class TxnKind(Enum):
     """What etcd is asked for. All but LOOK and CLAIM only if the key has our value."""
 
     WRITE = "write the key"
@@ -56,221 +56,233 @@ class Kind(Enum):
     READ = "read, if there is no mark"
     UNMARK = "delete the mark"
     CLAIM = "write key and mark, if the key has the revision that we know"
-    LOOK = "read the key"
-    LET_GO = "write that nobody leads"
+    POLL = "read the key"
+    RESIGN = "write that nobody leads"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Ask:
+class ElectionTxn:
     """One transaction."""
 
-    kind: Kind
-    sent: float
+    kind: TxnKind
+    sent_at: float
     """Own clock, before it left."""
-    leader: Leader
+    leader: LeaderRecord
     """What the key has to say now; of a claim and of letting go: shall say."""
     revision: int = 0
     """Claim: of the key as it is known."""
     silent_since: float = 0.0
     """Claim: when that was seen first."""
-    ours: Leader | None = None
+    expected: LeaderRecord | None = None
     """Letting go: what the key has to say now."""
 
 
-NOBODY = Leader(0, "", "")
+NO_LEADER = LeaderRecord(0, "", "")
 
 
-class Leadership:
+class Election:
     """One member's view. Times are seconds of its monotonic clock."""
 
-    def __init__(self, name: str, timing: Timing, token: Callable[[], str], floor: int = 0) -> None:
+    def __init__(self, name: str, timing: Timing, new_token: Callable[[], str], min_term: int = 0) -> None:
         self.name, self.timing = name, timing
-        self.yields: Callable[[], bool] = lambda: False
+        self.is_low_priority: Callable[[], bool] = lambda: False
         """Shall others lead rather than this member?"""
-        self.gone: Callable[[str], bool] = lambda name: False
+        self.is_unreachable: Callable[[str], bool] = lambda name: False
         """Is that member not heard here, whatever etcd does? Then it needs no turn before others."""
-        self.cut_off: Callable[[str], bool] = lambda name: False
+        self.is_partitioned: Callable[[str], bool] = lambda name: False
         """Does that member reach etcd, and not those whom it should lead? Then its writes keep nobody waiting."""
-        self._token, self._floor = token, floor
+        self._new_token, self._min_term = new_token, min_term
         self.revision = -1
         """Of the key, as seen last; 0: nobody ever led; -1: not seen yet."""
-        self.leader = NOBODY
-        self.seen = float("-inf")
+        self.leader = NO_LEADER
+        self.seen_at = float("-inf")
         """When that revision was seen first."""
-        self._mine: Leader | None = None
-        self._begins = 0
+        self._own_record: LeaderRecord | None = None
+        self._start_revision = 0
         """Revision from which on we lead: what was written before must be applied first."""
         self.t_q = self.silent_since = float("-inf")
-        self._claim: Ask | None = None
-        self._next = self._not_before = float("-inf")
-        self._answering, self._looked = float("inf"), float("-inf")
+        self._claim: ElectionTxn | None = None
+        self._next_txn_at = self._no_claim_before = float("-inf")
+        self._responsive_since, self._last_poll_at = float("inf"), float("-inf")
         """Since when etcd has answered looks without a gap, and when it did last."""
-        self.full = False
+        self.is_full = False
         """etcd takes no writes."""
         self._marked = True
-        self._try_write = float("-inf")
-        self._unheard: deque[tuple[int, float]] = deque()
+        self._retry_write_at = float("-inf")
+        self._unwatched_writes: deque[tuple[int, float]] = deque()
         """Own writes that the stream has not brought yet: revision, and when etcd answered."""
-        self._followed = 0
-        self._answered = float("-inf")
+        self._watched_revision = 0
+        self._last_response_at = float("-inf")
         """When etcd did last."""
 
     # ------------------------------------------------------------ how it stands
     @property
-    def leading(self) -> bool:
+    def is_leader(self) -> bool:
         """The key is ours, as far as we know. Permits nothing."""
-        return self._mine is not None
+        return self._own_record is not None
 
     @property
     def term(self) -> int:
-        return max(self.leader.term, self._floor)
+        return max(self.leader.term, self._min_term)
 
-    def proves(self, now: float, followed: int) -> bool:
-        """Is there evidence that a grant could still use? ``followed``: the revision up to which all is applied."""
-        self._end(now)
-        return self._mine is not None and followed >= self._begins
+    def has_proof(self, now: float, applied_revision: int) -> bool:
+        """Is there evidence that a grant could still use? ``applied_revision``: the revision up to which all is applied."""
+        self._expire_term(now)
+        return self._own_record is not None and applied_revision >= self._start_revision
 
-    def _end(self, now: float) -> None:
+    def _expire_term(self, now: float) -> None:
         """Without evidence a term is over for good: who asked meanwhile has forgotten what it granted in it."""
         if now >= self.t_q + self.timing.ttl - self.timing.fence_budget:
-            self._mine = None
+            self._own_record = None
 
-    def hears(self, now: float) -> bool:
+    def has_leader(self, now: float) -> bool:
         """Does somebody lead, as its writes tell? While etcd is full there are none, and nobody can take over."""
-        last = self.t_q if self._mine is not None else self.seen
-        held = self.full and now - self._looked < self.timing.election_max
-        return bool(self.leader.name) and (held or now - last < self.timing.election_max)
+        last_write_at = self.t_q if self._own_record is not None else self.seen_at
+        frozen = self.is_full and now - self._last_poll_at < self.timing.election_max
+        return bool(self.leader.name) and (frozen or now - last_write_at < self.timing.election_max)
 
-    def retime(self, now: float, timing: Timing) -> None:
-        self._end(now)
+    def set_timing(self, now: float, timing: Timing) -> None:
+        self._expire_term(now)
         self.timing = timing
 
     # ------------------------------------------------------------ what is seen
-    def saw(self, now: float, revision: int, leader: Leader) -> None:
+    def on_leader_key(self, now: float, revision: int, leader: LeaderRecord) -> None:
         """The key as etcd told it, by whatever way; older news change nothing."""
         if revision <= self.revision:
             return
-        self.revision, self.leader, self.seen, self.full = revision, leader, now, False
-        if self._mine is not None and leader != self._mine:
-            self._mine = None
+        self.revision, self.leader, self.seen_at, self.is_full = revision, leader, now, False
+        if self._own_record is not None and leader != self._own_record:
+            self._own_record = None
         if self._claim is not None and self._claim.leader != leader:
             self._claim = None
 
-    def followed(self, revision: int) -> None:
+    def on_watch_progress(self, revision: int) -> None:
         """The stream has brought everything up to this revision."""
-        self._followed = revision
-        while self._unheard and self._unheard[0][0] <= revision:
-            self._unheard.popleft()
+        self._watched_revision = revision
+        while self._unwatched_writes and self._unwatched_writes[0][0] <= revision:
+            self._unwatched_writes.popleft()
 
     # ------------------------------------------------------------ what to ask for
-    def due(self, now: float) -> list[Ask]:
+    def due_txns(self, now: float) -> list[ElectionTxn]:
         """What to send now."""
-        self._end(now)
-        if self.revision < 0 or now < self._next:
+        self._expire_term(now)
+        if self.revision < 0 or now < self._next_txn_at:
             return []
-        if self._mine is not None:
-            return self._prove(now, self._mine)
-        return self._seek(now)
+        if self._own_record is not None:
+            return self._renew_proof(now, self._own_record)
+        return self._campaign(now)
 
-    def next_due(self, now: float) -> float:
-        """When to call :meth:`due` again, if nothing is seen before."""
-        if self._mine is not None or self.revision < 0:
-            return max(self._next, now)
-        return max(self._next, self._patient_until() - 3 * self.timing.heartbeat)
+    def next_deadline(self, now: float) -> float:
+        """When to call :meth:`due_txns` again, if nothing is seen before."""
+        if self._own_record is not None or self.revision < 0:
+            return max(self._next_txn_at, now)
+        return max(self._next_txn_at, self._election_deadline() - 3 * self.timing.heartbeat)
 
-    def _prove(self, now: float, mine: Leader) -> list[Ask]:
-        self._next = now + self.timing.heartbeat
-        if self._unheard and now - self._unheard[0][1] > self.timing.leader_fallback:
+    def _renew_proof(self, now: float, record: LeaderRecord) -> list[ElectionTxn]:
+        self._next_txn_at = now + self.timing.heartbeat
+        if self._unwatched_writes and now - self._unwatched_writes[0][1] > self.timing.leader_fallback:
             return []  # we would decide by an old state: somebody else shall lead
-        if now - self._answered > self.timing.leader_fallback:
-            return [Ask(Kind.LOOK, now, mine)]  # our writes may arrive though no answer does: others shall notice
-        if not self.full:
-            return [Ask(Kind.WRITE if self._marked else Kind.MARK, now, mine)]
+        if now - self._last_response_at > self.timing.leader_fallback:
+            return [
+                ElectionTxn(TxnKind.POLL, now, record)
+            ]  # our writes may arrive though no answer does: others shall notice
+        if not self.is_full:
+            return [ElectionTxn(TxnKind.WRITE if self._marked else TxnKind.MARK, now, record)]
         self._marked = False
-        asks = [Ask(Kind.UNMARK, now, mine), Ask(Kind.READ, now, mine)]
-        if now >= self._try_write:
-            self._try_write = now + self.timing.leader_fallback
-            asks.append(Ask(Kind.MARK, now, mine))
-        return asks
+        txns = [ElectionTxn(TxnKind.UNMARK, now, record), ElectionTxn(TxnKind.READ, now, record)]
+        if now >= self._retry_write_at:
+            self._retry_write_at = now + self.timing.leader_fallback
+            txns.append(ElectionTxn(TxnKind.MARK, now, record))
+        return txns
 
-    def _patient_until(self) -> float:
-        if self.leader.name == self.name or (not self.leader.name and self.leader.to in ("", self.name)):
+    def _election_deadline(self) -> float:
+        if self.leader.name == self.name or (not self.leader.name and self.leader.successor in ("", self.name)):
             return float("-inf")
-        return self.seen + (self.timing.election_max if self.yields() else self.timing.election_min)
+        return self.seen_at + (self.timing.election_max if self.is_low_priority() else self.timing.election_min)
 
-    def _seek(self, now: float) -> list[Ask]:
+    def _campaign(self, now: float) -> list[ElectionTxn]:
         """Silence counts only while etcd answers: after an outage of etcd a living leader must have had its turn."""
-        until, beat = self._patient_until(), self.timing.heartbeat
-        if self.leader.name not in ("", self.name) and now >= self._not_before and self.cut_off(self.leader.name):
-            self._next = now + beat / 2
+        deadline, heartbeat = self._election_deadline(), self.timing.heartbeat
+        if (
+            self.leader.name not in ("", self.name)
+            and now >= self._no_claim_before
+            and self.is_partitioned(self.leader.name)
+        ):
+            self._next_txn_at = now + heartbeat / 2
             return [self.claim(now)]
-        if now < until - 3 * beat:
+        if now < deadline - 3 * heartbeat:
             return []
-        self._next = min(now + beat / 2, until) if until > now else now + beat / 2
-        steady = now - self._looked <= 3 * beat and now - self._answering >= 2 * beat
-        free = until == float("-inf") or (now >= until and (steady or self.gone(self.leader.name)))
-        if now < self._not_before or not free:
-            return [Ask(Kind.LOOK, now, self.leader)]
+        self._next_txn_at = min(now + heartbeat / 2, deadline) if deadline > now else now + heartbeat / 2
+        etcd_is_stable = now - self._last_poll_at <= 3 * heartbeat and now - self._responsive_since >= 2 * heartbeat
+        may_claim = deadline == float("-inf") or (
+            now >= deadline and (etcd_is_stable or self.is_unreachable(self.leader.name))
+        )
+        if now < self._no_claim_before or not may_claim:
+            return [ElectionTxn(TxnKind.POLL, now, self.leader)]
         return [self.claim(now)]
 
-    def claim(self, now: float) -> Ask:
+    def claim(self, now: float) -> ElectionTxn:
         """Take over from whoever leads. The same claim again and again, since its answer may be lost: whichever comes
         to etcd first is carried out. Not for long, because its proof counts from the first."""
         claim = self._claim
-        stands = claim is not None and (claim.revision == self.revision or claim.leader == self.leader)
-        if claim is None or not stands or now - claim.sent > self.timing.leader_fallback:
-            wanted = Leader(self.term + 1, self.name, self._token())
-            claim = self._claim = Ask(Kind.CLAIM, now, wanted, self.revision, self.seen)
+        is_current = claim is not None and (claim.revision == self.revision or claim.leader == self.leader)
+        if claim is None or not is_current or now - claim.sent_at > self.timing.leader_fallback:
+            record = LeaderRecord(self.term + 1, self.name, self._new_token())
+            claim = self._claim = ElectionTxn(TxnKind.CLAIM, now, record, self.revision, self.seen_at)
         return claim
 
-    def let_go(self, now: float, to: str = "") -> Ask | None:
+    def resign(self, now: float, successor: str = "") -> ElectionTxn | None:
         """Have somebody else lead; None when we do not. From now on no new evidence is taken."""
-        mine, self._mine = self._mine, None
-        if mine is None:
+        record, self._own_record = self._own_record, None
+        if record is None:
             return None
-        return Ask(Kind.LET_GO, now, Leader(mine.term, "", self._token(), to), ours=mine)
+        return ElectionTxn(
+            TxnKind.RESIGN, now, LeaderRecord(record.term, "", self._new_token(), successor), expected=record
+        )
 
     # ------------------------------------------------------------ what became of it
-    def done(self, now: float, ask: Ask, revision: int, *, marked: bool = True) -> None:
+    def on_success(self, now: float, txn: ElectionTxn, revision: int, *, marked: bool = True) -> None:
         """The transaction was carried out, at this revision of the key; ``marked``: a claim found the mark. Also when
         one copy of a claim finds that another one was."""
-        self._end(now)
-        self._answered = now
-        match ask.kind:
-            case Kind.CLAIM:
-                if self._claim is ask:
-                    self._lead(ask, revision, ask.silent_since if marked and ask.revision else now)
-                self.saw(now, revision, ask.leader)
-            case Kind.LOOK:
-                if now - self._looked > 3 * self.timing.heartbeat:
-                    self._answering = ask.sent
-                self._looked = now
-            case Kind.WRITE | Kind.MARK:
-                self.full, self._marked = False, self._marked or ask.kind is Kind.MARK
-                self.saw(now, revision, ask.leader)
-                if revision > self._followed:
-                    self._unheard.append((revision, now))
-                self._prove_by(ask)
-            case Kind.READ:
-                self._prove_by(ask)
-            case Kind.LET_GO:
-                self.saw(now, revision, ask.leader)
-            case Kind.UNMARK:
+        self._expire_term(now)
+        self._last_response_at = now
+        match txn.kind:
+            case TxnKind.CLAIM:
+                if self._claim is txn:
+                    self._become_leader(txn, revision, txn.silent_since if marked and txn.revision else now)
+                self.on_leader_key(now, revision, txn.leader)
+            case TxnKind.POLL:
+                if now - self._last_poll_at > 3 * self.timing.heartbeat:
+                    self._responsive_since = txn.sent_at
+                self._last_poll_at = now
+            case TxnKind.WRITE | TxnKind.MARK:
+                self.is_full, self._marked = False, self._marked or txn.kind is TxnKind.MARK
+                self.on_leader_key(now, revision, txn.leader)
+                if revision > self._watched_revision:
+                    self._unwatched_writes.append((revision, now))
+                self._extend_proof(txn)
+            case TxnKind.READ:
+                self._extend_proof(txn)
+            case TxnKind.RESIGN:
+                self.on_leader_key(now, revision, txn.leader)
+            case TxnKind.UNMARK:
                 pass
 
-    def lost(self, now: float, ask: Ask, *, full: bool = False) -> None:
+    def on_failure(self, now: float, txn: ElectionTxn, *, full: bool = False) -> None:
         """No answer, or etcd could not; ``full``: it has no space."""
-        self.full = self.full or full
-        if ask is self._claim and full:
+        self.is_full = self.is_full or full
+        if txn is self._claim and full:
             self._claim = None
-            self._not_before = now + 2 * self.timing.election_max  # when there is room, the leader shall write first
+            self._no_claim_before = (
+                now + 2 * self.timing.election_max
+            )  # when there is room, the leader shall write first
 
-    def _lead(self, claim: Ask, revision: int, silent_since: float) -> None:
-        self._claim, self._mine, self._begins = None, claim.leader, revision
-        self.t_q, self.silent_since, self.full, self._marked = claim.sent, silent_since, False, True
-        self._next, self._try_write = claim.sent, float("-inf")
-        self._unheard.clear()
+    def _become_leader(self, claim: ElectionTxn, revision: int, silent_since: float) -> None:
+        self._claim, self._own_record, self._start_revision = None, claim.leader, revision
+        self.t_q, self.silent_since, self.is_full, self._marked = claim.sent_at, silent_since, False, True
+        self._next_txn_at, self._retry_write_at = claim.sent_at, float("-inf")
+        self._unwatched_writes.clear()
 
-    def _prove_by(self, ask: Ask) -> None:
-        if self._mine is not None and ask.leader == self._mine:
-            self.t_q = max(self.t_q, ask.sent)
+    def _extend_proof(self, txn: ElectionTxn) -> None:
+        if self._own_record is not None and txn.leader == self._own_record:
+            self.t_q = max(self.t_q, txn.sent_at)

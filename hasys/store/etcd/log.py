@@ -7,154 +7,164 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from hasys.cancelled import from_outside
+from hasys.cancelled import is_task_cancelling
 from hasys.model.errors import HasysError
-from hasys.store.etcd.client import Compacted, Etcd
-from hasys.store.etcd.keys import NOTHING, LogBroken, Names, Saved, after, get
-from hasys.store.etcd.leading import NOBODY, Leader, Leadership
-from hasys.store.etcd.replay import Loaded, Replay
+from hasys.store.etcd.client import EtcdClient, RevisionCompacted
+from hasys.store.etcd.keys import NO_SNAPSHOT, KeyLayout, LogCorrupt, SnapshotManifest, get, prefix_end
+from hasys.store.etcd.leading import NO_LEADER, Election, LeaderRecord
+from hasys.store.etcd.replay import LoadedLog, LogReplayer
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.port import Applied, StateMachine
+from hasys.store.port import ApplyResult, StateMachine
 
-PAGE = 64
+PAGE_KEYS = 64
 """Keys of one answer while the log is read."""
-PATIENCE = 10.0
+TXN_TIMEOUT_SECONDS = 10.0
 """Seconds for what nobody waits for."""
 
 
 @dataclass(frozen=True, slots=True)
-class Callbacks:
+class LogCallbacks:
     """Who is told what the log brings."""
 
-    applied: Callable[[str, Sequence[Applied]], None]
+    on_applied: Callable[[str, Sequence[ApplyResult]], None]
     """The name of an entry, and the answers to its commands."""
-    members: Callable[[pb.KeyValue], None]
-    moved: Callable[[], None]
+    on_members: Callable[[pb.KeyValue], None]
+    on_progress: Callable[[], None]
     """After all that came together."""
 
 
-class Log:
+class EtcdLog:
     """Keeps the state machine and the leadership in step with etcd; :meth:`follow` does until it is cancelled."""
 
     def __init__(
-        self, etcd: Etcd, names: Names, machine: StateMachine, leadership: Leadership, callbacks: Callbacks
+        self, etcd: EtcdClient, keys: KeyLayout, machine: StateMachine, election: Election, callbacks: LogCallbacks
     ) -> None:
-        self.names = names
-        self.replay = Replay(names, machine)
-        self.saved, self.saved_at = NOTHING, 0
+        self.keys = keys
+        self.replay = LogReplayer(keys, machine)
+        self.snapshot, self.snapshot_revision = NO_SNAPSHOT, 0
         """Which snapshot counts, and since which revision of etcd."""
         self.loaded = False
-        self._etcd, self._leadership, self._callbacks = etcd, leadership, callbacks
+        self._etcd, self._election, self._callbacks = etcd, election, callbacks
         self._watch: asyncio.Task[None] | None = None
-        self._behind: float | None = None
+        self._lagging_since: float | None = None
         """Since when etcd has told of a revision that the watch has not brought."""
-        self._patience = leadership.timing.heartbeat / 2
+        self._lag_timeout = election.timing.heartbeat / 2
 
-    async def txn(self, request: pb.TxnRequest, *, timeout: float, place: str = "") -> pb.TxnResponse:
-        """As :meth:`Etcd.txn`. No answer is older than its question: if one is, etcd has lost what was written."""
-        known = max(self.replay.revision, self._leadership.revision)
-        answer = await self._etcd.txn(request, timeout=timeout, place=place)
-        if answer.header.revision < known:
-            raise LogBroken(f"etcd was set back: it is at revision {answer.header.revision}, and was at {known}")
-        return answer
+    async def txn(self, request: pb.TxnRequest, *, timeout: float, endpoint: str = "") -> pb.TxnResponse:
+        """As :meth:`EtcdClient.txn`. No answer is older than its question: if one is, etcd has lost what was written."""
+        known_revision = max(self.replay.revision, self._election.revision)
+        response = await self._etcd.txn(request, timeout=timeout, endpoint=endpoint)
+        if response.header.revision < known_revision:
+            raise LogCorrupt(
+                f"etcd was set back: it is at revision {response.header.revision}, and was at {known_revision}"
+            )
+        return response
 
     async def follow(self) -> None:
         """Load once, then watch; load again only when etcd has forgotten what comes next."""
         loaded = False
         while True:
-            place = self._etcd.answered
+            endpoint = self._etcd.current_endpoint
             try:
                 if not loaded:
                     await self.load()
                     loaded = True
-                self._watch = asyncio.create_task(self._stream(place))
+                self._watch = asyncio.create_task(self._run_watch(endpoint))
                 await self._watch
             except asyncio.CancelledError:
-                if from_outside():
+                if is_task_cancelling():
                     raise
-                self._etcd.answered = self._etcd.next_place()  # it lagged
-            except Compacted:
+                self._etcd.current_endpoint = self._etcd.next_endpoint()  # it lagged
+            except RevisionCompacted:
                 loaded = False
             except HasysError:
-                self._etcd.answered = self._etcd.next_place()
-                await asyncio.sleep(self._leadership.timing.heartbeat / 2)
+                self._etcd.current_endpoint = self._etcd.next_endpoint()
+                await asyncio.sleep(self._election.timing.heartbeat / 2)
             finally:
                 if self._watch is not None:
                     self._watch.cancel()
 
-    def look_for_lag(self, now: float) -> None:
+    def check_watch_lag(self, now: float) -> None:
         """A watch that does not bring what others know of is begun anew, elsewhere: soon at first, for a new leader has
         to wait for it, then later and later, for etcd may be slow."""
-        if self._leadership.revision <= self.replay.revision:
-            self._behind, self._patience = None, self._leadership.timing.heartbeat / 2
-        elif self._behind is None:
-            self._behind = now
-        elif now - self._behind > self._patience and self._watch is not None:
-            self._behind, self._patience = None, 2 * self._patience
+        if self._election.revision <= self.replay.revision:
+            self._lagging_since, self._lag_timeout = None, self._election.timing.heartbeat / 2
+        elif self._lagging_since is None:
+            self._lagging_since = now
+        elif now - self._lagging_since > self._lag_timeout and self._watch is not None:
+            self._lagging_since, self._lag_timeout = None, 2 * self._lag_timeout
             self._watch.cancel()
 
     async def load(self) -> None:
-        """All that there is, as of one revision. Raises ``HasysError``, ``Compacted``."""
-        names = self.names
-        heads = (names.saved, names.last, names.leader, names.members)
-        answer = await self.txn(pb.TxnRequest(success=[get(key) for key in heads]), timeout=PATIENCE)
-        revision = answer.header.revision
-        saved, last, leader, members = (next(iter(one.response_range.kvs), None) for one in answer.responses)
+        """All that there is, as of one revision. Raises ``HasysError``, ``RevisionCompacted``."""
+        keys = self.keys
+        head_keys = (keys.snapshot, keys.last, keys.leader, keys.members)
+        response = await self.txn(pb.TxnRequest(success=[get(key) for key in head_keys]), timeout=TXN_TIMEOUT_SECONDS)
+        revision = response.header.revision
+        manifest_kv, last, leader, members = (next(iter(op.response_range.kvs), None) for op in response.responses)
         now = asyncio.get_running_loop().time()
-        counts = Saved.decode(saved.value) if saved is not None else NOTHING
-        prefix = names.pieces + counts.id.encode() + b"/"
-        state = [kv.value async for kv in self._range(prefix, revision)] if counts.id else []
-        entries = [kv async for kv in self._range(names.entry, revision)]
-        parts = [kv async for kv in self._range(names.part, revision)]
-        found = Loaded(
-            revision, counts, counts.check(b"".join(state)), last.version if last is not None else 0, [*parts, *entries]
+        manifest = SnapshotManifest.decode(manifest_kv.value) if manifest_kv is not None else NO_SNAPSHOT
+        prefix = keys.snapshot_chunks + manifest.id.encode() + b"/"
+        state = [kv.value async for kv in self._read_prefix(prefix, revision)] if manifest.id else []
+        entries = [kv async for kv in self._read_prefix(keys.entry, revision)]
+        parts = [kv async for kv in self._read_prefix(keys.part, revision)]
+        loaded = LoadedLog(
+            revision,
+            manifest,
+            manifest.verify(b"".join(state)),
+            last.version if last is not None else 0,
+            [*parts, *entries],
         )
-        for name, applied in self.replay.load(found):
-            self._callbacks.applied(name, applied)
-        self.saved, self.saved_at = counts, saved.mod_revision if saved is not None else 0
+        for name, applied in self.replay.load(loaded):
+            self._callbacks.on_applied(name, applied)
+        self.snapshot, self.snapshot_revision = manifest, manifest_kv.mod_revision if manifest_kv is not None else 0
         if members is not None:
-            self._callbacks.members(members)
+            self._callbacks.on_members(members)
         self.loaded = True
-        self._leadership.saw(
-            now, leader.mod_revision if leader else 0, Leader.decode(leader.value) if leader else NOBODY
+        self._election.on_leader_key(
+            now, leader.mod_revision if leader else 0, LeaderRecord.decode(leader.value) if leader else NO_LEADER
         )
-        self._leadership.followed(revision)
-        self._callbacks.moved()
+        self._election.on_watch_progress(revision)
+        self._callbacks.on_progress()
 
-    async def _range(self, prefix: bytes, revision: int) -> AsyncIterator[pb.KeyValue]:
+    async def _read_prefix(self, prefix: bytes, revision: int) -> AsyncIterator[pb.KeyValue]:
         """Every key below, as of that revision, in pages."""
-        key, end = prefix, after(prefix)
+        key, end = prefix, prefix_end(prefix)
         while True:
-            wanted = pb.RangeRequest(key=key, range_end=end, limit=PAGE, revision=revision)
-            answer = await self.txn(pb.TxnRequest(success=[pb.RequestOp(request_range=wanted)]), timeout=PATIENCE)
-            page = answer.responses[0].response_range
+            request = pb.RangeRequest(key=key, range_end=end, limit=PAGE_KEYS, revision=revision)
+            response = await self.txn(
+                pb.TxnRequest(success=[pb.RequestOp(request_range=request)]), timeout=TXN_TIMEOUT_SECONDS
+            )
+            page = response.responses[0].response_range
             for kv in page.kvs:
                 yield kv
             if not page.more:
                 return
             key = page.kvs[-1].key + b"\0"
 
-    async def _stream(self, place: str) -> None:
-        names = self.names
+    async def _run_watch(self, endpoint: str) -> None:
+        keys = self.keys
         create = pb.WatchCreateRequest(
-            key=names.log, range_end=after(names.log), start_revision=self.replay.revision + 1, fragment=True,
+            key=keys.log, range_end=prefix_end(keys.log), start_revision=self.replay.revision + 1, fragment=True,
             filters=[pb.WatchCreateRequest.NODELETE],
         )  # fmt: skip
-        async with aclosing(self._etcd.watch(create, place)) as answers:
-            async for answer in answers:
-                for event in answer.events:
-                    self._take(event.kv)
-                if answer.events:
-                    self._callbacks.moved()
+        async with aclosing(self._etcd.watch(create, endpoint)) as responses:
+            async for response in responses:
+                for event in response.events:
+                    self._on_event(event.kv)
+                if response.events:
+                    self._callbacks.on_progress()
 
-    def _take(self, kv: pb.KeyValue) -> None:
-        done = self.replay.take(kv)
-        if done is not None:
-            self._callbacks.applied(*done)
-        if kv.key == self.names.leader:
-            self._leadership.saw(asyncio.get_running_loop().time(), kv.mod_revision, Leader.decode(kv.value))
-        elif kv.key == self.names.members:
-            self._callbacks.members(kv)
-        elif kv.key == self.names.saved:
-            self.saved, self.saved_at = Saved.decode(kv.value), kv.mod_revision
-        self._leadership.followed(self.replay.revision)
+    def _on_event(self, kv: pb.KeyValue) -> None:
+        applied = self.replay.apply_event(kv)
+        if applied is not None:
+            self._callbacks.on_applied(*applied)
+        if kv.key == self.keys.leader:
+            self._election.on_leader_key(
+                asyncio.get_running_loop().time(), kv.mod_revision, LeaderRecord.decode(kv.value)
+            )
+        elif kv.key == self.keys.members:
+            self._callbacks.on_members(kv)
+        elif kv.key == self.keys.snapshot:
+            self.snapshot, self.snapshot_revision = SnapshotManifest.decode(kv.value), kv.mod_revision
+        self._election.on_watch_progress(self.replay.revision)

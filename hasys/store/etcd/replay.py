@@ -10,108 +10,118 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from hasys.store.etcd.keys import LogBroken, Names, Saved, unpacked
+from hasys.store.etcd.keys import KeyLayout, LogCorrupt, SnapshotManifest, unpack_commands
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.port import Applied, StateMachine
+from hasys.store.port import ApplyResult, StateMachine
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class LoadedLog:
     """What etcd held at one revision."""
 
     revision: int
-    saved: Saved
+    snapshot: SnapshotManifest
     state: bytes
-    count: int
+    entry_count: int
     """How many entries there ever were."""
     log: Sequence[pb.KeyValue]
     """Entries and parts."""
 
 
-class Replay:
+class LogReplayer:
     """Applies commands in order; notes which keys the next snapshot makes needless."""
 
-    def __init__(self, names: Names, machine: StateMachine) -> None:
-        self._names, self._machine = names, machine
+    def __init__(self, keys: KeyLayout, machine: StateMachine) -> None:
+        self._keys, self._machine = keys, machine
         self.revision = 0
         """Everything up to this revision of etcd is applied."""
-        self.applied = self.count = 0
+        self.applied_index = self.entry_count = 0
         """Index of the last command, and the place of its entry in etcd's log."""
-        self.kept: list[tuple[int, bytes, int]] = []
+        self.retained: list[tuple[int, bytes, int]] = []
         """Revision, key and size of what is in the log since the last snapshot."""
-        self.size = 0
+        self.retained_bytes = 0
         """Bytes of all that."""
         self._parts: dict[bytes, dict[bytes, bytes]] = {}
-        self._entry: pb.KeyValue | None = None
+        self._pending_entry: pb.KeyValue | None = None
 
-    def load(self, found: Loaded) -> Iterator[tuple[str, list[Applied]]]:
-        """Go on from what etcd holds; yields the answers to what was not applied yet. Raises :class:`LogBroken`."""
-        saved = found.saved
-        known = self.count
-        if found.revision < self.revision or found.count < known:
-            raise LogBroken(f"etcd was set back: it has {found.count} changes, this member applied {known}")
-        if saved.count > known or (saved.id and not self.revision):
-            self._machine.restore(saved.index, found.state)
-            self.applied, self.count = saved.index, saved.count
-        self.kept, self.size, self._entry = [], 0, None
+    def load(self, loaded: LoadedLog) -> Iterator[tuple[str, list[ApplyResult]]]:
+        """Go on from what etcd holds; yields the answers to what was not applied yet. Raises :class:`LogCorrupt`."""
+        snapshot = loaded.snapshot
+        applied_count = self.entry_count
+        if loaded.revision < self.revision or loaded.entry_count < applied_count:
+            raise LogCorrupt(
+                f"etcd was set back: it has {loaded.entry_count} changes, this member applied {applied_count}"
+            )
+        if snapshot.count > applied_count or (snapshot.id and not self.revision):
+            self._machine.restore(snapshot.index, loaded.state)
+            self.applied_index, self.entry_count = snapshot.index, snapshot.count
+        self.retained, self.retained_bytes, self._pending_entry = [], 0, None
         self._parts.clear()
-        entries = sorted(found.log, key=lambda kv: (kv.mod_revision, kv.key))
-        behind = sum(kv.key.startswith(self._names.entry) and kv.mod_revision > saved.revision for kv in entries)
-        if saved.count + behind != found.count:
-            raise LogBroken(f"etcd holds {behind} changes after the first {saved.count}; there were {found.count}")
-        place = saved.count
+        entries = sorted(loaded.log, key=lambda kv: (kv.mod_revision, kv.key))
+        after_snapshot = sum(
+            kv.key.startswith(self._keys.entry) and kv.mod_revision > snapshot.revision for kv in entries
+        )
+        if snapshot.count + after_snapshot != loaded.entry_count:
+            raise LogCorrupt(
+                f"etcd holds {after_snapshot} changes after the first {snapshot.count}; there were {loaded.entry_count}"
+            )
+        position = snapshot.count
         for kv in entries:
-            self._keep(kv)
-            if not kv.key.startswith(self._names.entry):
-                self._note_part(kv)
-            elif kv.mod_revision > saved.revision:
-                place += 1
-                if place > self.count:
-                    yield self._apply(kv, place)
-        self.revision = found.revision
+            self._retain(kv)
+            if not kv.key.startswith(self._keys.entry):
+                self._add_part(kv)
+            elif kv.mod_revision > snapshot.revision:
+                position += 1
+                if position > self.entry_count:
+                    yield self._apply(kv, position)
+        self.revision = loaded.revision
 
-    def take(self, kv: pb.KeyValue) -> tuple[str, list[Applied]] | None:
-        """One event of the watch; the answers, when it completes an entry. Raises :class:`LogBroken`."""
+    def apply_event(self, kv: pb.KeyValue) -> tuple[str, list[ApplyResult]] | None:
+        """One event of the watch; the answers, when it completes an entry. Raises :class:`LogCorrupt`."""
         if kv.mod_revision <= self.revision:
             return None
-        names = self._names
-        if kv.key.startswith(names.entry):
-            self._entry = kv
+        keys = self._keys
+        if kv.key.startswith(keys.entry):
+            self._pending_entry = kv
             return None
-        answer = None
-        if kv.key == names.last:
-            if self._entry is None or self._entry.mod_revision != kv.mod_revision or kv.version != self.count + 1:
-                raise LogBroken(f"etcd told of change {kv.version} after {self.count}")
-            self._keep(self._entry)
-            answer = self._apply(self._entry, kv.version)
-            self._entry = None
-        elif kv.key.startswith(names.part):
-            self._keep(kv)
-            self._note_part(kv)
-        elif kv.key == names.saved:
-            self.forget(Saved.decode(kv.value).revision)
+        result = None
+        if kv.key == keys.last:
+            if (
+                self._pending_entry is None
+                or self._pending_entry.mod_revision != kv.mod_revision
+                or kv.version != self.entry_count + 1
+            ):
+                raise LogCorrupt(f"etcd told of change {kv.version} after {self.entry_count}")
+            self._retain(self._pending_entry)
+            result = self._apply(self._pending_entry, kv.version)
+            self._pending_entry = None
+        elif kv.key.startswith(keys.part):
+            self._retain(kv)
+            self._add_part(kv)
+        elif kv.key == keys.snapshot:
+            self.discard_through(SnapshotManifest.decode(kv.value).revision)
         self.revision = kv.mod_revision
-        return answer
+        return result
 
-    def forget(self, revision: int) -> None:
+    def discard_through(self, revision: int) -> None:
         """A snapshot has all up to this one."""
-        self.kept = [one for one in self.kept if one[0] > revision]
-        self.size = sum(size for *_, size in self.kept)
+        self.retained = [item for item in self.retained if item[0] > revision]
+        self.retained_bytes = sum(size for *_, size in self.retained)
 
-    def _keep(self, kv: pb.KeyValue) -> None:
-        self.kept.append((kv.mod_revision, kv.key, len(kv.value)))
-        self.size += len(kv.value)
+    def _retain(self, kv: pb.KeyValue) -> None:
+        self.retained.append((kv.mod_revision, kv.key, len(kv.value)))
+        self.retained_bytes += len(kv.value)
 
-    def _note_part(self, kv: pb.KeyValue) -> None:
-        name, _, number = kv.key[len(self._names.part) :].partition(b"/")
+    def _add_part(self, kv: pb.KeyValue) -> None:
+        name, _, number = kv.key[len(self._keys.part) :].partition(b"/")
         self._parts.setdefault(name, {})[number] = kv.value
 
-    def _apply(self, kv: pb.KeyValue, place: int) -> tuple[str, list[Applied]]:
-        name = kv.key[len(self._names.entry) :]
+    def _apply(self, kv: pb.KeyValue, position: int) -> tuple[str, list[ApplyResult]]:
+        name = kv.key[len(self._keys.entry) :]
         parts = self._parts.pop(name, {})
-        answers = []
-        for command in unpacked(b"".join(parts[number] for number in sorted(parts)) + kv.value):
-            answers.append(Applied(self.applied + 1, self._machine.apply(self.applied + 1, command)))
-            self.applied += 1
-        self.count = place
-        return name.decode(), answers
+        results = []
+        for command in unpack_commands(b"".join(parts[number] for number in sorted(parts)) + kv.value):
+            results.append(ApplyResult(self.applied_index + 1, self._machine.apply(self.applied_index + 1, command)))
+            self.applied_index += 1
+        self.entry_count = position
+        return name.decode(), results

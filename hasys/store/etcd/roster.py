@@ -12,11 +12,11 @@ from google.protobuf.message import DecodeError
 
 from hasys.config import Member
 from hasys.model.errors import Refused, Unavailable
-from hasys.store.etcd.keys import LogBroken
+from hasys.store.etcd.keys import LogCorrupt
 from hasys.store.raft.membership import Membership
 
 
-class Roster:
+class EtcdMembership:
     """The members with a store, as of a revision of the key."""
 
     def __init__(self, name: str, seed: tuple[Member, ...]) -> None:
@@ -26,43 +26,43 @@ class Roster:
         self.current = Membership(seed)
 
     @property
-    def named(self) -> tuple[Member, ...] | None:
+    def explicit_members(self) -> tuple[Member, ...] | None:
         return self.current.members if self.revision else None
 
     @property
-    def includes_me(self) -> bool:
+    def includes_self(self) -> bool:
         return self.current.get(self._name) is not None
 
-    def saw(self, revision: int, value: bytes) -> bool:
-        """The key as etcd tells it; False: that was known. Raises :class:`LogBroken`."""
+    def update(self, revision: int, value: bytes) -> bool:
+        """The key as etcd tells it; False: that was known. Raises :class:`LogCorrupt`."""
         if revision <= self.revision:
             return False
         try:
             self.revision, self.current = revision, Membership.decode(value)
         except DecodeError as e:
-            raise LogBroken(f"the key of the members has {value[:80]!r}") from e
+            raise LogCorrupt(f"the key of the members has {value[:80]!r}") from e
         return True
 
     def with_member(self, member: Member) -> Membership | None:
         """New, or at other addresses; None: it is there already. Raises ``Refused``."""
-        known = self.current.get(member.name)
-        if known == member:
+        existing = self.current.get(member.name)
+        if existing == member:
             return None
-        if known is None:
+        if existing is None:
             return replace(self.current, members=(*self.current.members, member))
-        known.check_same(member)
+        existing.check_update(member)
         return self.current.with_addresses(member)
 
-    def without(self, name: str, living: Collection[str]) -> Membership:
+    def without(self, name: str, live: Collection[str]) -> Membership:
         """Who is left. Raises ``Refused``."""
         if self.current.get(name) is None:
             raise Refused(f"{name} is no member of the store")
-        left = self.current.without(name)
-        if not set(left.names) & set(living):
+        remaining = self.current.without(name)
+        if not set(remaining.names) & set(live):
             raise Refused(f"cannot remove {name}: no other member with a store answers")
-        return left
+        return remaining
 
-    def check_leads(self, leads: bool) -> None:
+    def require_leader(self, is_leader: bool) -> None:
         """Raises ``Unavailable``: only the leader changes the members."""
-        if not leads:
+        if not is_leader:
             raise Unavailable(f"{self._name} does not lead")

@@ -6,43 +6,50 @@ import secrets
 import zlib
 
 from hasys.model.errors import Unavailable
-from hasys.store.etcd.keys import Saved, after, delete, has, pieces_of, put
-from hasys.store.etcd.leading import Leader
-from hasys.store.etcd.log import PATIENCE, Log
+from hasys.store.etcd.keys import SnapshotManifest, delete, prefix_end, put, split_into_chunks, value_equals
+from hasys.store.etcd.leading import LeaderRecord
+from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.port import StateMachine
 
-BATCH = 100
+MAX_TXN_OPS = 100
 """Operations of one transaction: etcd takes 128."""
-ENTRIES = 5_000
-BYTES = 16 * 1024 * 1024
+SNAPSHOT_ENTRIES = 5_000
+SNAPSHOT_BYTES = 16 * 1024 * 1024
 """After so many entries or bytes there is another one; the bytes of the last one count, if those are more."""
 
 
-def is_due(log: Log) -> bool:
-    kept = len(log.replay.kept)
-    return kept >= ENTRIES or (kept > BATCH and log.replay.size > max(BYTES, log.saved.size))
+def is_due(log: EtcdLog) -> bool:
+    retained = len(log.replay.retained)
+    return retained >= SNAPSHOT_ENTRIES or (
+        retained > MAX_TXN_OPS and log.replay.retained_bytes > max(SNAPSHOT_BYTES, log.snapshot.size)
+    )
 
 
-async def save(log: Log, machine: StateMachine, leader: Leader) -> None:
+async def save(log: EtcdLog, machine: StateMachine, leader: LeaderRecord) -> None:
     """Write the state, say that it counts, then delete what it replaces; each step only while that leader leads.
     Raises ``HasysError``."""
-    replay, names = log.replay, log.names
+    replay, keys = log.replay, log.keys
 
-    async def write(*steps: pb.RequestOp) -> None:
-        wanted = pb.TxnRequest(compare=[has(names.leader, leader.encode())], success=steps)
-        if not (await log.txn(wanted, timeout=PATIENCE)).succeeded:
+    async def write(*ops: pb.RequestOp) -> None:
+        request = pb.TxnRequest(compare=[value_equals(keys.leader, leader.encode())], success=ops)
+        if not (await log.txn(request, timeout=TXN_TIMEOUT_SECONDS)).succeeded:
             raise Unavailable("this member does not lead any more")
 
-    name, revision, index, count = secrets.token_hex(8), replay.revision, replay.applied, replay.count
-    mine = names.pieces + name.encode() + b"/"
+    snapshot_id, revision, index, count = (
+        secrets.token_hex(8),
+        replay.revision,
+        replay.applied_index,
+        replay.entry_count,
+    )
+    prefix = keys.snapshot_chunks + snapshot_id.encode() + b"/"
     parts = machine.snapshot_parts()
-    needless = [key for at_revision, key, _ in replay.kept if at_revision <= revision]
+    obsolete = [key for at_revision, key, _ in replay.retained if at_revision <= revision]
     number = size = crc = 0
-    for number, piece in enumerate(pieces_of(parts), 1):
-        size, crc = size + len(piece), zlib.crc32(piece, crc)
-        await write(put(mine + f"{number:06}".encode(), piece))
-    await write(put(names.saved, Saved(name, index, count, revision, number, size, crc).encode()))
-    await write(delete(names.pieces, mine), delete(after(mine), after(names.pieces)))
-    for begin in range(0, len(needless), BATCH):
-        await write(*(delete(key) for key in needless[begin : begin + BATCH]))
+    for number, chunk in enumerate(split_into_chunks(parts), 1):
+        size, crc = size + len(chunk), zlib.crc32(chunk, crc)
+        await write(put(prefix + f"{number:06}".encode(), chunk))
+    await write(put(keys.snapshot, SnapshotManifest(snapshot_id, index, count, revision, number, size, crc).encode()))
+    await write(delete(keys.snapshot_chunks, prefix), delete(prefix_end(prefix), prefix_end(keys.snapshot_chunks)))
+    for offset in range(0, len(obsolete), MAX_TXN_OPS):
+        await write(*(delete(key) for key in obsolete[offset : offset + MAX_TXN_OPS]))

@@ -7,26 +7,26 @@ from collections.abc import Callable
 from math import inf
 
 
-class Alarm:
+class DeadlineTimer:
     """It is moved only to an earlier time: when it comes too early, whoever it calls sets it again."""
 
-    def __init__(self, ring: Callable[[], None]) -> None:
-        self._ring = ring
+    def __init__(self, callback: Callable[[], None]) -> None:
+        self._callback = callback
         self._timer: asyncio.TimerHandle | None = None
 
-    def set(self, at: float) -> None:
+    def set(self, deadline: float) -> None:
         """Ring then, by the loop's clock; infinite: never."""
-        if self._timer is not None and not self._timer.cancelled() and self._timer.when() <= at:
+        if self._timer is not None and not self._timer.cancelled() and self._timer.when() <= deadline:
             return
         self.cancel()
-        if at < inf:
-            self._timer = asyncio.get_running_loop().call_at(at, self._rung)
+        if deadline < inf:
+            self._timer = asyncio.get_running_loop().call_at(deadline, self._fire)
 
     def cancel(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _rung(self) -> None:
+    def _fire(self) -> None:
         self._timer = None
-        self._ring()
+        self._callback()

@@ -10,16 +10,16 @@ class DiskFailed(HasysError):
     """The journal's disk failed: this member must stop. The text names folder and error."""
 
 
-class TakesOver(HasysError):
+class TakeOverAsSite(HasysError):
     """The history of this member's log has ended with the word that it begins the next one."""
 
 
-_NOBODY = Membership(())
+_NO_MEMBERS = Membership(())
 
 
-class GivesWay(HasysError):
+class YieldToSite(HasysError):
     """Another site has taken over, and this one serves nothing: its log is to be set aside."""
 
-    def __init__(self, to: str, members: Membership = _NOBODY) -> None:
-        super().__init__(f"{to} has taken over: this member sets its log aside, and copies that one")
+    def __init__(self, successor: str, members: Membership = _NO_MEMBERS) -> None:
+        super().__init__(f"{successor} has taken over: this member sets its log aside, and copies that one")
         self.members = members

@@ -17,29 +17,29 @@ from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused, Unavailable, Unknown
-from hasys.model.timing import Timing, show
-from hasys.store.alone import Alone
-from hasys.store.listeners import Listeners, next_call
-from hasys.store.port import Applied, Authority, EngineStatus, StateMachine
-from hasys.store.raft.alarm import Alarm
-from hasys.store.raft.core import Core
-from hasys.store.raft.disk import Folder
-from hasys.store.raft.endings import DiskFailed, GivesWay
-from hasys.store.raft.journal import Job, Opened, open_journal
+from hasys.model.timing import Timing, format_seconds
+from hasys.store.alone import TakeoverCheck
+from hasys.store.listeners import Listeners, wait_for_call
+from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof, StateMachine
+from hasys.store.raft.alarm import DeadlineTimer
+from hasys.store.raft.core import RaftCore
+from hasys.store.raft.disk import LogDirectory
+from hasys.store.raft.endings import DiskFailed, YieldToSite
+from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
 from hasys.store.raft.links import TlsContexts
-from hasys.store.raft.membership import Membership, Start
-from hasys.store.raft.proposals import Proposals
-from hasys.store.raft.standing import status_of
-from hasys.store.raft.transport import Callbacks, Transport
+from hasys.store.raft.membership import Membership, StartupInfo
+from hasys.store.raft.proposals import ProposalQueue
+from hasys.store.raft.standing import build_status
+from hasys.store.raft.transport import Transport, TransportCallbacks
 from hasys.v1 import raft_pb2 as pb
 
-_Answer = TypeVar("_Answer")
+_Result = TypeVar("_Result")
 
 log = logging.getLogger(__name__)
 
 
 class RaftEngine:
-    """See ``hasys.store.port.Engine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
+    """See ``hasys.store.port.ConsensusEngine``. Use within one event loop; :meth:`run` serves until it is cancelled."""
 
     def __init__(
         self,
@@ -48,42 +48,42 @@ class RaftEngine:
         machine: StateMachine,
         *,
         data_dir: Path,
-        begins: Callable[[Folder], Start] = lambda folder: Start(),
+        prepare: Callable[[LogDirectory], StartupInfo] = lambda directory: StartupInfo(),
     ) -> None:
-        """``begins``: runs before the journal is read."""
-        if not config.me.keeps_log:
+        """``prepare``: runs before the journal is read."""
+        if not config.me.has_store:
             raise Refused(f"{config.name} keeps no log: it is an observer at home")
         self._config = config
         self._timing = timing
         self._machine = machine
-        self._folder = data_dir
-        self._alone = Alone(config.alone)
-        self._begins = begins
-        self._core: Core | None = None
+        self._data_dir = data_dir
+        self._takeover_check = TakeoverCheck(config.takeover_check_file)
+        self._prepare = prepare
+        self._core: RaftCore | None = None
         self._transport: Transport | None = None
-        self._disk = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="journal")
-        self._proposals = Proposals(self._pump_soon)
-        self.took: Callable[[float], None] = lambda seconds: None
+        self._disk_thread = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="journal")
+        self._proposals = ProposalQueue(self._schedule_advance)
+        self.on_write_latency: Callable[[float], None] = lambda seconds: None
         """Is told how long each write took."""
-        self.broken: Callable[[], Mapping[str, Sequence[str]]] = dict
+        self.get_path_faults: Callable[[], Mapping[str, Sequence[str]]] = dict
         """Member -> where else it is not reached, besides what consensus notices."""
-        self._pump_due = False
-        self._authority: tuple[Authority | None, ...] = ()
+        self._advance_scheduled = False
+        self._cached_proof: tuple[LeadershipProof | None, ...] = ()
         """As of the last event; empty: to be worked out."""
-        self._alarm = Alarm(self._pump)
+        self._timer = DeadlineTimer(self._advance)
         self._failure: asyncio.Future[None] | None = None
         self._on_change: Listeners[[]] = Listeners()
         self._on_applied: Listeners[[int]] = Listeners()
         self._on_written: Listeners[[]] = Listeners()
-        self._seen: tuple[object, ...] = ()
-        self._seen_applied = 0
-        self._missed: tuple[str, ...] = ()
+        self._notified_state: tuple[object, ...] = ()
+        self._notified_index = 0
+        self._missing_voters: tuple[str, ...] = ()
         self._members: Membership | None = None
         self._on_members: Listeners[[]] = Listeners()
-        self.tells: Callable[[], bytes] = lambda: b""
+        self.get_report: Callable[[], bytes] = lambda: b""
         """What other parts of this process say to the leader, with each answer."""
-        self.yields: Callable[[], bool] = lambda: False
-        self.handed_over: Callable[[], bool] = lambda: False
+        self.is_low_priority: Callable[[], bool] = lambda: False
+        self.has_successor: Callable[[], bool] = lambda: False
         """Shall others lead rather than this member?"""
 
     # ------------------------------------------------------------ the port
@@ -91,57 +91,61 @@ class RaftEngine:
         """Serve until cancelled. Ends with :class:`DiskFailed`, or any other exception, when it cannot go on."""
         loop = asyncio.get_running_loop()
         self._failure = loop.create_future()
-        folder: Folder | None = None
+        directory: LogDirectory | None = None
         try:
-            folder = await loop.run_in_executor(self._disk, self._lock)
-            start = await loop.run_in_executor(self._disk, self._begins, folder)
-            opened = await loop.run_in_executor(self._disk, open_journal, folder)
-            contexts = await loop.run_in_executor(self._disk, TlsContexts.load, self._config)
-            await self._serve(opened, start, contexts)
+            directory = await loop.run_in_executor(self._disk_thread, self._lock_data_dir)
+            startup = await loop.run_in_executor(self._disk_thread, self._prepare, directory)
+            opened = await loop.run_in_executor(self._disk_thread, open_journal, directory)
+            contexts = await loop.run_in_executor(self._disk_thread, TlsContexts.load, self._config)
+            await self._serve(opened, startup, contexts)
         except OSError as e:
-            raise DiskFailed(f"{self._folder}: {e.strerror or e}: this member cannot keep its log") from e
+            raise DiskFailed(f"{self._data_dir}: {e.strerror or e}: this member cannot keep its log") from e
         finally:
-            self._core, self._authority = None, ()
-            self._proposals.fail()
-            await asyncio.shield(loop.run_in_executor(None, self._disk.shutdown))
-            if folder is not None:
-                folder.close()
+            self._core, self._cached_proof = None, ()
+            self._proposals.shut_down()
+            await asyncio.shield(loop.run_in_executor(None, self._disk_thread.shutdown))
+            if directory is not None:
+                directory.close()
 
-    async def propose(self, command: bytes, *, timeout: float) -> Applied:
-        begun = asyncio.get_running_loop().time()
-        applied = await self._proposals.wait(command, timeout)
-        self.took(asyncio.get_running_loop().time() - begun)
+    async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
+        started = asyncio.get_running_loop().time()
+        applied = await self._proposals.propose(command, timeout)
+        self.on_write_latency(asyncio.get_running_loop().time() - started)
         return applied
 
-    async def confirm(self, *, timeout: float) -> None:
-        core, loop = self._begun(), asyncio.get_running_loop()
+    async def confirm_leadership(self, *, timeout: float) -> None:
+        core, loop = self._require_core(), asyncio.get_running_loop()
         confirmed: asyncio.Future[bool] = loop.create_future()
-        core.confirm(loop.time(), lambda led: None if confirmed.done() else confirmed.set_result(led))
-        self._pump_soon()
+        core.confirm_leadership(
+            loop.time(), lambda is_leader: None if confirmed.done() else confirmed.set_result(is_leader)
+        )
+        self._schedule_advance()
         try:
             async with asyncio.timeout(timeout):
-                led = await confirmed
+                is_leader = await confirmed
         except TimeoutError:
-            raise Unavailable(f"no majority confirmed within {show(timeout)} that this member still leads") from None
-        if not led:
+            raise Unavailable(
+                f"no majority confirmed within {format_seconds(timeout)} that this member still leads"
+            ) from None
+        if not is_leader:
             raise Unavailable("this member does not lead any more")
 
-    def authority(self) -> Authority | None:
+    def leadership_proof(self) -> LeadershipProof | None:
         """Worked out once between two events that reach the core: every call to the API asks for it several times."""
-        if not self._authority:
-            self._authority = (self._core.authority() if self._core is not None else None,)
-        return self._authority[0]
+        if not self._cached_proof:
+            self._cached_proof = (self._core.leadership_proof() if self._core is not None else None,)
+        return self._cached_proof[0]
 
     def status(self) -> EngineStatus:
         core, transport = self._core, self._transport
         if core is None or transport is None:
             voters = core.voters if core is not None else tuple(v.name for v in self._config.voters)
             return EngineStatus("Follower", None, 0, 0, 0, voters, (), quorum=False, message="starting")
-        return status_of(core, transport, self.broken(), asyncio.get_running_loop().time())
+        return build_status(core, transport, self.get_path_faults(), asyncio.get_running_loop().time())
 
-    def elsewhere(self) -> tuple[str, ...]:
+    def awaited_remote_members(self) -> tuple[str, ...]:
         """The same of ``EngineStatus``, without the rest."""
-        return self._core.rivals.silent() if self._core is not None and self._core.leading else ()
+        return self._core.competitors.awaited_members() if self._core is not None and self._core.is_leader else ()
 
     def on_change(self, callback: Callable[[], None]) -> None:
         self._on_change.add(callback)
@@ -149,16 +153,16 @@ class RaftEngine:
     def on_applied(self, callback: Callable[[int], None]) -> None:
         self._on_applied.add(callback)
 
-    async def hand_over(self, to: str = "") -> None:
+    async def transfer_leadership(self, successor: str = "") -> None:
         """Ask a caught-up member, or the named one, to lead, and wait until one does, a few elections' time at most."""
         loop = asyncio.get_running_loop()
-        until = loop.time() + 2 * self._timing.election_max
-        while self._core is not None and self._core.leading and loop.time() < until:
-            self._core.hand_over(loop.time(), to)
-            self._pump_soon()
+        deadline = loop.time() + 2 * self._timing.election_max
+        while self._core is not None and self._core.is_leader and loop.time() < deadline:
+            self._core.transfer_leadership(loop.time(), successor)
+            self._schedule_advance()
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._timing.election_min):
-                    await next_call(self._on_change)
+                    await wait_for_call(self._on_change)
 
     # ------------------------------------------------------------ beyond the port
     def set_timing(self, timing: Timing) -> None:
@@ -166,68 +170,68 @@ class RaftEngine:
         self._timing = timing
         if self._core is not None:
             self._core.set_timing(timing)
-            self._pump_soon()
+            self._schedule_advance()
 
-    async def written(self) -> None:
+    async def wait_durable(self) -> None:
         """Until all that this member has applied is on its disk: what a copy gets late is applied before that."""
-        while (core := self._core) is None or core.journal.durable_index < core.applied:
-            await next_call(self._on_written, self._on_change, self._on_applied)
+        while (core := self._core) is None or core.journal.durable_index < core.applied_index:
+            await wait_for_call(self._on_written, self._on_change, self._on_applied)
 
     # ------------------------------------------------------------ members
     def members(self) -> tuple[Member, ...] | None:
-        named = self._core.explicit_membership if self._core is not None else None
-        return named.members if named is not None else None
+        explicit = self._core.explicit_membership if self._core is not None else None
+        return explicit.members if explicit is not None else None
 
     def learners(self) -> frozenset[str]:
-        """See ``hasys.store.port.ChangingEngine``; so the rest of this section."""
+        """See ``hasys.store.port.ReconfigurableEngine``; so the rest of this section."""
         return self._core.membership.learners if self._core is not None else frozenset()
 
-    def on_members(self, callback: Callable[[], None]) -> None:
+    def on_members_change(self, callback: Callable[[], None]) -> None:
         self._on_members.add(callback)
 
-    def living(self) -> frozenset[str]:
-        return self._core.living() if self._core is not None else frozenset()
+    def live_voters(self) -> frozenset[str]:
+        return self._core.live_voters() if self._core is not None else frozenset()
 
-    def settled(self) -> bool:
-        return self._core is not None and self._core.changes.settled()
+    def is_membership_committed(self) -> bool:
+        return self._core is not None and self._core.changer.is_committed()
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
-        await self._changed_members(lambda core, now: core.add_member(now, member), timeout)
+        await self._change_membership(lambda core, now: core.add_member(now, member), timeout)
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        await self._changed_members(lambda core, now: core.remove_member(now, name), timeout)
+        await self._change_membership(lambda core, now: core.remove_member(now, name), timeout)
 
-    def vouch(self) -> tuple[str, ...]:
-        return self._with(lambda core: core.rivals.vouch())
+    def confirm_no_takeover(self) -> tuple[str, ...]:
+        return self._call_core(lambda core: core.competitors.confirm_no_takeover())
 
-    def end(self) -> str:
-        return self._with(lambda core: core.rivals.end())
+    def yield_to_site(self) -> str:
+        return self._call_core(lambda core: core.competitors.end_generation())
 
-    def _with(self, what: Callable[[Core], _Answer]) -> _Answer:
-        core = self._begun()
+    def _call_core(self, action: Callable[[RaftCore], _Result]) -> _Result:
+        core = self._require_core()
         core.advance(asyncio.get_running_loop().time())
-        self._pump_soon()
-        return what(core)
+        self._schedule_advance()
+        return action(core)
 
     def check_removal(self, name: str) -> None:
-        self._begun().check_removal(asyncio.get_running_loop().time(), name)
+        self._require_core().check_removal(asyncio.get_running_loop().time(), name)
 
-    def _begun(self) -> Core:
+    def _require_core(self) -> RaftCore:
         if self._core is None:
             raise Unavailable("this member is starting, or stops")
         return self._core
 
-    async def _changed_members(self, change: Callable[[Core, float], int], timeout: float) -> None:
-        core, loop = self._begun(), asyncio.get_running_loop()
+    async def _change_membership(self, change: Callable[[RaftCore, float], int], timeout: float) -> None:
+        core, loop = self._require_core(), asyncio.get_running_loop()
         term, index = core.term, change(core, loop.time())
-        self._pump_soon()
+        self._schedule_advance()
         try:
             async with asyncio.timeout(timeout):
-                while core.leading and core.term == term and core.applied < index:
-                    await next_call(self._on_applied, self._on_change)
+                while core.is_leader and core.term == term and core.applied_index < index:
+                    await wait_for_call(self._on_applied, self._on_change)
         except TimeoutError:
-            raise Unknown(f"not committed within {show(timeout)}: the members may still change") from None
-        if core.term != term or core.applied < index:
+            raise Unknown(f"not committed within {format_seconds(timeout)}: the members may still change") from None
+        if core.term != term or core.applied_index < index:
             raise Unknown("the leader changed: the members may have changed")
 
     @property
@@ -236,72 +240,76 @@ class RaftEngine:
         return self._transport.refusals if self._transport is not None else 0
 
     # ------------------------------------------------------------ serving
-    def _lock(self) -> Folder:
+    def _lock_data_dir(self) -> LogDirectory:
         """Two processes on one journal would each believe in it."""
-        folder = Folder(self._folder)
-        if not folder.lock():
-            raise Refused(f"{self._folder} is in use by another store process")
-        folder.probe()
-        return folder
+        directory = LogDirectory(self._data_dir)
+        if not directory.try_lock():
+            raise Refused(f"{self._data_dir} is in use by another store process")
+        directory.check_writable()
+        return directory
 
-    async def _serve(self, opened: Opened, start: Start, contexts: TlsContexts) -> None:
+    async def _serve(self, opened: OpenedJournal, startup: StartupInfo, contexts: TlsContexts) -> None:
         loop = asyncio.get_running_loop()
-        if opened.lost:
+        if opened.loss_reason:
             log.error(
-                "%s: %s; it was set aside, this member will not vote until admitted again", self._folder, opened.lost
+                "%s: %s; it was set aside, this member will not vote until admitted again",
+                self._data_dir,
+                opened.loss_reason,
             )
-        if start.joins and not opened.started:
-            opened = replace(opened, lost=start.joins)
+        if startup.join_reason and not opened.existed:
+            opened = replace(opened, loss_reason=startup.join_reason)
         assert self._failure is not None
-        core = Core(
+        core = RaftCore(
             self._config.name,
-            start.members or Membership(self._config.stores),
+            startup.members or Membership(self._config.stores),
             timing=self._timing,
             opened=opened,
             machine=self._machine,
             now=loop.time(),
         )
-        if (ago := await loop.run_in_executor(self._disk, self._alone.ago)) is not None:
-            core.rivals.told(ago)
+        if (age := await loop.run_in_executor(self._disk_thread, self._takeover_check.read_age)) is not None:
+            core.competitors.record_no_takeover(age)
         core.set_timing(self._timing)  # a restored snapshot may have brought another one
         transport = Transport(
             self._config,
             contexts,
-            Callbacks(
-                message=lambda peer, message, network: self._do(lambda now: core.receive(now, peer, message, network)),
-                connected=lambda peer: self._do(lambda now: core.connected(now, peer)),
-                disconnected=lambda peer: self._do(lambda now: core.disconnected(now, peer)),
-                closed=lambda peer: self._do(lambda now: core.peer_closed(now, peer)),
-                failed=self._fail,
-                networks=self._on_change,
-                log_state=core.log_state,
-                named=lambda: core.explicit_membership is not None,
-                number=lambda: core.membership.number,
-                serves=core.rivals.serves,
-                other=self._other_history,
+            TransportCallbacks(
+                on_message=lambda peer, message, network: self._deliver(
+                    lambda now: core.receive(now, peer, message, network)
+                ),
+                on_connected=lambda peer: self._deliver(lambda now: core.on_connected(now, peer)),
+                on_disconnected=lambda peer: self._deliver(lambda now: core.on_disconnected(now, peer)),
+                on_peer_closed=lambda peer: self._deliver(lambda now: core.on_peer_closed(now, peer)),
+                on_failure=self._fail,
+                on_paths_change=self._on_change,
+                get_log_identity=core.log_identity,
+                has_membership=lambda: core.explicit_membership is not None,
+                get_generation=lambda: core.membership.generation,
+                is_serving=core.competitors.is_serving,
+                on_other_generation=self._on_other_generation,
             ),
         )
-        core.sight = lambda: pb.Sight(reached=transport.reached(), told=self.tells())
-        core.elections.yields = lambda: self.yields()
-        core.rivals.handed_over = lambda: self.handed_over()
-        self._core, self._transport, self._members, self._authority = core, transport, None, ()
-        self._follow_members(core, transport)
-        keeping = loop.create_task(self._alone.keep(lambda: core.rivals.ago))
+        core.get_report = lambda: pb.Sight(reached=transport.writable_peers(), told=self.get_report())
+        core.elections.is_low_priority = lambda: self.is_low_priority()
+        core.competitors.has_successor = lambda: self.has_successor()
+        self._core, self._transport, self._members, self._cached_proof = core, transport, None, ()
+        self._sync_peers(core, transport)
+        check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.check_age))
         try:
             await transport.start()
-            self._pump_soon()
+            self._schedule_advance()
             await self._failure
         finally:
-            keeping.cancel()
-            self._alarm.cancel()
+            check_task.cancel()
+            self._timer.cancel()
             await transport.stop()
 
-    def _other_history(self, peer: str, theirs: pb.Hello) -> None:
+    def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
         """That member's log is another one: one of the two may have to make room."""
-        if self._core is not None and self._core.rivals.met(peer, theirs):
-            self._fail(GivesWay(peer, self._core.membership))
+        if self._core is not None and self._core.competitors.on_other_generation(peer, hello):
+            self._fail(YieldToSite(peer, self._core.membership))
 
-    def _do(self, step: Callable[[float], None]) -> None:
+    def _deliver(self, step: Callable[[float], None]) -> None:
         """Hand one event to the core; any exception ends the engine."""
         if self._failure is None or self._failure.done():
             return
@@ -309,83 +317,90 @@ class RaftEngine:
             step(asyncio.get_running_loop().time())
         except Exception as e:
             self._fail(e)
-        self._pump_soon()
+        self._schedule_advance()
 
     def _fail(self, error: BaseException) -> None:
         if self._failure is not None and not self._failure.done():
             self._failure.set_exception(error)
 
-    def _pump_soon(self) -> None:
+    def _schedule_advance(self) -> None:
         """The core was given something: advance it at the end of this turn."""
-        self._authority = ()
-        if not self._pump_due and self._core is not None:
-            self._pump_due = True
-            asyncio.get_running_loop().call_soon(self._pump)
+        self._cached_proof = ()
+        if not self._advance_scheduled and self._core is not None:
+            self._advance_scheduled = True
+            asyncio.get_running_loop().call_soon(self._advance)
 
-    def _pump(self) -> None:
+    def _advance(self) -> None:
         """The end of a turn: let the core do what is due, then send, write and sleep as it says."""
-        self._pump_due = False
+        self._advance_scheduled = False
         core, transport, failure = self._core, self._transport, self._failure
         if core is None or transport is None or failure is None or failure.done():
             return
         loop = asyncio.get_running_loop()
         try:
-            self._proposals.hand_in(core, loop.time())
+            self._proposals.submit(core, loop.time())
             core.advance(loop.time())
-            self._authority = ()
-            self._follow_members(core, transport)
-            for out in core.take_outgoing():
-                transport.send(out)
-            self._write(core, loop)
-            self._alarm.set(core.next_deadline())
-            self._tell(core)
+            self._cached_proof = ()
+            self._sync_peers(core, transport)
+            for outgoing in core.take_outgoing():
+                transport.send(outgoing)
+            self._start_disk_job(core, loop)
+            self._timer.set(core.next_deadline())
+            self._notify_changes(core)
         except Exception as e:
             self._fail(e)
 
-    def _follow_members(self, core: Core, transport: Transport) -> None:
+    def _sync_peers(self, core: RaftCore, transport: Transport) -> None:
         """Dial and hear whom the log names."""
-        members = core.reachable_members()
+        members = core.members_to_contact()
         if members == self._members:
             return
         self._members = members
         transport.set_members(members.members)
         self._on_members()
 
-    def _write(self, core: Core, loop: asyncio.AbstractEventLoop) -> None:
+    def _start_disk_job(self, core: RaftCore, loop: asyncio.AbstractEventLoop) -> None:
         job = core.take_job(loop.time())
         if job is not None:
-            self._disk.submit(job.run).add_done_callback(
-                lambda done: _threadsafe(loop, lambda: self._written(job, done.exception()))
+            self._disk_thread.submit(job.run).add_done_callback(
+                lambda future: _call_threadsafe(loop, lambda: self._on_job_done(job, future.exception()))
             )
 
-    def _written(self, job: Job, error: BaseException | None) -> None:
+    def _on_job_done(self, job: WriteJob, error: BaseException | None) -> None:
         core = self._core
         if core is None:
             return
         if error is not None:
             self._fail(error)
         else:
-            self._do(lambda now: core.persisted(now, job))
+            self._deliver(lambda now: core.on_persisted(now, job))
             self._on_written()
 
-    def _tell(self, core: Core) -> None:
-        if core.rivals.may_go():
-            self._fail(GivesWay(core.rivals.rival() or "another site", core.membership))
-        if (missing := core.admission.waits_for(asyncio.get_running_loop().time())) != self._missed:
-            self._missed = missing
+    def _notify_changes(self, core: RaftCore) -> None:
+        if core.competitors.can_exit():
+            self._fail(YieldToSite(core.competitors.competitor() or "another site", core.membership))
+        if (missing := core.admission.missing_voters(asyncio.get_running_loop().time())) != self._missing_voters:
+            self._missing_voters = missing
             if missing:
-                log.warning("%s", core.why_not_voting())
-        if core.applied != self._seen_applied:
-            self._seen_applied = core.applied
-            self._on_applied(core.applied)
-        unwanted = self._transport.unwanted_by if self._transport is not None else None
-        seen = (core.role, core.leader, core.term, core.authority() is not None, unwanted, self.elsewhere())
-        if seen != self._seen:
+                log.warning("%s", core.non_voting_reason())
+        if core.applied_index != self._notified_index:
+            self._notified_index = core.applied_index
+            self._on_applied(core.applied_index)
+        rejected_by = self._transport.rejected_by if self._transport is not None else None
+        state = (
+            core.role,
+            core.leader,
+            core.term,
+            core.leadership_proof() is not None,
+            rejected_by,
+            self.awaited_remote_members(),
+        )
+        if state != self._notified_state:
             log.info("%s in term %d, leader %s", core.role, core.term, core.leader or "unknown")
-            self._seen = seen
+            self._notified_state = state
             self._on_change()
 
 
-def _threadsafe(loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:
+def _call_threadsafe(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
     if not loop.is_closed():
-        loop.call_soon_threadsafe(call)
+        loop.call_soon_threadsafe(callback)

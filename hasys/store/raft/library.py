@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from hasys.store.port import Applied
+from hasys.store.port import ApplyResult
 from hasys.store.raft.journal import Journal
-from hasys.store.raft.log import Done, Failure
+from hasys.store.raft.log import ProposalCallback, ProposalFailure
 
 
 @contextmanager
-def _without(module: str) -> Iterator[None]:
+def _block_import(module: str) -> Iterator[None]:
     """An import of that module fails, unless somebody has imported it already."""
     if module in sys.modules:
         yield
@@ -33,7 +33,7 @@ def _without(module: str) -> Iterator[None]:
         del sys.modules[module]
 
 
-with _without("cryptography"):  # optional there, for passwords that our transport does not use: 9 MB of memory
+with _block_import("cryptography"):  # optional there, for passwords that our transport does not use: 9 MB of memory
     import pysyncobj.serializer
     import pysyncobj.syncobj
     import pysyncobj.tcp_connection
@@ -55,11 +55,11 @@ for _module in (pysyncobj.syncobj, pysyncobj.serializer, pysyncobj.tcp_connectio
 socket.inet_ntop = _socket.inet_ntop
 
 
-class Library:
+class PySyncObjAdapter:
     """A ``SyncObj`` without thread, files, sockets, other nodes. Its private names are used, so it is pinned."""
 
-    def __init__(self, name: str, journal: Journal, applied: int, apply: Callable[[bytes], Applied]) -> None:
-        """``applied``: the entry that the state machine has reached; ``apply`` is called with each later one."""
+    def __init__(self, name: str, journal: Journal, applied_index: int, apply: Callable[[bytes], ApplyResult]) -> None:
+        """``applied_index``: the entry that the state machine has reached; ``apply`` is called with each later one."""
         configuration = SyncObjConf(
             autoTick=False,
             dynamicMembershipChange=False,
@@ -70,13 +70,13 @@ class Library:
             pollerType="select",
         )
         self._name = name
-        self._votes = _Votes()
+        self._votes = _VoteTransport()
         self._raft = SyncObj(Node(name), [], configuration, transport=self._votes)
-        self._raft._SyncObj__raftLog = _Log(journal)
+        self._raft._SyncObj__raftLog = _JournalAdapter(journal)
         self._raft._SyncObj__raftCurrentTerm = journal.term
         self._raft._SyncObj__votedForNodeId = journal.voted_for or None
         self._raft._SyncObj__doApplyCommand = apply
-        self.restored(applied)
+        self.on_snapshot_restored(applied_index)
 
     # ------------------------------------------------------------ state
     @property
@@ -84,11 +84,11 @@ class Library:
         return int(self._raft._SyncObj__raftCurrentTerm)
 
     @property
-    def leading(self) -> bool:
+    def is_leader(self) -> bool:
         return bool(self._raft._SyncObj__raftState == ROLE.LEADER)
 
     @property
-    def candidate(self) -> bool:
+    def is_candidate(self) -> bool:
         return bool(self._raft._SyncObj__raftState == ROLE.CANDIDATE)
 
     @property
@@ -101,36 +101,36 @@ class Library:
         self._raft._SyncObj__raftLeader = None if name is None else Node(name)
 
     @property
-    def committed(self) -> int:
+    def commit_index(self) -> int:
         return int(self._raft._SyncObj__raftCommitIndex)
 
-    @committed.setter
-    def committed(self, index: int) -> None:
+    @commit_index.setter
+    def commit_index(self, index: int) -> None:
         self._raft._SyncObj__raftCommitIndex = index
 
     @property
-    def applied(self) -> int:
+    def applied_index(self) -> int:
         return int(self._raft._SyncObj__raftLastApplied)
 
     # ------------------------------------------------------------ role
-    def follow(self, term: int) -> None:
+    def become_follower(self, term: int) -> None:
         """A follower, of nobody yet, in a term that is not behind the present one."""
         if term > self.term:
             self._raft._SyncObj__setCurrentTerm(term, None)
         self._raft._SyncObj__setState(ROLE.FOLLOWER)
         self.leader = None
 
-    def stand(self) -> None:
+    def become_candidate(self) -> None:
         """A candidate of the next term, with its own vote."""
         self.leader = None
         self._raft._SyncObj__setState(ROLE.CANDIDATE)
         self._raft._SyncObj__setCurrentTerm(self.term + 1, self._name)
 
-    def lead(self) -> None:
+    def become_leader(self) -> None:
         """The leader of this term, which begins with an empty entry."""
         self._raft._SyncObj__onBecomeLeader()
 
-    def vote(self, candidate: str, term: int, last_index: int, last_term: int) -> bool:
+    def try_vote(self, candidate: str, term: int, last_index: int, last_term: int) -> bool:
         """Vote for that candidate, if our log is not ahead and nobody else has the vote of this term."""
         request = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}
         self._votes.granted = False
@@ -138,31 +138,31 @@ class Library:
         return self._votes.granted
 
     # ------------------------------------------------------------ applying
-    def apply(self) -> None:
+    def apply_committed(self) -> None:
         """Apply what is committed, in order, and answer who waits for it."""
         self._raft._SyncObj__applyLogEntries()
 
-    def wait(self, index: int, term: int, done: Done) -> None:
+    def call_when_applied(self, index: int, term: int, on_done: ProposalCallback) -> None:
         """Answer a proposal when its place in the log is applied."""
 
-        def settled(result: Applied | None, error: int) -> None:
+        def on_applied(result: ApplyResult | None, error: int) -> None:
             if result is not None and error == FAIL_REASON.SUCCESS:
-                done(result)
+                on_done(result)
             else:  # another entry took its place: ours can never be committed
-                done(Failure.NOT_ACCEPTED if error == FAIL_REASON.DISCARDED else Failure.UNKNOWN)
+                on_done(ProposalFailure.NOT_ACCEPTED if error == FAIL_REASON.DISCARDED else ProposalFailure.UNKNOWN)
 
-        self._raft._SyncObj__commandsWaitingCommit[index].append((term, settled))
+        self._raft._SyncObj__commandsWaitingCommit[index].append((term, on_applied))
 
-    def restored(self, index: int) -> None:
+    def on_snapshot_restored(self, index: int) -> None:
         """The state machine is that of a snapshot after this entry."""
         self._raft._SyncObj__raftCommitIndex = self._raft._SyncObj__raftLastApplied = index
         waiting = self._raft._SyncObj__commandsWaitingCommit
         for passed in [i for i in waiting if i <= index]:
-            for _, settled in waiting.pop(passed):
-                settled(None, FAIL_REASON.UNKNOWN_OUTCOME)
+            for _, callback in waiting.pop(passed):
+                callback(None, FAIL_REASON.UNKNOWN_OUTCOME)
 
 
-class _Votes(Transport):  # type: ignore[misc]  # the library is untyped
+class _VoteTransport(Transport):  # type: ignore[misc]  # the library is untyped
     """Stands where the library sends messages: without other nodes it sends granted votes alone."""
 
     granted = False
@@ -176,17 +176,17 @@ class _Votes(Transport):  # type: ignore[misc]  # the library is untyped
         return True
 
 
-class _Log:
+class _JournalAdapter:
     """Our journal under the names that the library calls."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
 
-    def __getitem__(self, at: Any) -> Any:
-        return self._journal.items[at]
+    def __getitem__(self, position: Any) -> Any:
+        return self._journal.items[position]
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         self._journal.append(command, idx, term)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803  # their name
-        self._journal.ballot(term, votedForNodeId or "")
+        self._journal.set_ballot(term, votedForNodeId or "")

@@ -27,15 +27,15 @@ class Membership:
 
     members: tuple[Member, ...]
     learners: frozenset[str] = frozenset()
-    history: int = 0
+    generation_id: int = 0
     """Another one after a restore from backup: logs of two histories never mix."""
-    number: int = 0
+    generation: int = 0
     """How many restores, and takeovers by another site, led to this history."""
 
     @property
     def voters(self) -> tuple[str, ...]:
         """Names of those that count, sorted."""
-        return tuple(sorted(m.name for m in self.members if m.votes and m.name not in self.learners))
+        return tuple(sorted(m.name for m in self.members if m.is_voter and m.name not in self.learners))
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -49,9 +49,9 @@ class Membership:
     def get(self, name: str) -> Member | None:
         return next((m for m in self.members if m.name == name), None)
 
-    def with_new(self, member: Member) -> Membership:
+    def with_member(self, member: Member) -> Membership:
         """It learns first, if it is to vote."""
-        learners = self.learners | {member.name} if member.votes else self.learners
+        learners = self.learners | {member.name} if member.is_voter else self.learners
         return replace(self, members=(*self.members, member), learners=learners)
 
     def with_voter(self, name: str) -> Membership:
@@ -62,7 +62,7 @@ class Membership:
         """The same member is reached elsewhere."""
         return replace(self, members=tuple(member if m.name == member.name else m for m in self.members))
 
-    def copied(self) -> Membership:
+    def without_votes(self) -> Membership:
         """The same members, of whom nobody votes: another history will name them."""
         return Membership(tuple(replace(member, copies=True) for member in self.members))
 
@@ -71,7 +71,7 @@ class Membership:
 
     # ------------------------------------------------------------ bytes
     def encode(self) -> bytes:
-        message = pb.Membership(history=self.history, number=self.number)
+        message = pb.Membership(history=self.generation_id, number=self.generation)
         for m in self.members:
             message.members.add(
                 name=m.name, role=m.role, learner=m.name in self.learners, addresses=m.addresses,
@@ -81,8 +81,10 @@ class Membership:
 
     @classmethod
     def from_message(cls, message: pb.Membership) -> Membership:
-        members = tuple(member_from(p.name, p) for p in message.members)
-        return cls(members, frozenset(p.name for p in message.members if p.learner), message.history, message.number)
+        members = tuple(member_from(peer.name, peer) for peer in message.members)
+        return cls(
+            members, frozenset(peer.name for peer in message.members if peer.learner), message.history, message.number
+        )
 
     @classmethod
     def decode(cls, data: bytes) -> Membership:
@@ -90,15 +92,15 @@ class Membership:
         return cls.from_message(pb.Membership.FromString(data))
 
 
-class Members:
+class MembershipTracker:
     """The members as this member's log tells them, by the entries that changed them. ``seed``: until one did."""
 
     def __init__(self, name: str, seed: Membership) -> None:
         self.name = name
         self._seed = seed
-        self._set([(0, seed)])
+        self._set_changes([(0, seed)])
 
-    def _set(self, changes: list[tuple[int, Membership]]) -> None:
+    def _set_changes(self, changes: list[tuple[int, Membership]]) -> None:
         self._changes = changes
         """(index of the entry, members from there on), in order."""
         self.changed_at, self.current = changes[-1]
@@ -109,32 +111,32 @@ class Members:
         self.hint: Membership | None = None
         """Members that another one knows while our log is behind: to be reached and heard, never to be counted."""
 
-    def changed(self, index: int, membership: Membership) -> None:
+    def on_append(self, index: int, membership: Membership) -> None:
         """That entry is in the log now."""
-        self._set([*self._changes, (index, membership)])
+        self._set_changes([*self._changes, (index, membership)])
 
-    def undone(self, index: int) -> None:
+    def on_truncate(self, index: int) -> None:
         """The log was cut in front of that entry."""
         if self.changed_at >= index:
-            self._set([change for change in self._changes if change[0] < index])
+            self._set_changes([change for change in self._changes if change[0] < index])
 
-    def restored(self, index: int, membership: Membership | None) -> None:
+    def on_restore(self, index: int, membership: Membership | None) -> None:
         """The log begins with a snapshot after that entry, and these are its members; None: still those of the seed."""
-        self._set([(index, membership) if membership is not None else (0, self._seed)])
+        self._set_changes([(index, membership) if membership is not None else (0, self._seed)])
 
-    def at(self, index: int) -> Membership | None:
+    def at_index(self, index: int) -> Membership | None:
         """In force after that entry; None: still the seed."""
         changed_at, membership = [change for change in self._changes if change[0] <= index][-1]
         return membership if changed_at else None
 
 
 @dataclass(frozen=True, slots=True)
-class Start:
+class StartupInfo:
     """What a member has to know beside its journal when it starts."""
 
     members: Membership | None = None
     """Until the log names them; None: those of node.yaml."""
-    joins: str = ""
+    join_reason: str = ""
     """Why it has no journal though the cluster runs; empty: it has one, or the cluster is new."""
 
 

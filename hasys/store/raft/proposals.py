@@ -10,147 +10,147 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
-from hasys.model.timing import show
-from hasys.store.port import Applied
-from hasys.store.raft.alarm import Alarm
-from hasys.store.raft.log import Failure
+from hasys.model.timing import format_seconds
+from hasys.store.port import ApplyResult
+from hasys.store.raft.alarm import DeadlineTimer
+from hasys.store.raft.log import ProposalFailure
 
-MAX_COMMAND = 4 * 1024 * 1024
+MAX_COMMAND_BYTES = 4 * 1024 * 1024
 """Bytes of one command; a frame carries it whole."""
-MAX_WAITING = 4096
+MAX_QUEUED = 4096
 """Proposals that wait for a leader."""
-SIBLINGS = 4
+BATCH_THRESHOLD = 4
 """While so many proposals are open, new ones wait until those are answered, and then go together: one disk job and one
 message to each follower serve them all. Few callers never wait."""
-LONGEST = 1.0
+MAX_BATCH_DELAY_SECONDS = 1.0
 """Most seconds that they wait so."""
-RETRY = 0.02
+RETRY_SECONDS = 0.02
 """Seconds before a proposal that was not accepted is handed in again."""
 
-Settle = Callable[[Applied | Failure | HasysError], None]
+OutcomeCallback = Callable[[ApplyResult | ProposalFailure | HasysError], None]
 """Is called once, with what became of a proposal; an error is raised to its caller."""
 
 
-class Taker(Protocol):
+class ProposalSink(Protocol):
     """What puts proposals into the log."""
 
-    def takes_proposals(self) -> bool: ...
+    def can_propose(self) -> bool: ...
 
-    def propose(self, now: float, command: bytes, done: Settle, /) -> None: ...
+    def propose(self, now: float, command: bytes, on_done: OutcomeCallback, /) -> None: ...
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class _Proposal:
     command: bytes
-    future: asyncio.Future[Applied | Failure]
-    handed_in: bool = False
+    future: asyncio.Future[ApplyResult | ProposalFailure]
+    submitted: bool = False
     """The core has it: its outcome is open until the core answers."""
 
 
-class Proposals:
-    """Of one engine; ``pump_soon`` has it call :meth:`hand_in` at the end of this turn of the loop."""
+class ProposalQueue:
+    """Of one engine; ``schedule_submit`` has it call :meth:`hand_in` at the end of this turn of the loop."""
 
-    def __init__(self, pump_soon: Callable[[], None]) -> None:
-        self._pump_soon = pump_soon
+    def __init__(self, schedule_submit: Callable[[], None]) -> None:
+        self._schedule_submit = schedule_submit
         self._stopped = False
-        self._waiting: deque[_Proposal] = deque()
-        self._open = 0
+        self._queue: deque[_Proposal] = deque()
+        self._in_flight = 0
         """Proposals that the core has and has not answered."""
-        self._batch_at = float("-inf")
+        self._last_batch_at = float("-inf")
         """When the core was given proposals last."""
-        self._gathering = Alarm(pump_soon)
+        self._batch_timer = DeadlineTimer(schedule_submit)
 
     @property
-    def waiting(self) -> int:
+    def queued(self) -> int:
         """How many are not handed in yet."""
-        return len(self._waiting)
+        return len(self._queue)
 
-    async def wait(self, command: bytes, timeout: float) -> Applied:
-        """Until it is applied here. Raises as ``hasys.store.port.Engine.propose`` does."""
-        if len(command) > MAX_COMMAND:
-            raise Refused(f"a change of {len(command)} bytes: the limit is {MAX_COMMAND}")
-        if len(self._waiting) >= MAX_WAITING:
-            raise Unavailable(f"{MAX_WAITING} changes already wait for a leader")
+    async def propose(self, command: bytes, timeout: float) -> ApplyResult:
+        """Until it is applied here. Raises as ``hasys.store.port.ConsensusEngine.propose`` does."""
+        if len(command) > MAX_COMMAND_BYTES:
+            raise Refused(f"a change of {len(command)} bytes: the limit is {MAX_COMMAND_BYTES}")
+        if len(self._queue) >= MAX_QUEUED:
+            raise Unavailable(f"{MAX_QUEUED} changes already wait for a leader")
         loop = asyncio.get_running_loop()
         now = loop.time()
         proposal = _Proposal(command, loop.create_future())
-        self._waiting.append(proposal)
-        if self._batch_due(now):
-            self._pump_soon()
+        self._queue.append(proposal)
+        if self._is_batch_due(now):
+            self._schedule_submit()
         timer = loop.call_at(now + timeout, _expire, proposal, timeout)
         try:
             result = await proposal.future
         finally:
             timer.cancel()
-            if not proposal.handed_in:
+            if not proposal.submitted:
                 with suppress(ValueError):
-                    self._waiting.remove(proposal)
-        if isinstance(result, Failure):
+                    self._queue.remove(proposal)
+        if isinstance(result, ProposalFailure):
             raise Unknown("the leader changed before it answered: the change may have been made")
         return result
 
-    def _batch_due(self, now: float) -> bool:
+    def _is_batch_due(self, now: float) -> bool:
         """Shall waiting proposals be handed in now? Otherwise the time is set when they will be at the latest."""
-        if self._open < SIBLINGS or now >= self._batch_at + LONGEST:
+        if self._in_flight < BATCH_THRESHOLD or now >= self._last_batch_at + MAX_BATCH_DELAY_SECONDS:
             return True
-        if self._waiting:
-            self._gathering.set(self._batch_at + LONGEST)
+        if self._queue:
+            self._batch_timer.set(self._last_batch_at + MAX_BATCH_DELAY_SECONDS)
         return False
 
-    def hand_in(self, core: Taker, now: float) -> None:
+    def submit(self, sink: ProposalSink, now: float) -> None:
         """Give waiting proposals to the core while it can take them, and when the next batch is due."""
-        if not self._waiting or not self._batch_due(now):
+        if not self._queue or not self._is_batch_due(now):
             return
-        while self._waiting and core.takes_proposals():
-            proposal = self._waiting.popleft()
+        while self._queue and sink.can_propose():
+            proposal = self._queue.popleft()
             if proposal.future.done():
                 continue
-            proposal.handed_in = True
-            self._batch_at = now
-            self._open += 1
-            core.propose(now, proposal.command, self._settle(proposal))
+            proposal.submitted = True
+            self._last_batch_at = now
+            self._in_flight += 1
+            sink.propose(now, proposal.command, self._outcome_callback(proposal))
 
-    def _settle(self, proposal: _Proposal) -> Settle:
-        def done(result: Applied | Failure | HasysError) -> None:
-            self._open -= 1
+    def _outcome_callback(self, proposal: _Proposal) -> OutcomeCallback:
+        def on_done(result: ApplyResult | ProposalFailure | HasysError) -> None:
+            self._in_flight -= 1
             loop = asyncio.get_running_loop()
-            if self._waiting and self._batch_due(loop.time()):
-                self._pump_soon()
+            if self._queue and self._is_batch_due(loop.time()):
+                self._schedule_submit()
             if proposal.future.done():
                 return
-            if result is Failure.NOT_ACCEPTED:  # nothing has changed: try again while its caller waits
-                proposal.handed_in = False
-                loop.call_later(RETRY, self._again, proposal)
+            if result is ProposalFailure.NOT_ACCEPTED:  # nothing has changed: try again while its caller waits
+                proposal.submitted = False
+                loop.call_later(RETRY_SECONDS, self._requeue, proposal)
             elif isinstance(result, HasysError):
                 proposal.future.set_exception(result)
             else:
                 proposal.future.set_result(result)
 
-        return done
+        return on_done
 
-    def _again(self, proposal: _Proposal) -> None:
+    def _requeue(self, proposal: _Proposal) -> None:
         if proposal.future.done():
             return
-        self._waiting.append(proposal)
+        self._queue.append(proposal)
         if self._stopped:
-            self.fail()
-        self._pump_soon()
+            self.shut_down()
+        self._schedule_submit()
 
-    def fail(self) -> None:
+    def shut_down(self) -> None:
         """The engine stops: nobody waits any longer."""
         self._stopped = True
-        self._gathering.cancel()
-        for proposal in self._waiting:
+        self._batch_timer.cancel()
+        for proposal in self._queue:
             if not proposal.future.done():
                 proposal.future.set_exception(Unavailable("this member stops; nothing changed"))
-        self._waiting.clear()
+        self._queue.clear()
 
 
 def _expire(proposal: _Proposal, timeout: float) -> None:
     if proposal.future.done():
         return
-    if proposal.handed_in:
-        error: HasysError = Unknown(f"no answer within {show(timeout)}: the change may still be made")
+    if proposal.submitted:
+        error: HasysError = Unknown(f"no answer within {format_seconds(timeout)}: the change may still be made")
     else:
-        error = Unavailable(f"no leader took the change within {show(timeout)}; nothing changed")
+        error = Unavailable(f"no leader took the change within {format_seconds(timeout)}; nothing changed")
     proposal.future.set_exception(error)

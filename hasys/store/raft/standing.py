@@ -4,41 +4,47 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hasys.store.hearing import joined
+from hasys.store.hearing import merge_faults
 from hasys.store.port import EngineStatus
-from hasys.store.raft.core import Core
+from hasys.store.raft.core import RaftCore
 from hasys.store.raft.transport import Transport
 
 
-def status_of(core: Core, transport: Transport, broken: Mapping[str, Sequence[str]], now: float) -> EngineStatus:
-    """``broken``: member -> where else it is not reached, besides what consensus notices."""
+def build_status(
+    core: RaftCore, transport: Transport, path_faults: Mapping[str, Sequence[str]], now: float
+) -> EngineStatus:
+    """``path_faults``: member -> where else it is not reached, besides what consensus notices."""
     # The core's clock advances only with events, and a member that cannot lead has none while the others are silent.
-    silence = core.elections.silence() + max(0.0, now - core.now)
+    silence = core.elections.time_since_leader() + max(0.0, now - core.now)
     return EngineStatus(
         role=core.role,
         leader=core.leader,
         term=core.term,
-        committed=core.committed,
-        applied=core.applied,
+        commit_index=core.commit_index,
+        applied_index=core.applied_index,
         voters=core.voters,
-        connected=tuple(p.name for p in transport.peers.values() if p.reachable),
-        quorum=core.leader is not None and core.elections.hears_leader(),
-        message=core.why_not_voting() or _unwanted(transport),
-        cut={name: joined(cut, broken.get(name, ())) for name, cut in transport.cut().items()},
+        connected=tuple(p.name for p in transport.peers.values() if p.is_reachable),
+        quorum=core.leader is not None and core.elections.has_live_leader(),
+        message=core.non_voting_reason() or _removal_message(transport),
+        unreachable={
+            name: merge_faults(unreachable, path_faults.get(name, ()))
+            for name, unreachable in transport.unreachable_addresses().items()
+        },
         levels=transport.levels(),
-        member=core.name in core.membership.names and (not transport.unwanted_by or core.elections.hears_leader()),
-        answering=core.answering(now),
-        reached={peer: frozenset(sight.reached) for peer, (_, sight) in core.sights().items()},
-        told={peer: (at, sight.told) for peer, (at, sight) in core.sights().items()},
-        dates={p.name: p.dates for p in transport.peers.values() if p.dates},
-        elsewhere=core.rivals.silent() if core.leading else (),
-        number=core.membership.number,
-        rival=core.rivals.rival(),
-        behind=core.rivals.behind,
-        silent=0.0 if core.elections.hears_leader() else min(silence, now - core.admission.started),
+        is_member=core.name in core.membership.names
+        and (not transport.rejected_by or core.elections.has_live_leader()),
+        responsive=core.responsive_peers(now),
+        peer_connectivity={peer: frozenset(report.reached) for peer, (_, report) in core.follower_reports().items()},
+        peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_reports().items()},
+        certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
+        awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
+        generation=core.membership.generation,
+        competitor=core.competitors.competitor(),
+        generations_behind=core.competitors.generations_behind,
+        leaderless_seconds=0.0 if core.elections.has_live_leader() else min(silence, now - core.admission.started_at),
     )
 
 
-def _unwanted(transport: Transport) -> str:
-    by = sorted(transport.unwanted_by)
-    return f"is no member any more, as {', '.join(by)} says" if by else ""
+def _removal_message(transport: Transport) -> str:
+    peers = sorted(transport.rejected_by)
+    return f"is no member any more, as {', '.join(peers)} says" if peers else ""

@@ -8,64 +8,64 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from hasys.model.timing import Timing
-from hasys.store.port import Applied, StateMachine
+from hasys.store.port import ApplyResult, StateMachine
 from hasys.store.raft.journal import FIRST_INDEX, Journal
-from hasys.store.raft.library import Library
-from hasys.store.raft.log import Log
-from hasys.store.raft.membership import Members, Membership
+from hasys.store.raft.library import PySyncObjAdapter
+from hasys.store.raft.log import RaftLog
+from hasys.store.raft.membership import Membership, MembershipTracker
 from hasys.v1 import raft_pb2 as pb
 
-MAX_HELD = 4096
+MAX_HELD_MESSAGES = 4096
 """Messages that wait for the disk; when it hangs the oldest are dropped, as by a network."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outgoing:
+class OutgoingMessage:
     """A message that may leave now."""
 
     peer: str
     message: pb.Message
     network: int | None = None
     """Answer on the network on which the question came; None: on the best one."""
-    everywhere: bool = False
+    all_networks: bool = False
     """On every network that is up."""
     bulk: bool = False
     """May wait behind others."""
 
 
-class State:
+class RaftState:
     """``seed``: the members until the log says otherwise; ``apply`` is called with each committed entry, in order."""
 
     def __init__(
         self, name: str, seed: Membership, timing: Timing, journal: Journal, machine: StateMachine, now: float,
-        apply: Callable[[bytes], Applied],
+        apply: Callable[[bytes], ApplyResult],
     ) -> None:  # fmt: skip
         self.name, self.timing, self.now, self.journal = name, timing, now, journal
-        self.members = Members(name, seed)
-        self.log = Log(journal, self.members, machine)
-        self.raft = Library(name, journal, journal.snapshot.index if journal.snapshot else FIRST_INDEX, apply)
-        self._outbox: list[Outgoing] = []
-        self._held: deque[tuple[int, Outgoing]] = deque(maxlen=MAX_HELD)
+        self.members = MembershipTracker(name, seed)
+        self.log = RaftLog(journal, self.members, machine)
+        self.raft = PySyncObjAdapter(name, journal, journal.snapshot.index if journal.snapshot else FIRST_INDEX, apply)
+        self._outbox: list[OutgoingMessage] = []
+        self._held: deque[tuple[int, OutgoingMessage]] = deque(maxlen=MAX_HELD_MESSAGES)
 
     @property
     def term(self) -> int:
         return self.raft.term
 
     @property
-    def leading(self) -> bool:
-        return self.raft.leading
+    def is_leader(self) -> bool:
+        return self.raft.is_leader
 
     @property
     def leader(self) -> str | None:
         return self.raft.leader
 
     @property
-    def committed(self) -> int:
-        return self.raft.committed
+    def commit_index(self) -> int:
+        return self.raft.commit_index
 
     @property
-    def applied(self) -> int:
-        return self.raft.applied
+    def applied_index(self) -> int:
+        return self.raft.applied_index
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -77,49 +77,49 @@ class State:
         return self.members.current
 
     @property
-    def voting(self) -> bool:
+    def is_voting(self) -> bool:
         return self.journal.voting
 
     @property
-    def electable(self) -> bool:
+    def is_electable(self) -> bool:
         """May this member lead, as far as its log tells?"""
-        return self.voting and self.name in self.voters
+        return self.is_voting and self.name in self.voters
 
     @property
     def role(self) -> str:
         """Leader | Follower | Candidate | NonVoting."""
-        if self.leading:
+        if self.is_leader:
             return "Leader"
-        if not self.electable:
+        if not self.is_electable:
             return "NonVoting"
-        return "Candidate" if self.raft.candidate else "Follower"
+        return "Candidate" if self.raft.is_candidate else "Follower"
 
     @property
     def explicit_membership(self) -> Membership | None:
         """The members that the log names; None: nothing but node.yaml names them yet."""
-        return self.members.at(self.journal.last)
+        return self.members.at_index(self.journal.last_index)
 
-    def reachable_members(self) -> Membership:
+    def members_to_contact(self) -> Membership:
         """Whom to dial and to listen to: the members, and whoever another member knows while our log is behind."""
-        known, hint = self.members.current, self.members.hint
-        missing = [m for m in hint.members if known.get(m.name) is None] if hint is not None else []
-        return replace(known, members=(*known.members, *missing)) if missing else known
+        current, hint = self.members.current, self.members.hint
+        missing = [m for m in hint.members if current.get(m.name) is None] if hint is not None else []
+        return replace(current, members=(*current.members, *missing)) if missing else current
 
-    def log_state(self) -> tuple[int, bool]:
-        """The history that the log belongs to, and whether there is no log yet: see ``Membership.history``."""
-        return self.membership.history, self.journal.last == FIRST_INDEX
+    def log_identity(self) -> tuple[int, bool]:
+        """The history that the log belongs to, and whether there is no log yet: see ``Membership.generation_id``."""
+        return self.membership.generation_id, self.journal.last_index == FIRST_INDEX
 
     # ------------------------------------------------------------ messages
     def send(
-        self, peer: str, *, network: int | None = None, everywhere: bool = False, bulk: bool = False, **body: Any
+        self, peer: str, *, network: int | None = None, all_networks: bool = False, bulk: bool = False, **body: Any
     ) -> None:
-        """Queue a message; see :class:`Outgoing`. It leaves once term, vote and standing, as they are now, are on disk:
+        """Queue a message; see :class:`OutgoingMessage`. It leaves once term, vote and standing, as they are now, are on disk:
         what a member has said it must still know after a power cut. (Entries have a rule of their own: see following,
         replication.)"""
         journal = self.journal
         message = pb.Message(term=self.term, incarnation=journal.incarnation, voting=journal.voting, **body)
-        outgoing = Outgoing(peer, message, network, everywhere, bulk)
-        if journal.ballot_seq > journal.durable:
+        outgoing = OutgoingMessage(peer, message, network, all_networks, bulk)
+        if journal.ballot_seq > journal.durable_seq:
             self._held.append((journal.ballot_seq, outgoing))
         else:
             self._outbox.append(outgoing)
@@ -127,14 +127,14 @@ class State:
     def broadcast(self, **body: Any) -> None:
         """To every member, on every network."""
         for peer in self.members.peers:
-            self.send(peer, everywhere=True, **body)
+            self.send(peer, all_networks=True, **body)
 
     def release_held(self) -> None:
         """The disk has written: what waited for that may leave."""
-        while self._held and self._held[0][0] <= self.journal.durable:
+        while self._held and self._held[0][0] <= self.journal.durable_seq:
             self._outbox.append(self._held.popleft()[1])
 
-    def take_outgoing(self) -> list[Outgoing]:
+    def take_outgoing(self) -> list[OutgoingMessage]:
         """Messages that may leave now, in order."""
-        out, self._outbox = self._outbox, []
-        return out
+        messages, self._outbox = self._outbox, []
+        return messages

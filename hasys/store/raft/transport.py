@@ -17,80 +17,80 @@ from dataclasses import dataclass
 from hasys.config import Member, NodeConfig
 from hasys.model import level
 from hasys.store.raft import links
-from hasys.store.raft.accepting import Listener
-from hasys.store.raft.peers import Path, Peer, connected, peer_of
-from hasys.store.raft.state import Outgoing
+from hasys.store.raft.accepting import ConnectionAcceptor
+from hasys.store.raft.peers import Peer, PeerPath, create_peer, open_socket
+from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-BACKOFF_FIRST, BACKOFF_LAST = 0.05, 1.0
-CONNECT_TIMEOUT = 3.0
+MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.05, 1.0
+CONNECT_TIMEOUT_SECONDS = 3.0
 """With the handshake; a busy machine takes its time."""
-STILL = 1.0
+PEER_ACTIVE_SECONDS = 1.0
 """Seconds since its last message in which a process counts as there while its connections are open."""
-STEADY = 2.0
+BACKOFF_RESET_SECONDS = 2.0
 """A connection that lasted so long is followed by the first back-off again."""
-SILENT = 1.5
+PATH_TIMEOUT_SECONDS = 1.5
 """A path on which we sent, and whose peer is heard elsewhere or nowhere for so long, is dialled anew."""
-WATCH_PERIOD = 0.5
-SETTLED = 2.0
+PATH_CHECK_SECONDS = 0.5
+PATH_STABLE_SECONDS = 2.0
 """A network counts as lost, or as back, when that has been so for as long: a restart is no news."""
 
 
 @dataclass(frozen=True, slots=True)
-class Callbacks:
+class TransportCallbacks:
     """What the transport tells its owner, in the event loop."""
 
-    message: Callable[[str, pb.Message, int], None]
-    connected: Callable[[str], None]
-    disconnected: Callable[[str], None]
-    closed: Callable[[str], None]
+    on_message: Callable[[str, pb.Message, int], None]
+    on_connected: Callable[[str], None]
+    on_disconnected: Callable[[str], None]
+    on_peer_closed: Callable[[str], None]
     """Every connection from that member was closed by its end."""
-    failed: Callable[[BaseException], None]
-    networks: Callable[[], None] = lambda: None
-    """What :meth:`Transport.cut` says has changed."""
-    log_state: Callable[[], tuple[int, bool]] = lambda: (0, True)
+    on_failure: Callable[[BaseException], None]
+    on_paths_change: Callable[[], None] = lambda: None
+    """What :meth:`Transport.unreachable_addresses` says has changed."""
+    get_log_identity: Callable[[], tuple[int, bool]] = lambda: (0, True)
     """History of our log, and whether it is empty."""
-    named: Callable[[], bool] = lambda: False
+    has_membership: Callable[[], bool] = lambda: False
     """Does our log name the members?"""
-    number: Callable[[], int] = lambda: 0
+    get_generation: Callable[[], int] = lambda: 0
     """Of our history."""
-    serves: Callable[[], bool] = lambda: True
+    is_serving: Callable[[], bool] = lambda: True
     """Is there a leader that may let groups run?"""
-    other: Callable[[str, pb.Hello], None] = lambda peer, hello: None
+    on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
     """That member has a log of another history."""
 
 
 class Transport:
     """Listens on every own address, dials every other voter on every address."""
 
-    def __init__(self, config: NodeConfig, contexts: links.TlsContexts, callbacks: Callbacks) -> None:
+    def __init__(self, config: NodeConfig, contexts: links.TlsContexts, callbacks: TransportCallbacks) -> None:
         self._config = config
-        self._call = callbacks
+        self._callbacks = callbacks
         self._tls = contexts
         self.peers: dict[str, Peer] = {}
         self._listening = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self._process = secrets.randbits(64)
+        self._process_id = secrets.randbits(64)
         self._stopping = False
-        self.unwanted_by: frozenset[str] = frozenset()
+        self.rejected_by: frozenset[str] = frozenset()
         """Who says that this one is no member."""
-        self._listener = Listener(contexts, lambda: links.Receiver(self), self._spawn)
+        self._acceptor = ConnectionAcceptor(contexts, lambda: links.Receiver(self), self._spawn)
 
     # ------------------------------------------------------------ life
     async def start(self) -> None:
-        """Listen and begin to dial. Raises :class:`CannotListen`."""
+        """Listen and begin to dial. Raises :class:`ListenError`."""
         for address in self._config.me.addresses:
-            self._listener.listen(address, self._config.me.raft_port)
+            self._acceptor.listen(address, self._config.me.raft_port)
         self._listening = True
         for peer in self.peers.values():
-            self._begin(peer)
-        self._spawn(self._watch())
+            self._start_dialing(peer)
+        self._spawn(self._monitor_paths())
 
     async def stop(self) -> None:
         self._stopping = True
-        self._listener.close()
+        self._acceptor.close()
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -104,112 +104,120 @@ class Transport:
 
     def set_members(self, members: Iterable[Member]) -> None:
         """Dial and listen to these from now on, and to nobody else."""
-        wanted = {m.name: m for m in members if m.name != self._config.name}
-        self._listener.members = {address for m in wanted.values() for address in m.addresses} | set(
+        desired = {m.name: m for m in members if m.name != self._config.name}
+        self._acceptor.member_addresses = {address for m in desired.values() for address in m.addresses} | set(
             self._config.me.addresses
         )
         for name, peer in list(self.peers.items()):
-            if wanted.get(name) != peer.member:
-                self._forget(peer)
-        for name, member in wanted.items():
+            if desired.get(name) != peer.member:
+                self._remove_peer(peer)
+        for name, member in desired.items():
             if name not in self.peers:
-                self.peers[name] = peer_of(member)
+                self.peers[name] = create_peer(member)
                 if self._listening:
-                    self._begin(self.peers[name])
+                    self._start_dialing(self.peers[name])
 
-    def _begin(self, peer: Peer) -> None:
+    def _start_dialing(self, peer: Peer) -> None:
         for network, path in enumerate(peer.paths):
-            path.changed = asyncio.get_running_loop().time()
-            peer.dialling.append(self._spawn(self._keep_dialling(peer, network, path)))
+            path.changed_at = asyncio.get_running_loop().time()
+            peer.dial_tasks.append(self._spawn(self._dial_loop(peer, network, path)))
 
-    def _forget(self, peer: Peer) -> None:
-        was = peer.reachable
-        self.unwanted_by -= {peer.name}
+    def _remove_peer(self, peer: Peer) -> None:
+        was_reachable = peer.is_reachable
+        self.rejected_by -= {peer.name}
         del self.peers[peer.name]
-        for task in peer.dialling:
+        for task in peer.dial_tasks:
             task.cancel()
         for path in peer.paths:
-            path.open = False
+            path.is_open = False
             if path.sender is not None:
                 path.sender.abort()
         for receiver in list(peer.receivers):
             receiver.abort()
-        if was:
-            self._call.disconnected(peer.name)
+        if was_reachable:
+            self._callbacks.on_disconnected(peer.name)
 
     def _spawn(self, job: Coroutine[object, object, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(job)
         self._tasks.add(task)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
         return task
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._call.failed(error)
+            self._callbacks.on_failure(error)
 
     # ------------------------------------------------------------ what receivers report
     def check_member(self, name: str) -> None:
         if name not in self.peers:
-            raise (links.NoMember if self._call.named() else links.BadPeer)(f"{name} is no other member of the store")
+            raise (links.NotAMember if self._callbacks.has_membership() else links.PeerRejected)(
+                f"{name} is no other member of the store"
+            )
 
-    def greeted(self, receiver: links.Receiver, hello: pb.Hello) -> int:
-        if hello.protocol != links.PROTOCOL:
-            raise links.BadPeer(f"{receiver.name} speaks protocol {hello.protocol}, this is {links.PROTOCOL}")
+    def on_hello(self, receiver: links.Receiver, hello: pb.Hello) -> int:
+        if hello.protocol != links.PROTOCOL_VERSION:
+            raise links.PeerRejected(
+                f"{receiver.name} speaks protocol {hello.protocol}, this is {links.PROTOCOL_VERSION}"
+            )
         if hello.cluster_id != self._config.cluster_id or hello.name != receiver.name:
-            raise links.BadPeer(f"{receiver.name} greets as {hello.name} of cluster {hello.cluster_id}")
+            raise links.PeerRejected(f"{receiver.name} greets as {hello.name} of cluster {hello.cluster_id}")
         self.check_member(receiver.name)
-        self._check_history(hello)
+        self._check_generation(hello)
         peer = self.peers[receiver.name]
-        self._check_only_one(peer, hello.process)
+        self._check_duplicate(peer, hello.process)
         network = min(hello.network, len(peer.paths) - 1)
-        earlier = [r for r in peer.receivers if r.network == network]
+        superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
-        peer.level = level.common([hello.level])
-        self._note_restart(peer, hello.process)
-        if not peer.paths[network].open:
-            peer.paths[network].hurry.set()
-        for old in earlier:  # its other end is gone, even if that was never said
+        peer.level = level.common_level([hello.level])
+        self._detect_restart(peer, hello.process)
+        if not peer.paths[network].is_open:
+            peer.paths[network].redial.set()
+        for old in superseded:  # its other end is gone, even if that was never said
             old.abort()
         return network
 
-    def _check_only_one(self, peer: Peer, process: int) -> None:
+    def _check_duplicate(self, peer: Peer, process_id: int) -> None:
         """Who was replaced has closed its connections, and is not heard any more: else the new one is a double."""
-        last = max(path.heard for path in peer.paths)
-        if peer.process not in (0, process) and peer.receivers and asyncio.get_running_loop().time() - last < STILL:
-            raise links.BadPeer(
+        last_received = max(path.received_at for path in peer.paths)
+        if (
+            peer.process_id not in (0, process_id)
+            and peer.receivers
+            and asyncio.get_running_loop().time() - last_received < PEER_ACTIVE_SECONDS
+        ):
+            raise links.PeerRejected(
                 f"another process is {peer.name}, and is heard: two machines with one folder, or one clone"
             )
 
-    def _check_history(self, hello: pb.Hello) -> None:
+    def _check_generation(self, hello: pb.Hello) -> None:
         """Two logs of different histories would overwrite each other."""
-        history, blank = self._call.log_state()
-        if not blank and not hello.blank and history != hello.history:
-            self._call.other(hello.name, hello)
-            raise links.BadPeer(
+        generation_id, is_blank = self._callbacks.get_log_identity()
+        if not is_blank and not hello.blank and generation_id != hello.history:
+            self._callbacks.on_other_generation(hello.name, hello)
+            raise links.PeerRejected(
                 f"{hello.name} and this member have logs of different histories: if another site has taken over, see"
                 " 'hasys site yield'; if one of them is from before a restore, stop it and move its data directory away"
             )
 
-    def _note_restart(self, peer: Peer, process: int) -> None:
+    def _detect_restart(self, peer: Peer, process_id: int) -> None:
         """What we dialled to the process before leads nowhere, and without data to send we would not notice."""
-        earlier, peer.process = peer.process, process
-        if earlier not in (0, process):
+        previous, peer.process_id = peer.process_id, process_id
+        if previous not in (0, process_id):
             for path in peer.paths:
-                path.hurry.set()
-                if path.open and path.sender is not None:
+                path.redial.set()
+                if path.is_open and path.sender is not None:
                     path.sender.abort()
 
-    def message(self, peer: str, message: pb.Message, network: int) -> None:
-        known = self.peers.get(peer)
-        if known is None:
+    def on_message(self, peer: str, message: pb.Message, network: int) -> None:
+        sender = self.peers.get(peer)
+        if sender is None:
             return
-        path = known.paths[min(network, len(known.paths) - 1)]
-        path.heard = asyncio.get_running_loop().time()
-        path.sent, known.dates = 0.0, ""
-        self._call.message(peer, message, network)
+        path = sender.paths[min(network, len(sender.paths) - 1)]
+        path.received_at = asyncio.get_running_loop().time()
+        path.unanswered_since, sender.certificate_error = 0.0, ""
+        self._callbacks.on_message(peer, message, network)
 
-    def gone(self, receiver: links.Receiver) -> None:
+    def on_closed(self, receiver: links.Receiver) -> None:
         peer = self.peers.get(receiver.name)
         if peer is None or receiver not in peer.receivers:
             return
@@ -217,164 +225,171 @@ class Transport:
         if not peer.receivers:
             peer.level = 0
         if not peer.receivers and not self._stopping:
-            self._call.closed(peer.name)
+            self._callbacks.on_peer_closed(peer.name)
 
-    def refused(self, transport: asyncio.BaseTransport | None, why: Exception) -> None:
+    def on_refused(self, transport: asyncio.BaseTransport | None, error: Exception) -> None:
         source = transport.get_extra_info("peername") if transport is not None else None
-        self._listener.refused(source[0] if source else "?", why)
+        self._acceptor.record_refusal(source[0] if source else "?", error)
 
     @property
     def refusals(self) -> int:
         """Connections closed because they were not from a member, or sent no frames."""
-        return self._listener.refusals
+        return self._acceptor.refusals
 
     # ------------------------------------------------------------ dialling
-    async def _keep_dialling(self, peer: Peer, network: int, path: Path) -> None:
-        pause = BACKOFF_FIRST
+    async def _dial_loop(self, peer: Peer, network: int, path: PeerPath) -> None:
+        backoff = MIN_BACKOFF_SECONDS
         while True:
-            path.hurry.clear()
-            sender = links.Sender(peer.name, self._hello(network), lambda: self._opened(peer, path))
-            begun = asyncio.get_running_loop().time()
-            why = await sender.closed if await self._dial(peer, path, sender) else None
-            if isinstance(why, links.NoMember):
-                self._unwanted(peer, why)
-            peer.dates = links.about_dates(why) or peer.dates
-            self._closed(peer, path)
-            if isinstance(why, links.NoMember):
-                await path.hurry.wait()  # who takes us for a member again dials us
-                self.unwanted_by -= {peer.name}
-                pause = BACKOFF_FIRST
+            path.redial.clear()
+            sender = links.Sender(peer.name, self._build_hello(network), lambda: self._on_path_opened(peer, path))
+            started = asyncio.get_running_loop().time()
+            error = await sender.closed if await self._dial(peer, path, sender) else None
+            if isinstance(error, links.NotAMember):
+                self._on_rejected(peer, error)
+            peer.certificate_error = links.describe_validity_error(error) or peer.certificate_error
+            self._on_path_closed(peer, path)
+            if isinstance(error, links.NotAMember):
+                await path.redial.wait()  # who takes us for a member again dials us
+                self.rejected_by -= {peer.name}
+                backoff = MIN_BACKOFF_SECONDS
                 continue
-            if asyncio.get_running_loop().time() - begun > STEADY or path.hurry.is_set():
-                pause = BACKOFF_FIRST
-                path.hurry.clear()
-            if isinstance(why, links.BadPeer):
-                log.warning("%s: %s", peer.name, why)
-                pause = BACKOFF_LAST
+            if asyncio.get_running_loop().time() - started > BACKOFF_RESET_SECONDS or path.redial.is_set():
+                backoff = MIN_BACKOFF_SECONDS
+                path.redial.clear()
+            if isinstance(error, links.PeerRejected):
+                log.warning("%s: %s", peer.name, error)
+                backoff = MAX_BACKOFF_SECONDS
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause):
-                    await path.hurry.wait()
-            pause = min(2 * pause, BACKOFF_LAST)
+                async with asyncio.timeout(backoff):
+                    await path.redial.wait()
+            backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
 
-    def _unwanted(self, peer: Peer, why: links.NoMember) -> None:
-        if peer.name not in self.unwanted_by:
-            self.unwanted_by |= {peer.name}
-            log.warning("%s: stop hasys here and remove its folder, or add it again", why)
+    def _on_rejected(self, peer: Peer, error: links.NotAMember) -> None:
+        if peer.name not in self.rejected_by:
+            self.rejected_by |= {peer.name}
+            log.warning("%s: stop hasys here and remove its folder, or add it again", error)
 
-    def _hello(self, network: int) -> pb.Hello:
-        history, blank = self._call.log_state()
+    def _build_hello(self, network: int) -> pb.Hello:
+        generation_id, is_blank = self._callbacks.get_log_identity()
         return pb.Hello(
             cluster_id=self._config.cluster_id,
             name=self._config.name,
             network=network,
-            protocol=links.PROTOCOL,
-            process=self._process,
-            history=history,
-            blank=blank,
+            protocol=links.PROTOCOL_VERSION,
+            process=self._process_id,
+            history=generation_id,
+            blank=is_blank,
             level=level.LEVEL,
-            number=self._call.number(),
-            serves=self._call.serves(),
+            number=self._callbacks.get_generation(),
+            serves=self._callbacks.is_serving(),
         )
 
-    async def _dial(self, peer: Peer, path: Path, sender: links.Sender) -> bool:
+    async def _dial(self, peer: Peer, path: PeerPath, sender: links.Sender) -> bool:
         loop = asyncio.get_running_loop()
         try:
             path.sender = sender
-            self._tls.look()
-            async with asyncio.timeout(CONNECT_TIMEOUT):
-                sock = await connected(path.address, path.port)
+            self._tls.reload_if_changed()
+            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+                sock = await open_socket(path.address, path.port)
                 await loop.create_connection(lambda: sender, sock=sock, ssl=self._tls.client, server_hostname="")
         except (OSError, TimeoutError) as e:
-            self._note_trouble(path, e)
-            peer.dates = links.about_dates(e)
+            self._log_dial_error(path, e)
+            peer.certificate_error = links.describe_validity_error(e)
             sender.abort()
             return False
         return True
 
-    def _note_trouble(self, path: Path, error: Exception) -> None:
+    def _log_dial_error(self, path: PeerPath, error: Exception) -> None:
         """Say why a peer cannot be reached, once per reason."""
-        trouble = str(error) or "no answer"
-        if trouble != path.trouble:
-            path.trouble = trouble
+        reason = str(error) or "no answer"
+        if reason != path.last_error:
+            path.last_error = reason
             level = logging.WARNING if isinstance(error, ssl.SSLError) else logging.INFO
-            log.log(level, "cannot reach %s port %d: %s", path.address, path.port, trouble)
+            log.log(level, "cannot reach %s port %d: %s", path.address, path.port, reason)
 
-    def _opened(self, peer: Peer, path: Path) -> None:
-        was = peer.reachable
-        path.open = True
-        path.changed = asyncio.get_running_loop().time()
-        path.trouble = ""
-        path.sent = 0.0
-        if not was:
-            self._call.connected(peer.name)
+    def _on_path_opened(self, peer: Peer, path: PeerPath) -> None:
+        was_reachable = peer.is_reachable
+        path.is_open = True
+        path.changed_at = asyncio.get_running_loop().time()
+        path.last_error = ""
+        path.unanswered_since = 0.0
+        if not was_reachable:
+            self._callbacks.on_connected(peer.name)
 
-    def _closed(self, peer: Peer, path: Path) -> None:
-        was, path.open = path.open, False
-        if was:
-            path.changed = asyncio.get_running_loop().time()
-        if was and not peer.reachable and not self._stopping and self.peers.get(peer.name) is peer:
-            self._call.disconnected(peer.name)
+    def _on_path_closed(self, peer: Peer, path: PeerPath) -> None:
+        was_open, path.is_open = path.is_open, False
+        if was_open:
+            path.changed_at = asyncio.get_running_loop().time()
+        if was_open and not peer.is_reachable and not self._stopping and self.peers.get(peer.name) is peer:
+            self._callbacks.on_disconnected(peer.name)
 
     # ------------------------------------------------------------ sending
-    def send(self, out: Outgoing) -> None:
+    def send(self, outgoing: OutgoingMessage) -> None:
         """Hand a message to the best path, or to all; what cannot be sent is dropped.
 
         Silence after one that asks for no answer says nothing about the path."""
-        peer = self.peers.get(out.peer)
+        peer = self.peers.get(outgoing.peer)
         if peer is None:
             return
-        data = links.frame(out.message)
+        data = links.encode_frame(outgoing.message)
         now = asyncio.get_running_loop().time()
-        for path in self._choose(peer, out):
-            sent = path.sender is not None and path.sender.send(data, bulk=out.bulk)
-            if sent and not path.sent and not out.message.heartbeat.quiet:
-                path.sent = now
+        for path in self._select_paths(peer, outgoing):
+            sent = path.sender is not None and path.sender.send(data, bulk=outgoing.bulk)
+            if sent and not path.unanswered_since and not outgoing.message.heartbeat.quiet:
+                path.unanswered_since = now
 
-    def _choose(self, peer: Peer, out: Outgoing) -> list[Path]:
-        usable = [p for p in peer.paths if p.open]
-        if out.everywhere or len(usable) <= 1:
+    def _select_paths(self, peer: Peer, outgoing: OutgoingMessage) -> list[PeerPath]:
+        usable = [p for p in peer.paths if p.is_open]
+        if outgoing.all_networks or len(usable) <= 1:
             return usable
-        if out.network is not None and out.network < len(peer.paths) and peer.paths[out.network].open:
-            return [peer.paths[out.network]]
-        return [max(usable, key=lambda p: p.heard)]
+        if outgoing.network is not None and outgoing.network < len(peer.paths) and peer.paths[outgoing.network].is_open:
+            return [peer.paths[outgoing.network]]
+        return [max(usable, key=lambda p: p.received_at)]
 
-    def cut(self) -> dict[str, tuple[str, ...]]:
+    def unreachable_addresses(self) -> dict[str, tuple[str, ...]]:
         """For each peer that is reached: its addresses that are not; a peer whose paths have just changed is left out.
         Ourselves: the addresses on whose network nobody is reached."""
         now = asyncio.get_running_loop().time()
-        settled = [
+        stable = [
             peer
             for peer in self.peers.values()
-            if peer.reachable and all(now - p.changed >= SETTLED for p in peer.paths)
+            if peer.is_reachable and all(now - p.changed_at >= PATH_STABLE_SECONDS for p in peer.paths)
         ]
-        found = {peer.name: tuple(p.address for p in peer.paths if not p.open) for peer in settled}
-        if settled:
-            used = {network for peer in settled for network, p in enumerate(peer.paths) if p.open}
-            shared = {network for peer in settled for network in range(len(peer.paths))}
+        unreachable = {peer.name: tuple(p.address for p in peer.paths if not p.is_open) for peer in stable}
+        if stable:
+            used = {network for peer in stable for network, p in enumerate(peer.paths) if p.is_open}
+            shared = {network for peer in stable for network in range(len(peer.paths))}
             own = self._config.me.addresses
-            found[self._config.name] = tuple(a for n, a in enumerate(own) if n in shared - used)
-        return found
+            unreachable[self._config.name] = tuple(a for n, a in enumerate(own) if n in shared - used)
+        return unreachable
 
-    def reached(self) -> list[str]:
+    def writable_peers(self) -> list[str]:
         """Who takes what we send: an open way on which nothing waits to be sent again."""
-        ways = {name: [p.sender for p in peer.paths if p.open and p.sender] for name, peer in self.peers.items()}
-        return [name for name, senders in ways.items() if not all(sender.stalled for sender in senders)]
+        open_senders = {
+            name: [p.sender for p in peer.paths if p.is_open and p.sender] for name, peer in self.peers.items()
+        }
+        return [name for name, senders in open_senders.items() if not all(sender.is_stalled for sender in senders)]
 
     def levels(self) -> dict[str, int]:
         """What each member that is heard understands, and this one."""
-        told = {peer.name: peer.level for peer in self.peers.values() if peer.level}
-        return {**told, self._config.name: level.LEVEL}
+        peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
+        return {**peer_levels, self._config.name: level.LEVEL}
 
-    async def _watch(self) -> None:
+    async def _monitor_paths(self) -> None:
         """Dial anew where we send and hear nothing: after a cut the old connection would come back only slowly."""
-        told: dict[str, tuple[str, ...]] = {}
+        reported: dict[str, tuple[str, ...]] = {}
         while True:
-            await asyncio.sleep(WATCH_PERIOD)
-            if (cut := self.cut()) != told:
-                told = cut
-                self._call.networks()
+            await asyncio.sleep(PATH_CHECK_SECONDS)
+            if (unreachable := self.unreachable_addresses()) != reported:
+                reported = unreachable
+                self._callbacks.on_paths_change()
             now = asyncio.get_running_loop().time()
             for peer in self.peers.values():
                 for path in peer.paths:
-                    if path.open and path.sent and now - path.sent > SILENT and path.sender is not None:
+                    if (
+                        path.is_open
+                        and path.unanswered_since
+                        and now - path.unanswered_since > PATH_TIMEOUT_SECONDS
+                        and path.sender is not None
+                    ):
                         path.sender.abort()

@@ -46,7 +46,7 @@ class Connection(ConnectionBase):
     def close(self) -> None:
         """Nothing is open between two commands."""
 
-    def _run(self, words: list[str], feed: bytes | None, **options: Any) -> tuple[int, bytes, bytes]:
+    def _run(self, argv: list[str], stdin: bytes | None, **options: Any) -> tuple[int, bytes, bytes]:
         self._connect()
-        done = subprocess.run([*self.get_option("enter"), *words], input=feed or b"", capture_output=True, **options)
-        return done.returncode, done.stdout, done.stderr
+        result = subprocess.run([*self.get_option("enter"), *argv], input=stdin or b"", capture_output=True, **options)
+        return result.returncode, result.stdout, result.stderr

@@ -13,10 +13,10 @@ import time
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.apart import own_mounts
-from tests.lab.disasters.round import play
-from tests.lab.disasters.schedule import draw
-from tests.lab.disasters.stage import Stage, stage_for_disasters
+from tests.lab.apart import unshare_mounts
+from tests.lab.disasters.round import run_round
+from tests.lab.disasters.schedule import generate_schedule
+from tests.lab.disasters.stage import DisasterEnv, disaster_env
 
 
 def main() -> int:
@@ -27,38 +27,38 @@ def main() -> int:
     parser.add_argument("--replay", type=int, help="one round with this seed")
     options = parser.parse_args()
     seed = options.seed if options.replay is None else options.replay
-    until, first = time.monotonic() + (options.minutes * 60 if options.replay is None else 0), seed
-    own_mounts()
-    with stage_for_disasters() as stage:
+    deadline, first_seed = time.monotonic() + (options.minutes * 60 if options.replay is None else 0), seed
+    unshare_mounts()
+    with disaster_env() as env:
         while True:
-            _say(f"round {seed}: {'; '.join(map(str, draw(seed)))}")
+            _log(f"round {seed}: {'; '.join(map(str, generate_schedule(seed)))}")
             try:
-                play(stage, draw(seed), _say)
+                run_round(env, generate_schedule(seed), _log)
             except (AssertionError, TimeoutError, LabError) as e:
-                _say(f"VIOLATION in round {seed}: {e}")
-                _say(f"records: {_keep(stage, seed)}; again: make disasters ARGS='--replay {seed}'")
+                _log(f"VIOLATION in round {seed}: {e}")
+                _log(f"records: {_save_records(env, seed)}; again: make disasters ARGS='--replay {seed}'")
                 return 1
             seed += 1
-            if time.monotonic() >= until:
+            if time.monotonic() >= deadline:
                 break
-    _say(f"{seed - first} rounds without a violation")
+    _log(f"{seed - first_seed} rounds without a violation")
     return 0
 
 
-def _keep(stage: Stage, seed: int) -> Path:
-    folder = Path("out") / f"disaster-{seed}"
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    for name in stage.cluster.members:
-        shutil.copy(stage.lab.machines[name].log, folder)
-    for file in stage.answers.values():
-        shutil.copy(file, folder)
-    (folder / "words").write_text("\n".join(stage.words) + "\n")
-    (folder / "standing").write_text(stage.cluster.standing())
-    return folder
+def _save_records(env: DisasterEnv, seed: int) -> Path:
+    directory = Path("out") / f"disaster-{seed}"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    for name in env.cluster.members:
+        shutil.copy(env.lab.machines[name].log, directory)
+    for file in env.ack_logs.values():
+        shutil.copy(file, directory)
+    (directory / "words").write_text("\n".join(env.command_log) + "\n")
+    (directory / "standing").write_text(env.cluster.diagnostics())
+    return directory
 
 
-def _say(line: str) -> None:
+def _log(line: str) -> None:
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 

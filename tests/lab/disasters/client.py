@@ -13,17 +13,20 @@ import time
 def main() -> None:
     """Until killed."""
     address, number, file = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-    with open(file, "a", buffering=1) as answered:
+    with open(file, "a", buffering=1) as ack_log:
         while True:
             try:
-                with socket.create_connection((address, 7000), 1) as door, door.makefile("rwb", buffering=0) as talk:
-                    door.settimeout(5)
+                with (
+                    socket.create_connection((address, 7000), 1) as connection,
+                    connection.makefile("rwb", buffering=0) as stream,
+                ):
+                    connection.settimeout(5)
                     while True:
                         number += 1
-                        asked = time.time()
-                        talk.write(b"%d\n" % number)
-                        if int(talk.readline()) == number:
-                            answered.write(f"{number} {asked:.3f}\n")
+                        requested_at = time.time()
+                        stream.write(b"%d\n" % number)
+                        if int(stream.readline()) == number:
+                            ack_log.write(f"{number} {requested_at:.3f}\n")
                         time.sleep(0.02)
             except (OSError, ValueError):
                 time.sleep(0.1)

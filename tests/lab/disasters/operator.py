@@ -10,96 +10,114 @@ import time
 
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
-from tests.lab.disasters.schedule import FAR, HOME
-from tests.lab.disasters.stage import GROUP, Stage
-from tests.lab.faraway import SITE
+from tests.lab.disasters.schedule import PRIMARY_SITE_MEMBERS, REMOTE_NODE
+from tests.lab.disasters.stage import GROUP, DisasterEnv
+from tests.lab.faraway import REMOTE_SITE
 
-WAITS = "may have taken over and does not answer"
+AWAITING_CONFIRMATION = "may have taken over and does not answer"
 
 
-def look(stage: Stage) -> str:
+def respond(env: DisasterEnv) -> str:
     """One look, and at most one word. Returns what was typed; empty: there was nothing to type."""
-    there, here = stage.status(FAR), _at_home(stage)
-    if rival := next((s for s in (here, there) if s is not None and s["cluster"]["rival"]), None):
-        at = _one_at_home(stage) if rival is here else FAR
-        return _type(stage, at, "site", "yield", at, "--yes")
-    for status, site, name in ((here, "home", ""), (there, "there", SITE)):
-        if status is not None and _serves(status) and status["cluster"]["behind"] and _leads(status, name):
-            return _type(stage, FAR if site == "there" else _one_at_home(stage), *moving(site))
-    if _serves(here) or _serves(there):
+    remote, primary = env.status(REMOTE_NODE), _primary_site_status(env)
+    if contested := next((s for s in (primary, remote) if s is not None and s["cluster"]["rival"]), None):
+        node = _powered_primary_site_node(env) if contested is primary else REMOTE_NODE
+        return _run(env, node, "site", "yield", node, "--yes")
+    for status, site, name in ((primary, "home", ""), (remote, "there", REMOTE_SITE)):
+        if status is not None and _is_serving(status) and status["cluster"]["behind"] and _is_led_by(status, name):
+            return _run(env, REMOTE_NODE if site == "there" else _powered_primary_site_node(env), *move_arguments(site))
+    if _is_serving(primary) or _is_serving(remote):
         return ""
-    if here is not None and here["cluster"]["quorum"] and WAITS in group_of(here, GROUP)["reason"]:
-        return "" if _leads(there, SITE) else _type(stage, _one_at_home(stage), "site", "confirm", "--yes")
-    if stage.on(FAR) and not any(map(stage.on, HOME)) and not _leads(there, SITE):
-        return _recover(stage, FAR)
-    heir = there["cluster"]["heir"] if there is not None else here["cluster"]["heir"] if here is not None else ""
-    if heir == FAR and not stage.on(FAR) and (name := _one_at_home(stage)):
-        return _recover(stage, name)
+    if (
+        primary is not None
+        and primary["cluster"]["quorum"]
+        and AWAITING_CONFIRMATION in group_of(primary, GROUP)["reason"]
+    ):
+        return (
+            ""
+            if _is_led_by(remote, REMOTE_SITE)
+            else _run(env, _powered_primary_site_node(env), "site", "confirm", "--yes")
+        )
+    if (
+        env.is_powered(REMOTE_NODE)
+        and not any(map(env.is_powered, PRIMARY_SITE_MEMBERS))
+        and not _is_led_by(remote, REMOTE_SITE)
+    ):
+        return _recover(env, REMOTE_NODE)
+    successor = (
+        remote["cluster"]["heir"] if remote is not None else primary["cluster"]["heir"] if primary is not None else ""
+    )
+    if successor == REMOTE_NODE and not env.is_powered(REMOTE_NODE) and (name := _powered_primary_site_node(env)):
+        return _recover(env, name)
     return ""
 
 
-def wrong_word(stage: Stage) -> str:
+def confirm_wrongly(env: DisasterEnv) -> str:
     """Both sites serve from now on, if the one that was wrongly called off can be heard by nobody."""
-    there, here = stage.status(FAR), _at_home(stage)
-    if _serves(here) and there is not None and not there["cluster"]["quorum"]:
-        stage.both_may()
-        return _recover(stage, FAR)
-    if _leads(there, SITE) and here is not None and WAITS in group_of(here, GROUP)["reason"]:
-        stage.both_may()
-        return _type(stage, _one_at_home(stage), "site", "confirm", "--yes")
+    remote, primary = env.status(REMOTE_NODE), _primary_site_status(env)
+    if _is_serving(primary) and remote is not None and not remote["cluster"]["quorum"]:
+        env.begin_split_brain()
+        return _recover(env, REMOTE_NODE)
+    if (
+        _is_led_by(remote, REMOTE_SITE)
+        and primary is not None
+        and AWAITING_CONFIRMATION in group_of(primary, GROUP)["reason"]
+    ):
+        env.begin_split_brain()
+        return _run(env, _powered_primary_site_node(env), "site", "confirm", "--yes")
     return ""
 
 
-def go_home(stage: Stage) -> str:
+def move_to_primary_site(env: DisasterEnv) -> str:
     """All is well, or the command says why not."""
-    return _type(stage, FAR, *moving("home"))
+    return _run(env, REMOTE_NODE, *move_arguments("home"))
 
 
-def begin_move(stage: Stage, site: str) -> None:
+def start_move(env: DisasterEnv, site: str) -> None:
     """What else happens may happen in the middle of it."""
-    if at := FAR if stage.on(FAR) else _one_at_home(stage):
-        machine = stage.lab.machines[at]
-        machine.spawn(*stage.cluster.command(*moving(site)))
+    if node := REMOTE_NODE if env.is_powered(REMOTE_NODE) else _powered_primary_site_node(env):
+        machine = env.lab.machines[node]
+        machine.spawn(*env.cluster.command(*move_arguments(site)))
 
 
-def moving(site: str) -> tuple[str, ...]:
+def move_arguments(site: str) -> tuple[str, ...]:
     """The words of the command."""
-    return "site", "move", SITE if site == "there" else "n1", "--yes", "--stop-time", "30s"
+    return "site", "move", REMOTE_SITE if site == "there" else "n1", "--yes", "--stop-time", "30s"
 
 
-def _recover(stage: Stage, at: str) -> str:
-    config = str(stage.cluster.folder / at / "node.yaml")
-    said = _type(stage, at, "site", "recover", "--config", config, "--yes", "--others-are-off")
-    if other := re.search(r"(\w+) is at this site too", said):
-        return _recover(stage, other[1])
-    if at == FAR:
-        stage.check_loss(said)
-    return said
+def _recover(env: DisasterEnv, node: str) -> str:
+    config = str(env.cluster.folder / node / "node.yaml")
+    transcript = _run(env, node, "site", "recover", "--config", config, "--yes", "--others-are-off")
+    if other := re.search(r"(\w+) is at this site too", transcript):
+        return _recover(env, other[1])
+    if node == REMOTE_NODE:
+        env.check_announced_loss(transcript)
+    return transcript
 
 
-def _type(stage: Stage, at: str, *words: str) -> str:
+def _run(env: DisasterEnv, node: str, *argv: str) -> str:
     """What was typed, and what was said to it."""
-    if not at:
+    if not node:
         return ""
-    done = stage.type_at(at, *words, timeout=400.0)
-    said = f"{at}# hasys {' '.join(words[:2])}: exit {done.status}: {done.err.strip()} {done.out.strip()}"
-    stage.words.append(f"{time.strftime('%H:%M:%S')} {said}")
-    return said
+    result = env.run_command(node, *argv, timeout=400.0)
+    transcript = f"{node}# hasys {' '.join(argv[:2])}: exit {result.status}: {result.err.strip()} {result.out.strip()}"
+    env.command_log.append(f"{time.strftime('%H:%M:%S')} {transcript}")
+    return transcript
 
 
-def _at_home(stage: Stage) -> Status | None:
+def _primary_site_status(env: DisasterEnv) -> Status | None:
     """As somebody there sees it; who has a majority is believed first."""
-    found = [status for name in HOME if (status := stage.status(name)) is not None]
-    return next((status for status in found if status["cluster"]["quorum"]), found[0] if found else None)
+    statuses = [status for name in PRIMARY_SITE_MEMBERS if (status := env.status(name)) is not None]
+    return next((status for status in statuses if status["cluster"]["quorum"]), statuses[0] if statuses else None)
 
 
-def _one_at_home(stage: Stage) -> str:
-    return next((name for name in HOME[:2] if stage.on(name)), "")
+def _powered_primary_site_node(env: DisasterEnv) -> str:
+    return next((name for name in PRIMARY_SITE_MEMBERS[:2] if env.is_powered(name)), "")
 
 
-def _serves(status: Status | None) -> bool:
+def _is_serving(status: Status | None) -> bool:
     return status is not None and bool(status["cluster"]["quorum"]) and group_of(status, GROUP)["phase"] == "Running"
 
 
-def _leads(status: Status | None, site: str) -> bool:
+def _is_led_by(status: Status | None, site: str) -> bool:
     return status is not None and bool(status["cluster"]["quorum"]) and status["cluster"]["home"] == site

@@ -9,99 +9,102 @@ from contextlib import suppress
 from hasys.lab.shell import LabError, until
 from hasys.lab.switch import Direction
 from tests.lab.disasters import operator
-from tests.lab.disasters.schedule import Act
-from tests.lab.disasters.stage import Stage, Violation
+from tests.lab.disasters.schedule import Action
+from tests.lab.disasters.stage import DisasterEnv, Violation
 
-RESTS = 240.0
+RECOVERY_TIMEOUT_SECONDS = 240.0
 """Seconds from the moment when everything has power and reaches each other until all is well again."""
-LOOKS = 5.0
+POLL_SECONDS = 5.0
 """Seconds between two looks of the operator meanwhile."""
 _DIRECTIONS = {"both": Direction.BOTH, "in": Direction.IN, "out": Direction.OUT}
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
 
 
-def play(stage: Stage, acts: Sequence[Act], say: Say) -> None:
+def run_round(env: DisasterEnv, actions: Sequence[Action], log: Log) -> None:
     """Raises :class:`Violation`."""
     began = time.monotonic()
-    for act in acts:
-        _wait(act.after)
-        said = _do(stage, act)
-        say(f"  {time.monotonic() - began:6.1f} s  {act.what} {' '.join(act.whom)} {act.detail}".rstrip() + said)
-        stage.never_two(began)
-    where = come_to_rest(stage, say)
-    say(f"  {time.monotonic() - began:6.1f} s  all is well, {where}")
-    stage.never_two(began)
-    stage.nothing_overwritten()
-    if where == "there":
-        _go_home(stage, say)
-        stage.never_two(began)
-        stage.nothing_overwritten()
+    for action in actions:
+        _sleep(action.delay)
+        transcript = _perform(env, action)
+        log(
+            f"  {time.monotonic() - began:6.1f} s  {action.kind} {' '.join(action.machines)} {action.detail}".rstrip()
+            + transcript
+        )
+        env.check_single_holder(began)
+    site = wait_for_recovery(env, log)
+    log(f"  {time.monotonic() - began:6.1f} s  all is well, {site}")
+    env.check_single_holder(began)
+    env.check_nothing_overwritten()
+    if site == "there":
+        _return_to_primary_site(env, log)
+        env.check_single_holder(began)
+        env.check_nothing_overwritten()
 
 
-def come_to_rest(stage: Stage, say: Say) -> str:
+def wait_for_recovery(env: DisasterEnv, log: Log) -> str:
     """The operator does what the status asks for. Returns where all serves."""
-    end = time.monotonic() + RESTS
-    while (where := stage.rests_at()) is None:
-        if time.monotonic() > end:
-            raise Violation(f"not all is well after {RESTS:g} s\n{stage.cluster.standing()}")
-        if said := operator.look(stage):
-            say(f"          {said}")
-        _wait(LOOKS)
-    stage.one_again()
-    return where
+    deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
+    while (site := env.settled_site()) is None:
+        if time.monotonic() > deadline:
+            raise Violation(f"not all is well after {RECOVERY_TIMEOUT_SECONDS:g} s\n{env.cluster.diagnostics()}")
+        if transcript := operator.respond(env):
+            log(f"          {transcript}")
+        _sleep(POLL_SECONDS)
+    env.end_split_brain()
+    return site
 
 
-def _go_home(stage: Stage, say: Say) -> None:
+def _return_to_primary_site(env: DisasterEnv, log: Log) -> None:
     for _ in range(3):
-        say(f"          {operator.go_home(stage)}")
-        if come_to_rest(stage, say) == "home":
+        log(f"          {operator.move_to_primary_site(env)}")
+        if wait_for_recovery(env, log) == "home":
             return
     raise Violation("all did not come home")
 
 
-def _do(stage: Stage, act: Act) -> str:
+def _perform(env: DisasterEnv, action: Action) -> str:
     """What cannot be done now is left out."""
-    lab = stage.lab
-    match act.what:
+    lab = env.lab
+    match action.kind:
         case "home off" | "off":
-            for name in act.whom:
-                if stage.on(name):
+            for name in action.machines:
+                if env.is_powered(name):
                     lab.power_off(name)
-                _wait(0.5 if act.detail == "one by one" else 0)
+                _sleep(0.5 if action.detail == "one by one" else 0)
         case "home on" | "on":
-            for name in act.whom:
-                if not stage.on(name):
+            for name in action.machines:
+                if not env.is_powered(name):
                     lab.power_on(name)
         case "kill":
             with suppress(LabError):  # it does not run
-                lab.machines[act.whom[0]].kill(act.detail if act.whom[0] != "w" else "store")
+                lab.machines[action.machines[0]].kill(action.detail if action.machines[0] != "w" else "store")
         case "cut":
-            stage.line.cut(_DIRECTIONS[act.detail])
+            env.wan_link.cut(_DIRECTIONS[action.detail])
         case "heal":
-            stage.line.heal()
+            env.wan_link.heal()
         case "switchover":
-            return _said(stage.type_at("n1", "switchover", "shop").err if stage.on("n1") else "")
+            return _as_suffix(env.run_command("n1", "switchover", "shop").err if env.is_powered("n1") else "")
         case "look":
-            return _said(operator.look(stage))
+            return _as_suffix(operator.respond(env))
         case "wrong word":
-            return _said(operator.wrong_word(stage))
+            return _as_suffix(operator.confirm_wrongly(env))
         case "move":
-            operator.begin_move(stage, act.detail)
+            operator.start_move(env, action.detail)
         case "all back":
-            for name in act.whom:
+            for name in action.machines:
                 if name == "line":
-                    stage.line.heal()
-                elif not stage.on(name):
+                    env.wan_link.heal()
+                elif not env.is_powered(name):
                     lab.power_on(name)
-                _wait(1.0)
+                _sleep(1.0)
     return ""
 
 
-def _said(said: str) -> str:
-    return f": {said}" if said else ""
+def _as_suffix(transcript: str) -> str:
+    return f": {transcript}" if transcript else ""
 
 
-def _wait(seconds: float) -> None:
+def _sleep(seconds: float) -> None:
     end = time.monotonic() + seconds
     until(lambda: time.monotonic() >= end, seconds + 5, "time to pass")

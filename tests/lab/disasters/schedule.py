@@ -9,28 +9,28 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-HOME = ("n1", "n2", "w")
-FAR = "dr1"
+PRIMARY_SITE_MEMBERS = ("n1", "n2", "w")
+REMOTE_NODE = "dr1"
 
 
 @dataclass(frozen=True, slots=True)
-class Act:
+class Action:
     """One thing at one moment."""
 
-    after: float
+    delay: float
     """Seconds since the act before it."""
-    what: str
-    whom: tuple[str, ...] = ()
+    kind: str
+    machines: tuple[str, ...] = ()
     """Machines, in order."""
     detail: str = ""
     """A direction as the other site sees it, a role of a process, a site."""
 
     def __str__(self) -> str:
-        return f"+{self.after:.1f}s {' '.join((self.what, *self.whom, self.detail))}".rstrip()
+        return f"+{self.delay:.1f}s {' '.join((self.kind, *self.machines, self.detail))}".rstrip()
 
 
-FIRST = (("home off", 6), ("cut", 3), ("move", 2), ("off", 1))
-THEN = (
+FIRST_ACTION_WEIGHTS = (("home off", 6), ("cut", 3), ("move", 2), ("off", 1))
+LATER_ACTION_WEIGHTS = (
     ("look", 7),
     ("cut", 3),
     ("heal", 3),
@@ -45,41 +45,51 @@ THEN = (
 )
 
 
-def draw(seed: int) -> list[Act]:
+def generate_schedule(seed: int) -> list[Action]:
     """The acts of the round with this seed. The last one repairs everything, in an order of its own."""
-    chance = random.Random(seed)
-    names = [_one(chance, FIRST), *(_one(chance, THEN) for _ in range(chance.randint(2, 6)))]
-    return [*(_act(chance, name, first=number == 0) for number, name in enumerate(names)), _all_back(chance)]
+    rng = random.Random(seed)
+    names = [
+        _choose_kind(rng, FIRST_ACTION_WEIGHTS),
+        *(_choose_kind(rng, LATER_ACTION_WEIGHTS) for _ in range(rng.randint(2, 6))),
+    ]
+    return [*(_random_action(rng, name, first=number == 0) for number, name in enumerate(names)), _restore_action(rng)]
 
 
-def _one(chance: random.Random, kinds: tuple[tuple[str, int], ...]) -> str:
-    return chance.choices([name for name, _ in kinds], [weight for _, weight in kinds])[0]
+def _choose_kind(rng: random.Random, kinds: tuple[tuple[str, int], ...]) -> str:
+    return rng.choices([name for name, _ in kinds], [weight for _, weight in kinds])[0]
 
 
-def _act(chance: random.Random, name: str, *, first: bool) -> Act:
-    after = 0.0 if first else chance.choice((chance.uniform(0, 1), chance.uniform(1, 8), chance.uniform(8, 20)))
-    match name:
+def _random_action(rng: random.Random, kind: str, *, first: bool) -> Action:
+    delay = 0.0 if first else rng.choice((rng.uniform(0, 1), rng.uniform(1, 8), rng.uniform(8, 20)))
+    match kind:
         case "home off":
-            return Act(after, name, _order(chance, HOME), chance.choice(("at once", "at once", "one by one")))
+            return Action(
+                delay, kind, _shuffled(rng, PRIMARY_SITE_MEMBERS), rng.choice(("at once", "at once", "one by one"))
+            )
         case "home on":
-            return Act(after, name, _order(chance, HOME)[: chance.choice((1, 2, 3, 3, 3))])
+            return Action(delay, kind, _shuffled(rng, PRIMARY_SITE_MEMBERS)[: rng.choice((1, 2, 3, 3, 3))])
         case "off":
-            return Act(after, name, (chance.choice((*HOME, FAR, FAR)),))
+            return Action(delay, kind, (rng.choice((*PRIMARY_SITE_MEMBERS, REMOTE_NODE, REMOTE_NODE)),))
         case "on":
-            return Act(after, name, (chance.choice((*HOME, FAR, FAR)),))
+            return Action(delay, kind, (rng.choice((*PRIMARY_SITE_MEMBERS, REMOTE_NODE, REMOTE_NODE)),))
         case "kill":
-            return Act(after, name, (chance.choice((*HOME, FAR)),), chance.choice(("store", "store", "agent", "guard")))
+            return Action(
+                delay,
+                kind,
+                (rng.choice((*PRIMARY_SITE_MEMBERS, REMOTE_NODE)),),
+                rng.choice(("store", "store", "agent", "guard")),
+            )
         case "cut":
-            return Act(after, name, (), chance.choice(("both", "both", "in", "out")))
+            return Action(delay, kind, (), rng.choice(("both", "both", "in", "out")))
         case "move":
-            return Act(after, name, (), "there" if first else chance.choice(("there", "home")))
-    return Act(after, name)
+            return Action(delay, kind, (), "there" if first else rng.choice(("there", "home")))
+    return Action(delay, kind)
 
 
-def _all_back(chance: random.Random) -> Act:
+def _restore_action(rng: random.Random) -> Action:
     """Machines boot in any order, and the line comes back before, between or after them."""
-    return Act(chance.uniform(1, 10), "all back", _order(chance, (*HOME, FAR, "line")))
+    return Action(rng.uniform(1, 10), "all back", _shuffled(rng, (*PRIMARY_SITE_MEMBERS, REMOTE_NODE, "line")))
 
 
-def _order(chance: random.Random, names: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(chance.sample(names, len(names)))
+def _shuffled(rng: random.Random, names: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(rng.sample(names, len(names)))

@@ -13,12 +13,12 @@ from pathlib import Path
 
 from hasys.lab.lab import missing
 from hasys.lab.shell import LabError
-from tests.lab.endurance.judged import endure
-from tests.lab.endurance.loads import LOADS, leave, memory_box
-from tests.lab.faraway import LONG, two_sites
-from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, Stage
+from tests.lab.endurance.judged import run_load
+from tests.lab.endurance.loads import LOADS, leave_cgroup, memory_cgroup
+from tests.lab.faraway import SLOW_WAN, start_two_sites
+from tests.lab.stage import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
 from tests.lab.watched import Cluster, Lab
-from tests.matrix.clocks import build
+from tests.matrix.clocks import build_clock_library
 
 
 def main() -> int:
@@ -29,50 +29,50 @@ def main() -> int:
     parser.add_argument("--profile", default="default", choices=("default", "fast", "wan"))
     parser.add_argument("--timing", action="append", default=[], metavar="FIGURE=TIME", help="as ttl=400ms; repeatable")
     options = parser.parse_args()
-    wanted = options.only.split(",")
-    unknown = [name for name in wanted if name not in LOADS]
+    selected = options.only.split(",")
+    unknown = [name for name in selected if name not in LOADS]
     if unknown:
         parser.error(f"no load {unknown[0]}: there are {', '.join(LOADS)}")
-    lack = missing()
-    if lack:
-        parser.error(lack)
-    with tempfile.TemporaryDirectory() as folder:
-        results = [_one(name, options, Path(folder)) for name in wanted]
+    unmet = missing()
+    if unmet:
+        parser.error(unmet)
+    with tempfile.TemporaryDirectory() as directory:
+        results = [_run_load(name, options, Path(directory)) for name in selected]
     return 0 if all(results) else 1
 
 
-def _one(name: str, options: argparse.Namespace, folder: Path) -> bool:
+def _run_load(name: str, options: argparse.Namespace, directory: Path) -> bool:
     """A cluster of its own for each load; True: well, or not possible here."""
-    library = build(folder)
+    library = build_clock_library(directory)
     if name == "clock" and library is None:
-        _say(f"{name:<11} left out: needs a C compiler, to give each machine a wall clock of its own")
+        _log(f"{name:<11} left out: needs a C compiler, to give each machine a wall clock of its own")
         return True
-    with memory_box() as box, Lab() as lab:
-        if name == "memory" and box is None:
-            _say(f"{name:<11} left out: no memory controller of cgroup v1 on this machine")
+    with memory_cgroup() as cgroup, Lab() as lab:
+        if name == "memory" and cgroup is None:
+            _log(f"{name:<11} left out: no memory controller of cgroup v1 on this machine")
             return True
         if name == "line":
-            cluster = two_sites(lab, LONG, options.profile)
+            cluster = start_two_sites(lab, SLOW_WAN, options.profile)
         else:
             cluster = Cluster(lab, profile=options.profile)
             cluster.start(prefix=("env", f"LD_PRELOAD={library}") if name == "clock" else ())
-        leave(box)
+        leave_cgroup(cgroup)
         cluster.wait_ready()
         if options.timing:
-            cluster.retime(dict(one.split("=", 1) for one in options.timing))
+            cluster.retime(dict(setting.split("=", 1) for setting in options.timing))
         cluster.apply(MANIFEST)
         cluster.wait_running(GROUP)
-        stage = Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+        env = FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
         try:
-            result = endure(stage, name, box, options.minutes * 60)
+            result = run_load(env, name, cgroup, options.minutes * 60)
         except (LabError, TimeoutError) as e:
-            _say(f"{name:<11} FAILED: {e}")
+            _log(f"{name:<11} FAILED: {e}")
             return False
-        _say(result.line())
-        return result.well
+        _log(result.summary())
+        return result.passed
 
 
-def _say(line: str) -> None:
+def _log(line: str) -> None:
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 

@@ -6,49 +6,51 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.lab.endurance.loads import LOADS, SHOP, Site
-from tests.lab.stage import GROUP, VIP, Act, Stage, pause
+from tests.lab.endurance.loads import LOADS, SHOP, LoadTarget
+from tests.lab.stage import GROUP, VIP, FailoverEnv, Scenario, pause
 
-LOOK = 2.0
+POLL_SECONDS = 2.0
 """Seconds between two looks at the load."""
 
 
 @dataclass(frozen=True)
-class Result:
+class LoadResult:
     """What one load did."""
 
     name: str
     seconds: float
-    moves: list[str]
-    others: list[str]
-    longest: float
-    terms: int
+    move_events: list[str]
+    other_holders: list[str]
+    longest_outage: float
+    elections: int
 
     @property
-    def well(self) -> bool:
-        return not self.moves and not self.others
+    def passed(self) -> bool:
+        return not self.move_events and not self.other_holders
 
-    def line(self) -> str:
+    def summary(self) -> str:
         """For people."""
-        verdict = "no role change" if self.well else f"FAILED: {self.moves or self.others}"
-        felt = f"longest time without an answer {self.longest * 1000:.0f} ms"
-        return f"{self.name:<11} {self.seconds:5.0f} s  {verdict}; {felt}; elections {self.terms}"
+        verdict = "no role change" if self.passed else f"FAILED: {self.move_events or self.other_holders}"
+        outage = f"longest time without an answer {self.longest_outage * 1000:.0f} ms"
+        return f"{self.name:<11} {self.seconds:5.0f} s  {verdict}; {outage}; elections {self.elections}"
 
 
-def endure(stage: Stage, name: str, box: Path | None, seconds: float) -> Result:
+def run_load(env: FailoverEnv, name: str, cgroup: Path | None, seconds: float) -> LoadResult:
     """Strike a settled stage's Active for so long. Raises ``AssertionError`` for two holders, ``LoadDied``, and
     ``TimeoutError`` when the group does not run at the end."""
-    active = stage.settle()
-    stage.wait_holder(active)
-    with LOADS[name](Site(stage, active, box)) as alive:
-        act, term = Act.begin(stage, active), stage.cluster.status()["cluster"]["term"]
-        while time.monotonic() < act.since + seconds:
-            pause(LOOK)
-            alive()
-        seen = stage.probe.outage(act.since)
-        took = time.monotonic() - act.since
-    others = [n for n in stage.cluster.nodes if n != active and stage.watch.last_answer(VIP, n, act.since) is not None]
-    stage.watch.assert_never_two(act.since)
-    stage.cluster.wait_running(GROUP, active=active)
-    terms = stage.cluster.status()["cluster"]["term"] - term
-    return Result(name, took, act.moves(GROUP, SHOP), others, seen.felt, terms)
+    active = env.settle()
+    env.wait_holder(active)
+    with LOADS[name](LoadTarget(env, active, cgroup)) as check_alive:
+        scenario, term = Scenario.begin(env, active), env.cluster.status()["cluster"]["term"]
+        while time.monotonic() < scenario.since + seconds:
+            pause(POLL_SECONDS)
+            check_alive()
+        outage = env.probe.outage(scenario.since)
+        elapsed = time.monotonic() - scenario.since
+    other_holders = [
+        n for n in env.cluster.nodes if n != active and env.watch.last_answer(VIP, n, scenario.since) is not None
+    ]
+    env.watch.assert_never_two(scenario.since)
+    env.cluster.wait_running(GROUP, active=active)
+    elections = env.cluster.status()["cluster"]["term"] - term
+    return LoadResult(name, elapsed, scenario.move_events(GROUP, SHOP), other_holders, outage.felt, elections)

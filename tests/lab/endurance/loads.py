@@ -17,28 +17,28 @@ from pathlib import Path
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.lab.endurance import writer
-from tests.lab.faraway import shop
-from tests.lab.stage import GROUP, Stage
+from tests.lab.faraway import start_shop
+from tests.lab.stage import GROUP, FailoverEnv
 
 MEMORY_CONTROLLER = Path("/sys/fs/cgroup/memory")
 """cgroup v1; where it is missing there is no memory load."""
 HOUR = 3600
-SHOP, SHOP_AT = "shop", "10.77.0.105"
+SHOP, SHOP_ADDRESS = "shop", "10.77.0.105"
 """A group with a replicated directory, and its address."""
-TAKEN = 256 << 20
+HOG_BYTES = 256 << 20
 """Bytes that the load holds."""
-FREE = 48 << 20
+PAGE_CACHE_BYTES = 48 << 20
 """Bytes that all processes of all machines have left for the page cache."""
 
-BUSY = "while True: pass"
-FSYNC = """
+BUSY_SCRIPT = "while True: pass"
+FSYNC_SCRIPT = """
 import os, sys
 f = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
 while True:
     os.pwrite(f, os.urandom(1 << 18), 0)
     os.fsync(f)
 """
-SLEEPERS = """
+SLEEPERS_SCRIPT = """
 import os, signal, sys
 for _ in range(int(sys.argv[1])):
     if not os.fork():
@@ -46,7 +46,7 @@ for _ in range(int(sys.argv[1])):
 print("there", flush=True)
 signal.pause()
 """
-HOG = """
+HOG_SCRIPT = """
 import sys
 held = b"x" * int(sys.argv[1])
 print("there", flush=True)
@@ -64,78 +64,80 @@ class LoadDied(Exception):
 
 
 @dataclass
-class Site:
+class LoadTarget:
     """Where the load strikes."""
 
-    stage: Stage
+    env: FailoverEnv
     active: str
-    box: Path | None
+    memory_cgroup: Path | None
     """The memory cgroup of everything; None: there is no controller."""
 
     @property
     def machine(self) -> Machine:
-        return self.stage.machine(self.active)
+        return self.env.machine(self.active)
 
 
-Alive = Callable[[], None]
-Load = Callable[[Site], AbstractContextManager[Alive]]
+LivenessCheck = Callable[[], None]
+Load = Callable[[LoadTarget], AbstractContextManager[LivenessCheck]]
 
 
 @contextmanager
-def processors(site: Site) -> Iterator[Alive]:
+def cpu_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """Eight busy processes for each processor."""
     count = 8 * (os.cpu_count() or 1)
-    with _running(site.machine, [[sys.executable, "-c", BUSY]] * count) as alive:
-        yield alive
+    with _running(target.machine, [[sys.executable, "-c", BUSY_SCRIPT]] * count) as check_alive:
+        yield check_alive
 
 
 @contextmanager
-def disk(site: Site) -> Iterator[Alive]:
+def disk_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """Four writers that sync all the time, beside the journal of the Active."""
-    files = [site.machine.disk / f"scratch-{number}" for number in range(4)]
-    with _running(site.machine, [[sys.executable, "-c", FSYNC, str(file)] for file in files]) as alive:
-        yield alive
+    files = [target.machine.disk / f"scratch-{number}" for number in range(4)]
+    with _running(target.machine, [[sys.executable, "-c", FSYNC_SCRIPT, str(file)] for file in files]) as check_alive:
+        yield check_alive
     for file in files:
         file.unlink()
 
 
 @contextmanager
-def memory(site: Site) -> Iterator[Alive]:
+def memory_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """Memory of all machines is full, without swap, and file pages are thrown out all the time.
 
     The file's pages are dropped once, so that they are charged to who reads them, inside.
     """
-    box, big = site.box, site.machine.disk / "big"
-    assert box is not None
-    limit, usage = box / "memory.limit_in_bytes", box / "memory.usage_in_bytes"
-    with big.open("wb") as file:
+    cgroup, large_file = target.memory_cgroup, target.machine.disk / "big"
+    assert cgroup is not None
+    limit, usage = cgroup / "memory.limit_in_bytes", cgroup / "memory.usage_in_bytes"
+    with large_file.open("wb") as file:
         for _ in range(256):
             file.write(os.urandom(1 << 20))
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    limit.write_text(str(int(usage.read_text()) + TAKEN + FREE))
-    enter(box)
+    limit.write_text(str(int(usage.read_text()) + HOG_BYTES + PAGE_CACHE_BYTES))
+    enter_cgroup(cgroup)
     try:
-        with _running(site.machine, [[sys.executable, "-c", HOG, str(TAKEN), str(big)]], said=True) as alive:
-            leave(box)
-            yield alive
+        with _running(
+            target.machine, [[sys.executable, "-c", HOG_SCRIPT, str(HOG_BYTES), str(large_file)]], wait_ready=True
+        ) as check_alive:
+            leave_cgroup(cgroup)
+            yield check_alive
     finally:
-        leave(box)
+        leave_cgroup(cgroup)
         limit.write_text("-1")
-        big.unlink()
+        large_file.unlink()
 
 
 @contextmanager
-def store(site: Site) -> Iterator[Alive]:
+def store_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """A store of 100,000 objects that is written to all the time, so that it compacts."""
-    cluster = site.stage.cluster
+    cluster = target.env.cluster
     command = [sys.executable, str(Path(writer.__file__)), str(cluster.client_settings), "100000"]
-    with _running(site.stage.lab.client, [command], said=True) as alive:
-        yield alive
+    with _running(target.env.lab.client, [command], wait_ready=True) as check_alive:
+        yield check_alive
 
 
 @contextmanager
-def scans(site: Site) -> Iterator[Alive]:
+def process_scan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """Ten thousand processes, through which monitors look every second."""
     monitors = [
         {
@@ -147,135 +149,139 @@ def scans(site: Site) -> Iterator[Alive]:
         for number in range(4)
     ]
     manifest = "\n---\n".join(json.dumps(m) for m in monitors)
-    site.stage.cluster.apply(manifest)
+    target.env.cluster.apply(manifest)
     try:
-        with _running(site.machine, [[sys.executable, "-S", "-E", "-c", SLEEPERS, "10000"]], said=True) as alive:
-            yield alive
+        with _running(
+            target.machine, [[sys.executable, "-S", "-E", "-c", SLEEPERS_SCRIPT, "10000"]], wait_ready=True
+        ) as check_alive:
+            yield check_alive
     finally:
-        site.stage.cluster.hasys("delete", "-f", "-", feed=manifest)
+        target.env.cluster.hasys("delete", "-f", "-", feed=manifest)
 
 
 @contextmanager
-def clock(site: Site) -> Iterator[Alive]:
+def clock_jump_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """The wall clocks of all machines jump by hours, each at another moment, both ways."""
-    members, drawn = list(site.stage.cluster.members), random.Random(1)
+    members, rng = list(target.env.cluster.members), random.Random(1)
 
     def jump() -> None:
-        name = drawn.choice(members)
-        by = drawn.randint(-5 * HOUR, 5 * HOUR)
-        (site.stage.machine(name).root / "run/clock").write_text(f"{by}\n")
+        name = rng.choice(members)
+        offset = rng.randint(-5 * HOUR, 5 * HOUR)
+        (target.env.machine(name).root / "run/clock").write_text(f"{offset}\n")
 
     try:
         yield jump
     finally:
         for name in members:
-            (site.stage.machine(name).root / "run/clock").write_text("0\n")
+            (target.env.machine(name).root / "run/clock").write_text("0\n")
 
 
 @contextmanager
-def line(site: Site) -> Iterator[Alive]:
+def wan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """What a client writes goes to another site, over a line that is long and loses frames."""
-    copies = shop(site.stage.cluster, SHOP_AT)
-    copies.write(SHOP_AT)
-    answered, at = 0, time.monotonic()
+    workload = start_shop(target.env.cluster, SHOP_ADDRESS)
+    workload.start_client(SHOP_ADDRESS)
+    acknowledged, progress_at = 0, time.monotonic()
 
-    def alive() -> None:
-        nonlocal answered, at
-        if (count := len(copies.answered())) > answered:
-            answered, at = count, time.monotonic()
-        elif time.monotonic() > at + 30:
-            raise LoadDied(f"the client is not answered after {answered} writes\n{site.stage.cluster.standing()}")
+    def check_alive() -> None:
+        nonlocal acknowledged, progress_at
+        if (count := len(workload.acknowledged())) > acknowledged:
+            acknowledged, progress_at = count, time.monotonic()
+        elif time.monotonic() > progress_at + 30:
+            raise LoadDied(
+                f"the client is not answered after {acknowledged} writes\n{target.env.cluster.diagnostics()}"
+            )
 
-    yield alive
-    until(lambda: copies.copies().get("dr1") == "Following", 90, "the copy at the other site to follow")
+    yield check_alive
+    until(lambda: workload.replica_states().get("dr1") == "Following", 90, "the copy at the other site to follow")
 
 
 @contextmanager
-def rest(site: Site) -> Iterator[Alive]:
+def no_load(target: LoadTarget) -> Iterator[LivenessCheck]:
     """None: what else this computer does."""
     yield lambda: None
 
 
 LOADS: dict[str, Load] = {
-    "processors": processors,
-    "memory": memory,
-    "disk": disk,
-    "store": store,
-    "scans": scans,
-    "clock": clock,
-    "line": line,
-    "rest": rest,
+    "processors": cpu_load,
+    "memory": memory_load,
+    "disk": disk_load,
+    "store": store_load,
+    "scans": process_scan_load,
+    "clock": clock_jump_load,
+    "line": wan_load,
+    "rest": no_load,
 }
 
 
 @contextmanager
-def _running(machine: Machine, commands: list[list[str]], *, said: bool = False) -> Iterator[Alive]:
-    """Programs inside for as long as the block; ``said``: the first is there when it has printed a line."""
-    output = subprocess.PIPE if said else subprocess.DEVNULL
+def _running(machine: Machine, commands: list[list[str]], *, wait_ready: bool = False) -> Iterator[LivenessCheck]:
+    """Programs inside for as long as the block; ``wait_ready``: the first is there when it has printed a line."""
+    output = subprocess.PIPE if wait_ready else subprocess.DEVNULL
     before = set(machine.processes())
-    started = [machine.spawn(*command, output=output) for command in commands]
+    processes = [machine.spawn(*command, output=output) for command in commands]
 
-    def alive() -> None:
-        for process, command in zip(started, commands, strict=True):
+    def check_alive() -> None:
+        for process, command in zip(processes, commands, strict=True):
             if process.poll() is not None:
                 raise LoadDied(f"{' '.join(command)[:60]} ended with {process.returncode}")
 
     try:
-        if said:
-            assert started[0].stdout is not None
-            if not started[0].stdout.readline():
+        if wait_ready:
+            assert processes[0].stdout is not None
+            if not processes[0].stdout.readline():
                 raise LoadDied(f"{' '.join(commands[0])[:60]} did not begin")
-        yield alive
+        yield check_alive
     finally:
-        words = commands[0][-1] if said else commands[0][2]
-        _end(machine, words, before)
-        for process in started:
+        pattern = commands[0][-1] if wait_ready else commands[0][2]
+        _kill_matching(machine, pattern, before)
+        for process in processes:
             process.wait()
 
 
-def _end(machine: Machine, word: str, before: set[int]) -> None:
+def _kill_matching(machine: Machine, pattern: str, before: set[int]) -> None:
     """SIGKILL what began in the block and has the word in its command line, until none is left."""
 
-    def left() -> bool:
-        machine.kill_all(word)
-        return not any(pid not in before for pid in machine.processes(word))
+    def kill_and_check() -> bool:
+        machine.kill_all(pattern)
+        return not any(pid not in before for pid in machine.processes(pattern))
 
-    until(left, 60.0, f"{word[:20]} to be gone")
+    until(kill_and_check, 60.0, f"{pattern[:20]} to be gone")
 
 
 @contextmanager
-def memory_box() -> Iterator[Path | None]:
+def memory_cgroup() -> Iterator[Path | None]:
     """A memory cgroup that this process and all it starts from now on are charged to."""
     if not MEMORY_CONTROLLER.is_dir():
         yield None
         return
-    box = MEMORY_CONTROLLER / f"hasys-endurance-{os.getpid()}"
-    box.mkdir()
-    enter(box)
+    cgroup = MEMORY_CONTROLLER / f"hasys-endurance-{os.getpid()}"
+    cgroup.mkdir()
+    enter_cgroup(cgroup)
     try:
-        yield box
+        yield cgroup
     finally:
-        leave(box)
-        until(lambda: _removed(box), 30.0, f"{box} to be empty")
+        leave_cgroup(cgroup)
+        until(lambda: _try_remove(cgroup), 30.0, f"{cgroup} to be empty")
 
 
-def enter(box: Path) -> None:
+def enter_cgroup(cgroup: Path) -> None:
     """What this process starts from now on is charged to the box."""
-    (box / "cgroup.procs").write_text(str(os.getpid()))
+    (cgroup / "cgroup.procs").write_text(str(os.getpid()))
 
 
-def leave(box: Path | None) -> None:
+def leave_cgroup(cgroup: Path | None) -> None:
     """The judge itself is not to be short of memory."""
-    if box is not None:
+    if cgroup is not None:
         (MEMORY_CONTROLLER / "cgroup.procs").write_text(str(os.getpid()))
 
 
-def _removed(box: Path) -> bool:
-    for pid in (box / "cgroup.procs").read_text().split():
+def _try_remove(cgroup: Path) -> bool:
+    for pid in (cgroup / "cgroup.procs").read_text().split():
         with suppress(ProcessLookupError):
             (MEMORY_CONTROLLER / "cgroup.procs").write_text(pid)
     try:
-        box.rmdir()
+        cgroup.rmdir()
     except OSError:
         return False
     return True

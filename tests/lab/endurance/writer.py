@@ -14,37 +14,37 @@ from hasys.v1 import objects_pb2 as pb
 
 GROUP_SIZE = 1_000
 """As many members as one group may have."""
-BATCH = 200
+BATCH_SIZE = 200
 """Objects of one write."""
 
 
-def head(group: int) -> pb.Object:
+def build_group(group: int) -> pb.Object:
     """A group that no node can take, for its address is on an interface that none has: it stays stopped."""
-    made = pb.Object()
-    made.group.metadata.name = f"ballast{group}"
-    made.group.spec.nodes.add(name="n1", priority=10)
-    made.group.spec.failover.mode = pb.Failover.Manual
-    return made
+    obj = pb.Object()
+    obj.group.metadata.name = f"ballast{group}"
+    obj.group.spec.nodes.add(name="n1", priority=10)
+    obj.group.spec.failover.mode = pb.Failover.Manual
+    return obj
 
 
-def address(group: int) -> pb.Object:
+def build_address(group: int) -> pb.Object:
     """On that interface."""
-    made = pb.Object()
-    made.virtual_ip.metadata.name, made.virtual_ip.metadata.group = "nowhere", f"ballast{group}"
-    made.virtual_ip.spec.address = f"192.0.2.{group + 1}/32"
-    made.virtual_ip.spec.interface.name = "nowhere0"
-    return made
+    obj = pb.Object()
+    obj.virtual_ip.metadata.name, obj.virtual_ip.metadata.group = "nowhere", f"ballast{group}"
+    obj.virtual_ip.spec.address = f"192.0.2.{group + 1}/32"
+    obj.virtual_ip.spec.interface.name = "nowhere0"
+    return obj
 
 
-def delays(group: int, first: int, last: int, generation: int) -> list[pb.Object]:
+def build_delays(group: int, first: int, last: int, generation: int) -> list[pb.Object]:
     """One batch of objects."""
-    made = []
+    batch = []
     for number in range(first, last):
-        one = pb.Object()
-        one.delay.metadata.name, one.delay.metadata.group = f"d{number}", f"ballast{group}"
-        one.delay.spec.duration.nanos = 1 + generation
-        made.append(one)
-    return made
+        obj = pb.Object()
+        obj.delay.metadata.name, obj.delay.metadata.group = f"d{number}", f"ballast{group}"
+        obj.delay.spec.duration.nanos = 1 + generation
+        batch.append(obj)
+    return batch
 
 
 async def main(context: Path, total: int) -> None:
@@ -53,9 +53,11 @@ async def main(context: Path, total: int) -> None:
         for generation in count():
             for group in range(total // GROUP_SIZE):
                 if generation == 0:
-                    await client.apply([head(group), address(group)], timeout=60)
-                for first in range(1, GROUP_SIZE, BATCH):
-                    await client.apply(delays(group, first, min(first + BATCH, GROUP_SIZE), generation), timeout=60)
+                    await client.apply([build_group(group), build_address(group)], timeout=60)
+                for first in range(1, GROUP_SIZE, BATCH_SIZE):
+                    await client.apply(
+                        build_delays(group, first, min(first + BATCH_SIZE, GROUP_SIZE), generation), timeout=60
+                    )
             if generation == 0:
                 print("there", flush=True)
 

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.apart import own_mounts
+from tests.lab.apart import unshare_mounts
 from tests.lab.lifecycle.runner import run
 from tests.lab.lifecycle.steps import STEPS
 from tests.lab.lifecycle.topologies import TOPOLOGIES
@@ -29,7 +29,7 @@ def main() -> int:
         parser.error(f"unknown steps: {', '.join(sorted(unknown))}")
     names = options.topology or list(TOPOLOGIES)
     minutes = options.minutes if options.minutes is not None else 0.0 if script else 10.0
-    own_mounts()
+    unshare_mounts()
     for name in names:
         _log(f"topology {name}, seed {options.seed}")
         began, records = time.monotonic(), Path("out") / f"lifecycle-{name}-{options.seed}"

@@ -10,9 +10,9 @@ from hasys.lab.feed import Status
 from tests.lab.lifecycle.workloads import INITIAL, Workload, Write
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
-SETTLE_TIMEOUT = 120.0
+SETTLE_TIMEOUT_SECONDS = 120.0
 """Seconds within which a step's effects must have ended, also on a busy machine."""
-OBSERVATION = 2.0
+OBSERVATION_SECONDS = 2.0
 """Seconds for which the client is watched. A service that acknowledges no write for so long counts as down."""
 _SERVING = ("Running", "Degraded")
 _IN_TRANSITION = ("Starting", "Stopping", "FailingOver")
@@ -22,12 +22,12 @@ class Violation(AssertionError):
     """hasys broke one of its promises."""
 
 
-def eventually(obstacle: Callable[[], str], what: str, timeout: float = SETTLE_TIMEOUT) -> None:
+def eventually(obstacle: Callable[[], str], description: str, timeout: float = SETTLE_TIMEOUT_SECONDS) -> None:
     """Poll until ``obstacle`` returns an empty string. Raises :class:`Violation` with its last answer."""
     deadline = time.monotonic() + timeout
-    while found := obstacle():
+    while problem := obstacle():
         if time.monotonic() > deadline:
-            raise Violation(f"{what} within {timeout:g} s: {found}")
+            raise Violation(f"{description} within {timeout:g} s: {problem}")
         time.sleep(0.5)
 
 
@@ -39,7 +39,7 @@ def check_status(world: World) -> dict[str, list[str]]:
         began = time.time()
         statuses = world.statuses().values()
         while not all(workload.serving_sites(began) for workload in world.workloads):
-            if time.time() > began + OBSERVATION:
+            if time.time() > began + OBSERVATION_SECONDS:
                 break
             time.sleep(0.1)
         serving.update({workload.name: workload.serving_sites(began) for workload in world.workloads})
@@ -56,15 +56,17 @@ def status_error(group: str, statuses: Iterable[Status], is_served: bool) -> str
     if not is_served and any(phase in _IN_TRANSITION for phase in phases):
         return f"{group} is still {phases}: {[view['reason'] for view in views]}"
     if any(view["phase"] in _SERVING or view.get("heldBy") for view in views) != is_served:
-        seen = "is served" if is_served else "gets no answer"
-        return f"the client of {group} {seen}, and status says {phases}: {[view['reason'] for view in views]}"
+        client_view = "is served" if is_served else "gets no answer"
+        return f"the client of {group} {client_view}, and status says {phases}: {[view['reason'] for view in views]}"
     return ""
 
 
 def check_data(world: World, serving: Mapping[str, list[str]]) -> None:
     """Every acknowledged write of a group that serves is served, is in quarantine, or was announced as lost."""
     for workload in world.workloads:
-        if serving[workload.name] and (missing := _missing(world, workload, serving[workload.name], world.losses)):
+        if serving[workload.name] and (
+            missing := _describe_missing(world, workload, serving[workload.name], world.losses)
+        ):
             raise Violation(missing)
 
 
@@ -73,9 +75,9 @@ def check_nothing_discarded(world: World) -> None:
     for workload in world.workloads:
 
         def missing(workload: Workload = workload) -> str:
-            sites = workload.serving_sites(time.time() - OBSERVATION)
-            found = _missing(world, workload, sites, (), workload.offline_writes) if sites else None
-            return f"{workload.name} does not answer" if found is None else found
+            sites = workload.serving_sites(time.time() - OBSERVATION_SECONDS)
+            problem = _describe_missing(world, workload, sites, (), workload.offline_writes) if sites else None
+            return f"{workload.name} does not answer" if problem is None else problem
 
         eventually(missing, "the data was not complete", timeout=30)
     world.losses.clear()
@@ -83,12 +85,12 @@ def check_nothing_discarded(world: World) -> None:
 
 def check_one_holder(world: World, since: float) -> None:
     """No program and no disk was on two nodes at once, unless a mistaken command allowed it."""
-    if not any(workload.is_followed for workload in world.workloads):
+    if not any(workload.is_tracked for workload in world.workloads):
         return
-    world.lab.holders.wait_look(time.monotonic())
-    for thing, overlap in world.lab.holders.overlaps(since):
+    world.lab.holders.wait_for_sample(time.monotonic())
+    for resource, overlap in world.lab.holders.overlaps(since):
         if not any(begin <= overlap.start and overlap.end <= end for begin, end in world.split_brains):
-            raise Violation(f"{thing} was on two nodes at once: {overlap}")
+            raise Violation(f"{resource} was on two nodes at once: {overlap}")
 
 
 def unexcused(missing: Iterable[int], writes: Mapping[int, Write], losses: Iterable[AnnouncedLoss]) -> list[int]:
@@ -101,7 +103,7 @@ def unexcused(missing: Iterable[int], writes: Mapping[int, Write], losses: Itera
     return sorted(number for number in missing if not is_covered(writes.get(number)))
 
 
-def _missing(
+def _describe_missing(
     world: World, workload: Workload, sites: Iterable[str], losses: Iterable[AnnouncedLoss], extra: Iterable[int] = ()
 ) -> str | None:
     """Describe the writes that are nowhere. Returns None if the service stopped answering meanwhile."""

@@ -15,11 +15,11 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-INTERVAL = 0.1
+INTERVAL_SECONDS = 0.1
 """Seconds between two writes."""
-TIMEOUT = 1.0
+TIMEOUT_SECONDS = 1.0
 """Seconds after which the client gives a connection up. This bounds the error of the downtime that it measures."""
-LIFETIME = 6 * 3600.0
+LIFETIME_SECONDS = 6 * 3600.0
 """Seconds after which a client ends even if nothing has killed it."""
 
 
@@ -45,8 +45,8 @@ async def connect(url: str) -> AsyncIterator[Session]:
             database.terminate()
         return
 
-    place = urlsplit(url)
-    reader, writer = await asyncio.open_connection(place.hostname, place.port, limit=1 << 26)
+    parts = urlsplit(url)
+    reader, writer = await asyncio.open_connection(parts.hostname, parts.port, limit=1 << 26)
 
     async def request(line: bytes) -> bytes:
         writer.write(line)
@@ -62,19 +62,19 @@ async def connect(url: str) -> AsyncIterator[Session]:
 
 
 async def write_forever(log: str, number: int, url: str) -> None:
-    end = time.monotonic() + LIFETIME
+    end = time.monotonic() + LIFETIME_SECONDS
     with open(log, "a", buffering=1) as acknowledged:  # noqa: ASYNC230  # This process has nothing else to do.
         while time.monotonic() < end:
             with suppress(Exception):  # Any failure means that the write was not acknowledged.
                 async with AsyncExitStack() as stack:
-                    session = await asyncio.wait_for(stack.enter_async_context(connect(url)), TIMEOUT)
+                    session = await asyncio.wait_for(stack.enter_async_context(connect(url)), TIMEOUT_SECONDS)
                     while time.monotonic() < end:
                         number += 1
                         requested = time.time()
-                        await asyncio.wait_for(session.write(number), TIMEOUT)
+                        await asyncio.wait_for(session.write(number), TIMEOUT_SECONDS)
                         acknowledged.write(f"{number} {requested:.3f} {time.time():.3f}\n")
-                        await asyncio.sleep(INTERVAL)
-            await asyncio.sleep(INTERVAL)
+                        await asyncio.sleep(INTERVAL_SECONDS)
+            await asyncio.sleep(INTERVAL_SECONDS)
 
 
 async def print_numbers(url: str) -> None:

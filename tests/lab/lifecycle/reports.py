@@ -17,12 +17,12 @@ Interval = tuple[float, float]
 
 CLUSTER = ""
 """The subject of alerts about the whole cluster."""
-CLUSTER_ALERT_WITHIN = 15.0
-GROUP_ALERT_WITHIN = 80.0
+CLUSTER_ALERT_SECONDS = 15.0
+GROUP_ALERT_SECONDS = 80.0
 """Seconds. With a majority, the manager waits a minute before it reports a group that has raised no critical event."""
-TOLERANCE = 2.0
+TOLERANCE_SECONDS = 2.0
 """Seconds by which the reported length of an outage may differ from its real length."""
-CLIENT_ERROR = client.TIMEOUT + 2 * client.INTERVAL
+CLIENT_ERROR_SECONDS = client.TIMEOUT_SECONDS + 2 * client.INTERVAL_SECONDS
 """Seconds by which the client can overestimate an outage, because it first waits for its timeout."""
 _CLUSTER_ALERTS, _OBSERVED = ("MajorityLost", "ClusterSilent"), ("GroupDown", "GroupUnknown")
 _ENDED_BY = {
@@ -51,7 +51,7 @@ def open_alerts(messages: Iterable[Alert]) -> set[str]:
 def expect_cluster_alert(world: World) -> None:
     """The majority has just been lost."""
     began = time.monotonic()
-    eventually(lambda: _unalerted(world, [CLUSTER]), "no critical alert arrived", CLUSTER_ALERT_WITHIN)
+    eventually(lambda: _unalerted(world, [CLUSTER]), "no critical alert arrived", CLUSTER_ALERT_SECONDS)
     world.log(f"    critical alert after {time.monotonic() - began:.1f} s")
 
 
@@ -62,10 +62,10 @@ def check_alerts(world: World, serving: Mapping[str, list[str]]) -> None:
         stopped = {group["name"] for group in status["groups"] if group["stopped"]}
         down = [workload for workload in down if workload.name not in stopped]
 
-    def silent_outage() -> str:
+    def unalerted_outage() -> str:
         return _unalerted(world, [workload.name for workload in down if not workload.serving_sites(since)])
 
-    eventually(silent_outage, "no critical alert arrived", GROUP_ALERT_WITHIN)
+    eventually(unalerted_outage, "no critical alert arrived", GROUP_ALERT_SECONDS)
 
 
 def check_downtime(world: World) -> None:
@@ -74,11 +74,14 @@ def check_downtime(world: World) -> None:
 
     def errors(workload: Workload) -> Iterable[str]:
         report = world.manager.report(workload.name)
-        reported = [_interval(one) for one in report.interruptions]
+        reported = [_interval(interruption) for interruption in report.interruptions]
         reported = [(max(begin, since), min(end, until)) for begin, end in reported if end > since and begin < until]
         measured = outages([write.acknowledged for write in workload.writes().values()], since, until)
         unknown = report.unobserved - world.unobserved.get(workload.name, 0.0)
-        return (f"{workload.name}: {error}" for error in downtime_errors(measured, reported, unknown, workload.stall))
+        return (
+            f"{workload.name}: {error}"
+            for error in downtime_errors(measured, reported, unknown, workload.stall_seconds)
+        )
 
     def mismatch() -> str:
         compared = (workload for workload in world.workloads if workload.name not in world.unreportable)
@@ -94,7 +97,7 @@ def check_downtime(world: World) -> None:
 def outages(acknowledged: Iterable[float], since: float, until: float) -> list[Interval]:
     """Return the pauses between acknowledgements that are too long for a healthy service."""
     times = [since, *sorted(moment for moment in acknowledged if since < moment < until), until]
-    return [(earlier, later) for earlier, later in pairwise(times) if later - earlier > 5 * client.INTERVAL]
+    return [(earlier, later) for earlier, later in pairwise(times) if later - earlier > 5 * client.INTERVAL_SECONDS]
 
 
 def downtime_errors(
@@ -108,13 +111,15 @@ def downtime_errors(
     """
     errors = []
     for begin, end in _merged([*measured, *reported]):
-        seen, told = (sum(b - a for a, b in side if begin <= a and b <= end) for side in (measured, reported))
-        shortfall = seen - told - TOLERANCE - CLIENT_ERROR - stall
-        if told - seen > TOLERANCE or shortfall > unobserved:
+        measured_seconds, reported_seconds = (
+            sum(b - a for a, b in side if begin <= a and b <= end) for side in (measured, reported)
+        )
+        shortfall = measured_seconds - reported_seconds - TOLERANCE_SECONDS - CLIENT_ERROR_SECONDS - stall
+        if reported_seconds - measured_seconds > TOLERANCE_SECONDS or shortfall > unobserved:
             moment = time.strftime("%T", time.gmtime(begin))
             errors.append(
-                f"at {moment} the client saw {seen:.1f} s of downtime ({_offsets(measured, begin, end)}), "
-                f"and the report has {told:.1f} s ({_offsets(reported, begin, end)})"
+                f"at {moment} the client saw {measured_seconds:.1f} s of downtime ({_offsets(measured, begin, end)}), "
+                f"and the report has {reported_seconds:.1f} s ({_offsets(reported, begin, end)})"
             )
         else:
             unobserved -= max(0.0, shortfall)

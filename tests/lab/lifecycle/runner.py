@@ -22,12 +22,12 @@ def run(
     The seed decides the steps and their targets, not how processes interleave. Returns the number of steps. Raises
     ``AssertionError``, ``TimeoutError`` or ``LabError`` at a violation, after it has saved the logs in ``records``.
     """
-    chance, count, began = Random(seed), 0, time.monotonic()
+    rng, count, began = Random(seed), 0, time.monotonic()
     try:
-        steps.restore(world, chance)
-        for count, step in enumerate(_schedule(world, chance, script, seconds), start=1):
+        steps.restore(world, rng)
+        for count, step in enumerate(_schedule(world, rng, script, seconds), start=1):
             world.log(f"step {count}: {step.name}")
-            step.run(world, chance)
+            step.run(world, rng)
             steps.observe(world)
             checks.check_one_holder(world, began)
     except (AssertionError, TimeoutError, LabError):
@@ -37,11 +37,11 @@ def run(
     return count
 
 
-def _schedule(world: World, chance: Random, script: Sequence[str], seconds: float) -> Iterator[Step]:
+def _schedule(world: World, rng: Random, script: Sequence[str], seconds: float) -> Iterator[Step]:
     yield from (STEPS[name] for name in script)
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        yield steps.draw(world, chance)
+        yield steps.choose_step(world, rng)
     yield STEPS["restore"]
 
 
@@ -56,7 +56,7 @@ def _save_records(world: World, directory: Path) -> None:
     for file in world.manager.home.glob("*.db*"):
         shutil.copy(file, directory)
     (directory / "alerts").write_text(
-        "".join(f"{one.subject} {one.reasons}\n" for one in world.manager.receiver.alerts)
+        "".join(f"{alert.subject} {alert.reasons}\n" for alert in world.manager.receiver.alerts)
     )
     for node in world.powered(world.cluster.nodes):
         (directory / f"{node}.tail").write_text(world.cluster.machine(node).tail(300))

@@ -24,7 +24,7 @@ from tests.lab.lifecycle.topologies import DR_NODE, DR_SITE
 from tests.lab.lifecycle.workloads import Directory, PostgreSQL, Volume, Workload
 from tests.lab.lifecycle.world import AnnouncedLoss, World
 
-BOOT_TIME = 2.0
+BOOT_SECONDS = 2.0
 """Seconds between a power-off and the first program of the next boot. A lab machine would need none, and hasys tells
 the changes of other programs from its own last ones by their time."""
 _OFFLINE_NUMBERS = 9 * 10**9
@@ -53,10 +53,10 @@ def _step(weight: int, when: Callable[[World], object] = lambda world: True) -> 
     return register
 
 
-def draw(world: World, chance: Random) -> Step:
+def choose_step(world: World, rng: Random) -> Step:
     """Choose the next step among those that are possible now."""
     possible = [step for step in STEPS.values() if step.name not in world.unsupported and step.is_possible(world)]
-    return chance.choices(possible, [step.weight for step in possible])[0]
+    return rng.choices(possible, [step.weight for step in possible])[0]
 
 
 def _is_intact(world: World) -> bool:
@@ -67,61 +67,61 @@ def _has_terminal(world: World) -> bool:
     return bool(world.powered(world.cluster.nodes))
 
 
-def _terminal(world: World, chance: Random) -> str:
+def _terminal(world: World, rng: Random) -> str:
     """Choose the node on which the administrator types."""
-    return chance.choice(world.powered(world.cluster.nodes))
+    return rng.choice(world.powered(world.cluster.nodes))
 
 
 # Faults.
 
 
 @_step(4, World.powered)
-def power_loss(world: World, chance: Random) -> None:
-    _power_off(world, [chance.choice(world.powered())])
+def power_loss(world: World, rng: Random) -> None:
+    _power_off(world, [rng.choice(world.powered())])
 
 
 @_step(2, _has_terminal)
-def shutdown(world: World, chance: Random) -> None:
-    _shut_down(world, _terminal(world, chance))
+def shutdown(world: World, rng: Random) -> None:
+    _shut_down(world, _terminal(world, rng))
 
 
 @_step(4, lambda world: len(world.powered()) < len(world.cluster.members) and not world.isolated)
-def power_on(world: World, chance: Random) -> None:
-    _power_on(world, [chance.choice([name for name in world.cluster.members if name not in world.powered()])])
+def power_on(world: World, rng: Random) -> None:
+    _power_on(world, [rng.choice([name for name in world.cluster.members if name not in world.powered()])])
 
 
 @_step(3, _has_terminal)
-def kill_process(world: World, chance: Random) -> None:
-    node, role = _terminal(world, chance), chance.choice(_PROGRAMS)
+def kill_process(world: World, rng: Random) -> None:
+    node, role = _terminal(world, rng), rng.choice(_PROGRAMS)
     world.log(f"    kill {role} on {node}")
     with suppress(LabError):  # Not every node runs every program.
         world.cluster.machine(node).kill(role)
 
 
 @_step(3, _is_intact)
-def partition(world: World, chance: Random) -> None:
-    _isolate(world, chance.choice(world.cluster.members))
+def partition(world: World, rng: Random) -> None:
+    _isolate(world, rng.choice(world.cluster.members))
 
 
 @_step(1, _is_intact)
-def blackout(world: World, chance: Random) -> None:
+def blackout(world: World, rng: Random) -> None:
     """Every member loses power, and they return in any order."""
     members = world.cluster.members
-    _power_off(world, chance.sample(members, len(members)))
+    _power_off(world, rng.sample(members, len(members)))
     reports.expect_cluster_alert(world)
-    time.sleep(BOOT_TIME)  # The alert of an earlier step may still be open, and then no time has passed.
-    _power_on(world, chance.sample(members, len(members)))
-    restore(world, chance)
+    time.sleep(BOOT_SECONDS)  # The alert of an earlier step may still be open, and then no time has passed.
+    _power_on(world, rng.sample(members, len(members)))
+    restore(world, rng)
 
 
 @_step(1, lambda world: _is_intact(world) and world.topology.witness)
-def majority_loss(world: World, chance: Random) -> None:
-    restore(world, chance)
+def majority_loss(world: World, rng: Random) -> None:
+    restore(world, rng)
     status = world.leading_status()
-    voters = list(world.topology.home)
+    voters = list(world.topology.initial_voters)
     if status and status["cluster"]["home"] == DR_SITE:
         voters = [DR_NODE]
-    _power_off(world, chance.sample(voters, len(voters) - len(voters) // 2))
+    _power_off(world, rng.sample(voters, len(voters) - len(voters) // 2))
     reports.expect_cluster_alert(world)
 
 
@@ -129,99 +129,99 @@ def majority_loss(world: World, chance: Random) -> None:
 
 
 @_step(5, _has_terminal)
-def switchover(world: World, chance: Random) -> None:
-    workload = chance.choice(world.workloads)
-    target = chance.choice(workload.nodes)
-    world.command(_terminal(world, chance), "switchover", workload.name, "--to", target, "--timeout", "90s")
+def switchover(world: World, rng: Random) -> None:
+    workload = rng.choice(world.workloads)
+    target = rng.choice(workload.nodes)
+    world.command(_terminal(world, rng), "switchover", workload.name, "--to", target, "--timeout", "90s")
 
 
 @_step(2, _has_terminal)
-def stop_and_start(world: World, chance: Random) -> None:
-    workload, node = chance.choice(world.workloads), _terminal(world, chance)
+def stop_and_start(world: World, rng: Random) -> None:
+    workload, node = rng.choice(world.workloads), _terminal(world, rng)
     if world.command(node, "stop", workload.name).status:
         return
-    if world.command(node, "start", workload.name, "--to", chance.choice(workload.nodes)).status:
+    if world.command(node, "start", workload.name, "--to", rng.choice(workload.nodes)).status:
         world.command(node, "start", workload.name)
 
 
 @_step(1, _has_terminal)
-def drain(world: World, chance: Random) -> None:
-    node = chance.choice(world.cluster.nodes)
+def drain(world: World, rng: Random) -> None:
+    node = rng.choice(world.cluster.nodes)
     world.drained.add(node)
-    world.command(_terminal(world, chance), "drain", node, "--timeout", "90s")
+    world.command(_terminal(world, rng), "drain", node, "--timeout", "90s")
 
 
 @_step(1, lambda world: _has_terminal(world) and world.workload(Directory.name))
-def compare(world: World, chance: Random) -> None:
-    world.command(_terminal(world, chance), "directory", "compare", f"{Directory.name}/data", "--timeout", "60s")
+def compare(world: World, rng: Random) -> None:
+    world.command(_terminal(world, rng), "directory", "compare", f"{Directory.name}/data", "--timeout", "60s")
 
 
 @_step(2, lambda world: _has_terminal(world) and world.topology.witness)
-def forced_failover(world: World, chance: Random) -> None:
+def forced_failover(world: World, rng: Random) -> None:
     """Without ``--accept-loss`` the command announces no loss, so it must refuse a replica that is behind."""
-    workload, accepts_loss = chance.choice(world.workloads), chance.random() < 0.5
-    target = chance.choice(workload.nodes)
+    workload, accepts_loss = rng.choice(world.workloads), rng.random() < 0.5
+    target = rng.choice(workload.nodes)
     terminal = next((name for name, status in world.statuses().items() if status["cluster"]["quorum"]), "")
     if terminal not in world.cluster.nodes:
         return  # Without a majority the command would be a mistake that hasys cannot detect.
     options = ("--force", "--yes", "--timeout", "60s", *(("--accept-loss",) if accepts_loss else ()))
     world.command(terminal, "failover", workload.name, "--to", target, *options)
     if accepts_loss:
-        world.losses.append(AnnouncedLoss(workload.name, world.whole_at - 60, time.time()))
+        world.losses.append(AnnouncedLoss(workload.name, world.in_sync_at - 60, time.time()))
 
 
 @_step(2, lambda world: _is_intact(world) and not world.topology.witness)
-def manual_failover(world: World, chance: Random) -> None:
+def manual_failover(world: World, rng: Random) -> None:
     """Of two nodes one is lost, and the administrator moves its groups as the manual says."""
-    restore(world, chance)
-    lost, survivor = chance.sample(world.cluster.nodes, 2)
+    restore(world, rng)
+    lost, survivor = rng.sample(world.cluster.nodes, 2)
     groups = [workload.name for workload in world.workloads if world.active(workload.name) == lost]
     _power_off(world, [lost])
     until(lambda: (s := world.status(survivor)) and not s["cluster"]["quorum"], 30, "the survivor to notice")
     for group in groups:
         world.command(survivor, "failover", group, "--force", "--to", survivor, "--yes")
     observe(world)
-    restore(world, chance)
+    restore(world, rng)
 
 
 @_step(1, _is_intact)
-def delete_and_apply(world: World, chance: Random) -> None:
+def delete_and_apply(world: World, rng: Random) -> None:
     """A group is deleted and created again, from the data of its last Active."""
-    restore(world, chance)
-    workload = chance.choice(world.workloads)
+    restore(world, rng)
+    workload = rng.choice(world.workloads)
     if (active := world.active(workload.name)) in ("n1", "n2"):
         world.command(active, "delete", "group", workload.name)
-        world.command(active, "apply", "-f", "-", feed=workload.manifest(first_copy=active))
+        world.command(active, "apply", "-f", "-", feed=workload.manifest(first_replica=active))
         world.unreportable.add(workload.name)  # A group that does not exist has no downtime.
-        restore(world, chance)
+        restore(world, rng)
 
 
 # Work that is done while hasys is stopped.
 
 
 @_step(3, lambda world: _is_intact(world) and world.workload(Directory.name))
-def offline_edit(world: World, chance: Random) -> None:
+def offline_edit(world: World, rng: Random) -> None:
     """A stray program overwrites an old file on a Standby, and the group then moves there."""
     workload = world.workload(Directory.name)
     assert isinstance(workload, Directory)
-    restore(world, chance)
+    restore(world, rng)
     if not (standby := _standby(world, workload)):
         return
     _shut_down(world, standby)
-    time.sleep(BOOT_TIME)
+    time.sleep(BOOT_SECONDS)
     number = _offline_number(workload)
-    (workload.on_disk(standby) / f"journal.{chance.choice((0, 1, 2))}").write_text(f"{number}\n")
+    (workload.on_disk(standby) / f"journal.{rng.choice((0, 1, 2))}").write_text(f"{number}\n")
     workload.offline_writes.add(number)
-    restore(world, chance)
+    restore(world, rng)
     world.command(standby, "switchover", workload.name, "--to", standby)
 
 
 @_step(2, lambda world: _is_intact(world) and world.workload(PostgreSQL.name))
-def offline_promotion(world: World, chance: Random) -> None:
+def offline_promotion(world: World, rng: Random) -> None:
     """A DBA stops hasys on a standby, promotes the server by hand and writes to it."""
     workload = world.workload(PostgreSQL.name)
     assert isinstance(workload, PostgreSQL)
-    restore(world, chance)
+    restore(world, rng)
     if not (standby := _standby(world, workload)):
         return
     machine, number = world.cluster.machine(standby), _offline_number(workload)
@@ -235,30 +235,30 @@ def offline_promotion(world: World, chance: Random) -> None:
     workload.offline_writes.add(number)
     workload.control(machine, "stop")
     _power_off(world, [standby])
-    restore(world, chance)
+    restore(world, rng)
 
 
 @_step(2, lambda world: _is_intact(world) and world.workload(Volume.name))
-def offline_mount(world: World, chance: Random) -> None:
+def offline_mount(world: World, rng: Random) -> None:
     """An administrator stops hasys on a Standby that is cut off, mounts its DRBD replica by hand and writes to it."""
     workload = world.workload(Volume.name)
     assert isinstance(workload, Volume)
-    restore(world, chance)
+    restore(world, rng)
     if not (standby := _standby(world, workload)):
         return
     machine, number = world.cluster.machine(standby), _offline_number(workload)
     machine.run("systemctl", "stop", f"hasys-demo-{standby}", timeout=200)
     _isolate(world, standby)
-    workload.write_by_hand(machine, number)
+    workload.write_manually(machine, number)
     workload.offline_writes.add(number)
     _power_off(world, [standby])
-    restore(world, chance)
+    restore(world, rng)
 
 
 # Sites.
 
 
-def _serves_at_home(world: World) -> bool:
+def _is_primary_site_serving(world: World) -> bool:
     if not (world.topology.has_dr_site and _is_intact(world)):
         return False
     status = world.leading_status()
@@ -266,36 +266,36 @@ def _serves_at_home(world: World) -> bool:
 
 
 @_step(4, lambda world: world.topology.has_dr_site and _has_terminal(world))
-def site_move(world: World, chance: Random) -> None:
-    _move_site(world, _terminal(world, chance), chance.choice((DR_SITE, "n1", "n2")))
+def site_move(world: World, rng: Random) -> None:
+    _move_site(world, _terminal(world, rng), rng.choice((DR_SITE, "n1", "n2")))
 
 
-@_step(4, _serves_at_home)
-def disaster(world: World, chance: Random) -> None:
+@_step(4, _is_primary_site_serving)
+def disaster(world: World, rng: Random) -> None:
     """The first site is lost and the DR site takes over. The administrator moves back as soon as the first returns."""
-    restore(world, chance)
-    home = world.topology.home
-    _power_off(world, chance.sample(home, len(home)))
+    restore(world, rng)
+    home = world.topology.initial_voters
+    _power_off(world, rng.sample(home, len(home)))
     reports.expect_cluster_alert(world)
     _recover_at_dr_site(world)
     observe(world)
     # A group that exists only at the first site may serve for some seconds, in a log that the site then abandons.
     world.unreportable.update(workload.name for workload in world.workloads if not workload.is_replicated)
-    _power_on(world, chance.sample(home, len(home)))
+    _power_on(world, rng.sample(home, len(home)))
     eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
-    _move_site(world, DR_NODE, chance.choice(("n1", "n2")))
+    _move_site(world, DR_NODE, rng.choice(("n1", "n2")))
     observe(world)
-    restore(world, chance)
+    restore(world, rng)
 
 
-@_step(3, _serves_at_home)
-def mistaken_recovery(world: World, chance: Random) -> None:
+@_step(3, _is_primary_site_serving)
+def mistaken_recovery(world: World, rng: Random) -> None:
     """Only the WAN link is down, but the administrator declares a disaster. One of the sites then has to yield."""
-    restore(world, chance)
-    split_and_yield(world, chance, chance.choice((DR_SITE, "n1")))
+    restore(world, rng)
+    split_and_yield(world, rng, rng.choice((DR_SITE, "n1")))
 
 
-def split_and_yield(world: World, chance: Random, yielding: str) -> None:
+def split_and_yield(world: World, rng: Random, yielding: str) -> None:
     """Let the DR site take over while the first one still has a majority, then end the site ``yielding``."""
     began = time.monotonic()
     world.split_brains.append((began, float("inf")))
@@ -311,17 +311,17 @@ def split_and_yield(world: World, chance: Random, yielding: str) -> None:
     if yielding == DR_SITE:  # The manager cannot learn what only that site served: its log is abandoned.
         world.unreportable.update(w.name for w in replicated if "home" not in w.serving_sites(since))
     world.command("n1", "site", "yield", yielding, "--yes", timeout=400)
-    restore(world, chance)
+    restore(world, rng)
     world.split_brains[-1] = began, time.monotonic()
 
 
 def _recover_at_dr_site(world: World) -> None:
     eventually(lambda: "a leader" if (s := world.status(DR_NODE)) and s["cluster"]["quorum"] else "", "dr1 still heard")
     options = ("--config", world.config(DR_NODE), "--yes", "--others-are-off")
-    done = world.command(DR_NODE, "site", "recover", *options)
-    if done.status:
-        raise Violation(f"site recover failed: {done.err}")
-    for group, moment in _ANNOUNCED.findall(done.err):
+    result = world.command(DR_NODE, "site", "recover", *options)
+    if result.status:
+        raise Violation(f"site recover failed: {result.err}")
+    for group, moment in _ANNOUNCED.findall(result.err):
         after = datetime.fromisoformat(f"{moment}+00:00").timestamp() if moment else 0.0
         world.losses.append(AnnouncedLoss(group, after, time.time()))
 
@@ -334,13 +334,13 @@ def _move_site(world: World, terminal: str, destination: str) -> None:
 
 
 @_step(6, lambda world: not _is_intact(world) or world.drained)
-def restore(world: World, chance: Random) -> None:
+def restore(world: World, rng: Random) -> None:
     """End every fault, follow the advice of the status, and require full redundancy and all data."""
     _heal(world)
     off = [name for name in world.cluster.members if name not in world.powered()]
-    _power_on(world, chance.sample(off, len(off)))
+    _power_on(world, rng.sample(off, len(off)))
     eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240)
-    world.whole_at = time.time()
+    world.in_sync_at = time.time()
     checks.check_nothing_discarded(world)
     reports.check_downtime(world)
 

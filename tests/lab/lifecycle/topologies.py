@@ -22,7 +22,7 @@ class Topology:
         return DR_NODE in self.observers
 
     @property
-    def home(self) -> tuple[str, ...]:
+    def initial_voters(self) -> tuple[str, ...]:
         """The members that vote at the start."""
         return ("n1", "n2", self.witness) if self.witness else ("n1", "n2")
 

@@ -42,9 +42,9 @@ class Workload(ABC):
     host: int
     """The last part of its virtual IP. At a DR site it is ten higher."""
     is_replicated = True
-    is_followed = True
+    is_tracked = True
     """Whether the lab can see on which nodes its program and its disk are in use."""
-    stall = 0.0
+    stall_seconds = 0.0
     """Seconds for which writes may wait for a lost replica. The availability report does not count that as downtime."""
 
     def __init__(self, cluster: Cluster, topology: Topology) -> None:
@@ -62,7 +62,7 @@ class Workload(ABC):
         """Install the service on the nodes, with the numbers of :data:`INITIAL` on n1."""
 
     @abstractmethod
-    def resources(self, first_copy: str) -> list[dict[str, Any]]:
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
         """Return the objects of the group apart from its addresses. The service is called ``service``."""
 
     @abstractmethod
@@ -82,31 +82,31 @@ class Workload(ABC):
         """Return the arguments of the command that the manual gives for the present state of the data, if any."""
         return ()
 
-    def manifest(self, first_copy: str = "n1") -> str:
-        nodes = [{"name": name, "priority": 100 - 40 * place} for place, name in enumerate(self.nodes)]
+    def manifest(self, first_replica: str = "n1") -> str:
+        nodes = [{"name": name, "priority": 100 - 40 * rank} for rank, name in enumerate(self.nodes)]
         if self.topology.name == "three-sites":
             nodes = [{**node, "takeover": "Auto"} for node in nodes]
         objects = [
             {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": self.name}, "spec": {"nodes": nodes}}
         ]
-        objects += self.resources(first_copy)
+        objects += self.resources(first_replica)
         for site, address in self.addresses.items():
-            there = [name for name in self.nodes if (name == DR_NODE) == (site == "dr")]
-            spec = {"address": f"{address}/24", "interface": "eth0", "nodes": there, "after": ["service"]}
+            site_nodes = [name for name in self.nodes if (name == DR_NODE) == (site == "dr")]
+            spec = {"address": f"{address}/24", "interface": "eth0", "nodes": site_nodes, "after": ["service"]}
             objects.append(self._object("VirtualIP", f"ip-{site}", spec))
-        return "".join(f"---\n{json.dumps(one)}\n" for one in objects)
+        return "".join(f"---\n{json.dumps(obj)}\n" for obj in objects)
 
     def start_clients(self) -> None:
-        for place, (site, address) in enumerate(self.addresses.items(), start=1):
+        for index, (site, address) in enumerate(self.addresses.items(), start=1):
             self._logs[site].touch()
-            arguments = ("write", str(self._logs[site]), str(place * NUMBERS_PER_WRITER), self.url(address))
+            arguments = ("write", str(self._logs[site]), str(index * NUMBERS_PER_WRITER), self.url(address))
             self.cluster.lab.client.spawn(sys.executable, "-P", client.__file__, *arguments)
 
     def writes(self, site: str | None = None) -> dict[int, Write]:
         """Return the acknowledged writes of the client of one site, or of all clients."""
         logs = self._logs.values() if site is None else [self._logs[site]]
         lines = (line.split() for log in logs for line in log.read_text().split("\n")[:-1])
-        return {int(number): Write(float(requested), float(answered)) for number, requested, answered in lines}
+        return {int(number): Write(float(requested), float(acknowledged)) for number, requested, acknowledged in lines}
 
     def serving_sites(self, since: float) -> list[str]:
         """Return the sites at which a write that was requested after ``since`` has been acknowledged."""
@@ -158,8 +158,8 @@ class Directory(_Files):
             machine.run("mount", "--bind", str(self.on_disk(machine.name)), self.path)
         self._fill(self.on_disk("n1"))
 
-    def resources(self, first_copy: str) -> list[dict[str, Any]]:
-        data = self._object("ReplicatedDirectory", "data", {"path": self.path, "firstCopy": first_copy})
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
+        data = self._object("ReplicatedDirectory", "data", {"path": self.path, "firstCopy": first_replica})
         return [data, self._service()]
 
     def on_disk(self, node: str) -> Path:
@@ -182,7 +182,7 @@ class SharedDisk(_Files):
         finally:
             run("umount", self.path)
 
-    def resources(self, first_copy: str) -> list[dict[str, Any]]:
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
         spec = {"device": self._disk.device, "mountPoint": self.path, "killAfter": "1s"}
         return [self._object("SharedDisk", "data", spec), self._service()]
 
@@ -191,8 +191,8 @@ class Volume(_Files):
     """A DRBD volume. It needs guests as nodes; see tests/vm/lifecycle.py."""
 
     name, host, path = "volume", 104, "/srv/volume"
-    is_followed = False
-    stall = 4.0  # The ping interval and the ping timeout of DRBD.
+    is_tracked = False
+    stall_seconds = 4.0  # The ping interval and the ping timeout of DRBD.
 
     def prepare(self) -> None:
         self.cluster.hasys(
@@ -201,7 +201,7 @@ class Volume(_Files):
         active = self.cluster.machine(self.cluster.wait_running(self.name, timeout=300))
         active.run("sh", "-c", f"seq {INITIAL[0]} {INITIAL[-1]} >{self.path}/journal.initial && sync")
 
-    def resources(self, first_copy: str) -> list[dict[str, Any]]:
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
         return [self._service()]
 
     def replicas(self, status: Status) -> dict[str, str]:
@@ -216,7 +216,7 @@ class Volume(_Files):
             return ()
         return "volume", "resolve", "data", "--victim", next(node for node in self.nodes if node != group["active"])
 
-    def write_by_hand(self, machine: Machine, number: int) -> None:
+    def write_manually(self, machine: Machine, number: int) -> None:
         """Promote the replica of a node that is cut off, and store a number in it."""
         promote = "drbdadm disconnect --force data; drbdadm primary --force data"
         store = f"mount /dev/drbd0 {self.path}; echo {number} >{self.path}/journal.{number}; umount {self.path}"
@@ -230,12 +230,12 @@ class Volume(_Files):
 
 class PostgreSQL(Workload):
     name, host = "postgresql", 103
-    is_followed = False  # Its server runs on every node.
+    is_tracked = False  # Its server runs on every node.
 
     def replicas(self, status: Status) -> dict[str, str]:
         with suppress(LabError, LookupError):
-            found = json.loads(self.cluster.hasys("get", "postgresql/service", "-g", self.name, "-o", "json"))
-            return {node: replica["state"] for node, replica in found["status"]["copies"].items()}
+            resource = json.loads(self.cluster.hasys("get", "postgresql/service", "-g", self.name, "-o", "json"))
+            return {node: replica["state"] for node, replica in resource["status"]["copies"].items()}
         return {}
 
     def prepare(self) -> None:
@@ -247,8 +247,8 @@ class PostgreSQL(Workload):
             f" insert into journal select generate_series({INITIAL[0]}, {INITIAL[-1]})",
         )
 
-    def resources(self, first_copy: str) -> list[dict[str, Any]]:
-        spec = {"cluster": f"{database.version()}/main", "firstCopy": first_copy, "clients": ["10.77.0.0/24"]}
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
+        spec = {"cluster": f"{database.version()}/main", "firstCopy": first_replica, "clients": ["10.77.0.0/24"]}
         return [self._object("PostgreSQL", "service", spec)]
 
     def url(self, address: str) -> str:

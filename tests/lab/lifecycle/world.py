@@ -16,7 +16,7 @@ from hasys.lab.shell import LabError
 from tests.lab.lifecycle.topologies import Topology
 from tests.lab.lifecycle.workloads import WORKLOADS, Workload, is_supported
 from tests.lab.manager import Manager
-from tests.lab.typist import Typed, typed
+from tests.lab.typist import CommandResult, run_hasys
 from tests.lab.watched import Cluster, Lab
 
 EXPORTS = Path("/run/exports")
@@ -57,7 +57,7 @@ class World:
     losses: list[AnnouncedLoss] = field(default_factory=list)
     split_brains: list[tuple[float, float]] = field(default_factory=list)
     """The monotonic intervals in which a mistaken command allowed two sites to serve."""
-    whole_at: float = field(default_factory=time.time)
+    in_sync_at: float = field(default_factory=time.time)
     """The last wall-clock time at which every replica was known to be in sync."""
     reported_until: float = 0.0
     """The wall-clock time up to which the availability report has been checked."""
@@ -82,21 +82,21 @@ class World:
     def workload(self, name: str) -> Workload | None:
         return next((workload for workload in self.workloads if workload.name == name), None)
 
-    def command(self, node: str, *argv: str, timeout: float = 200.0, feed: str | None = None) -> Typed:
+    def command(self, node: str, *argv: str, timeout: float = 200.0, feed: str | None = None) -> CommandResult:
         """Run a hasys command on a member as its administrator, and log the outcome."""
-        done = self._run(node, *argv, timeout=timeout, feed=feed)
+        result = self._run(node, *argv, timeout=timeout, feed=feed)
         self.log(
-            f"    {node}# hasys {' '.join(argv)} -> {done.status}: {' '.join((done.err + done.out).split())[:500]}"
+            f"    {node}# hasys {' '.join(argv)} -> {result.status}: {' '.join((result.err + result.out).split())[:500]}"
         )
-        return done
+        return result
 
     def output(self, node: str, *argv: str) -> str:
         """Return whatever a command prints, for the records of a violation."""
         try:
-            done = self._run(node, *argv, timeout=30)
+            result = self._run(node, *argv, timeout=30)
         except (TimeoutError, LabError) as error:
             return str(error)
-        return done.out + done.err
+        return result.out + result.err
 
     def config(self, node: str) -> str:
         return str(self.cluster.folder / node / "node.yaml")
@@ -109,14 +109,14 @@ class World:
 
     def statuses(self) -> dict[str, Status]:
         """Return the status on each side of a partition. Without a majority, every member has a view of its own."""
-        found: dict[str, Status] = {}
+        statuses: dict[str, Status] = {}
         for side in (self.isolated, set(self.cluster.members) - self.isolated):
             for name in self.powered(sorted(side)):
                 if status := self.status(name):
-                    found[name] = status
+                    statuses[name] = status
                     if status["cluster"]["quorum"] and not status["cluster"]["rival"]:
                         break
-        return found
+        return statuses
 
     def leading_status(self) -> Status | None:
         return next((status for status in self.statuses().values() if status["cluster"]["quorum"]), None)
@@ -145,17 +145,17 @@ class World:
     def _export(self, workload: Workload, node: str, entry_id: str) -> set[int]:
         machine, export = self.cluster.machine(node), EXPORTS / entry_id
         machine.run("mkdir", "-p", str(EXPORTS))
-        done = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
-        if done.status:
-            raise LabError(f"hasys quarantine export on {node}: {done.err}")
+        result = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
+        if result.status:
+            raise LabError(f"hasys quarantine export on {node}: {result.err}")
         try:
             return workload.read_export(machine, export)
         finally:
             machine.run("rm", "-rf", str(export))
 
-    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> Typed:
+    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> CommandResult:
         context = ("--context", str(self.cluster.client_settings))
-        return typed(self.cluster.machine(node), (*context, *argv), feed, timeout)
+        return run_hasys(self.cluster.machine(node), (*context, *argv), feed, timeout)
 
 
 @contextmanager

@@ -16,9 +16,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.lab.shell import LabError
-from tests.lab.stage import Stage
-from tests.lab.storm.round import play, stage_for_storms
-from tests.lab.storm.schedule import draw
+from tests.lab.stage import FailoverEnv
+from tests.lab.storm.round import chaos_env, run_round
+from tests.lab.storm.schedule import generate_schedule
 
 
 def main() -> int:
@@ -30,44 +30,45 @@ def main() -> int:
     parser.add_argument("--profile", default="default", choices=("default", "fast"))
     options = parser.parse_args()
     seed = options.seed if options.replay is None else options.replay
-    until = time.monotonic() + (options.minutes * 60 if options.replay is None else 0)
+    deadline = time.monotonic() + (options.minutes * 60 if options.replay is None else 0)
     outages: list[float] = []
-    with stage_for_storms(options.profile) as (stage, marks):
+    with chaos_env(options.profile) as (env, heartbeat_dir):
         while True:
-            _say(f"round {seed}: {'; '.join(map(str, draw(seed)))}")
+            _log(f"round {seed}: {'; '.join(map(str, generate_schedule(seed)))}")
             try:
-                outages.append(play(stage, marks, draw(seed), _say))
+                outages.append(run_round(env, heartbeat_dir, generate_schedule(seed), _log))
             except (AssertionError, TimeoutError, LabError) as e:
-                _say(f"VIOLATION in round {seed}: {e}")
-                _say(f"records: {_keep(stage, marks, seed)}; again: make chaos ARGS='--replay {seed}'")
+                _log(f"VIOLATION in round {seed}: {e}")
+                _log(f"records: {_save_records(env, heartbeat_dir, seed)}; again: make chaos ARGS='--replay {seed}'")
                 return 1
-            _say(f"  well; longest time without an answer {outages[-1] * 1000:.0f} ms")
+            _log(f"  well; longest time without an answer {outages[-1] * 1000:.0f} ms")
             seed += 1
-            if time.monotonic() >= until:
+            if time.monotonic() >= deadline:
                 break
     median = statistics.median(outages) * 1000
-    _say(f"{len(outages)} rounds without a violation; longest outage of a round: median {median:.0f} ms")
+    _log(f"{len(outages)} rounds without a violation; longest outage of a round: median {median:.0f} ms")
     return 0
 
 
-def _keep(stage: Stage, marks: Path, seed: int) -> Path:
-    folder = Path("out") / f"storm-{seed}"
-    shutil.rmtree(folder, ignore_errors=True)
-    shutil.copytree(marks, folder / "marks")
-    for name in stage.cluster.members:
-        shutil.copy(stage.machine(name).log, folder)
-    with (folder / "holders.txt").open("w") as lines:
-        for node, asked in stage.watch.asked("10.77.0.100").items():
-            lines.writelines(
-                f"{q.sent:.4f} {node} {'-' if q.received is None else f'{q.received:.4f}'}\n" for q in asked
+def _save_records(env: FailoverEnv, heartbeat_dir: Path, seed: int) -> Path:
+    directory = Path("out") / f"storm-{seed}"
+    shutil.rmtree(directory, ignore_errors=True)
+    shutil.copytree(heartbeat_dir, directory / "marks")
+    for name in env.cluster.members:
+        shutil.copy(env.machine(name).log, directory)
+    with (directory / "holders.txt").open("w") as file:
+        for node, probes in env.watch.asked("10.77.0.100").items():
+            file.writelines(
+                f"{probe.sent:.4f} {node} {'-' if probe.received is None else f'{probe.received:.4f}'}\n"
+                for probe in probes
             )
     for kind in ("all", "nodes", "operations", "events"):
         with suppress(LabError):  # no majority
-            (folder / f"{kind}.yaml").write_text(stage.cluster.hasys("get", kind, "-o", "yaml"))
-    return folder
+            (directory / f"{kind}.yaml").write_text(env.cluster.hasys("get", kind, "-o", "yaml"))
+    return directory
 
 
-def _say(line: str) -> None:
+def _log(line: str) -> None:
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 

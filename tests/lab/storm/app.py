@@ -12,23 +12,23 @@ import sys
 import time
 from pathlib import Path
 
-PERIOD = 0.005
+INTERVAL_SECONDS = 0.005
 """Seconds between two marks."""
 
 
 def main() -> None:
     """Run until killed."""
-    with (Path(sys.argv[1]) / socket.gethostname()).open("ab", buffering=0) as marks:
+    with (Path(sys.argv[1]) / socket.gethostname()).open("ab", buffering=0) as file:
         while True:
-            marks.write(struct.pack("!Q", time.monotonic_ns()))
-            time.sleep(PERIOD)
+            file.write(struct.pack("!Q", time.monotonic_ns()))
+            time.sleep(INTERVAL_SECONDS)
 
 
-def marks_of(file: Path, since: float) -> list[float]:
+def read_heartbeats(file: Path, since: float) -> list[float]:
     """The marks of one machine after an instant (monotonic seconds)."""
     data = file.read_bytes() if file.exists() else b""
-    whole = len(data) // 8 * 8
-    return [t for (n,) in struct.iter_unpack("!Q", data[:whole]) if (t := n / 1e9) >= since]
+    complete_bytes = len(data) // 8 * 8
+    return [t for (n,) in struct.iter_unpack("!Q", data[:complete_bytes]) if (t := n / 1e9) >= since]
 
 
 if __name__ == "__main__":

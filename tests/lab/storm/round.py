@@ -11,94 +11,96 @@ from pathlib import Path
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.lab import copied
-from tests.lab.disks import DiskOfTwo
-from tests.lab.stage import GROUP, PORT, VIP, VIP6, Stage
+from tests.lab.disks import TwoKernelDisk
+from tests.lab.stage import GROUP, PORT, VIP, VIP6, FailoverEnv
 from tests.lab.storm import app, judge
-from tests.lab.storm.damage import Damage
-from tests.lab.storm.schedule import CALM, Strike
-from tests.lab.storm.strikes import NOTES, Storm
+from tests.lab.storm.damage import FaultState
+from tests.lab.storm.schedule import SETTLE_SECONDS, ScheduledFault
+from tests.lab.storm.strikes import NOTES_GROUP, FaultInjector
 from tests.lab.watched import Cluster, Lab, disk_manifest
 
-HEALED = 45.0
+RECOVERY_TIMEOUT_SECONDS = 45.0
 """Seconds from the repair until every group runs with a Standby behind it (L4)."""
-COPIED_AT = "10.77.0.105"
-FILES = "files"
+SHOP_ADDRESS = "10.77.0.105"
+DISK_GROUP = "files"
 """Name of the group that has a disk on shared storage."""
-LONG = {"unmountTimeout": "20s"}
+SLOW_UNMOUNT = {"unmountTimeout": "20s"}
 """Longer than a round: a node that was frozen gives its disk up when it wakes, and need not end itself."""
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
 
 
 @contextmanager
-def stage_for_storms(profile: str = "default") -> Iterator[tuple[Stage, Path]]:
+def chaos_env(profile: str = "default") -> Iterator[tuple[FailoverEnv, Path]]:
     """A cluster with one group of two addresses and an application that writes down when it runs, one of a disk, and
     one of a replicated directory into which a client writes."""
     with Lab() as lab:
-        marks = lab.record.data / "marks"
-        marks.mkdir()
+        heartbeat_dir = lab.record.data / "marks"
+        heartbeat_dir.mkdir()
         cluster = Cluster(lab, profile=profile)
         cluster.start()
-        copied.give_disks(cluster)
+        copied.mount_node_disks(cluster)
         cluster.wait_ready()
-        disk = DiskOfTwo(lab.record.data / "disk.img", [cluster.machine(n) for n in cluster.nodes])
+        disk = TwoKernelDisk(lab.record.data / "disk.img", [cluster.machine(n) for n in cluster.nodes])
         lab.on_close(disk.close)
-        command = (sys.executable, str(Path(app.__file__)), str(marks))
+        command = (sys.executable, str(Path(app.__file__)), str(heartbeat_dir))
         cluster.apply(
             group_manifest(GROUP)
             + address_manifest(f"{VIP}/24")
             + address_manifest(f"{VIP6}/64", name="web-ip6")
             + application_manifest(command, extra={"restart": {"retries": 5, "startTime": "200ms", "backoff": "200ms"}})
-            + group_manifest(NOTES)
-            + group_manifest(FILES)
-            + disk_manifest(disk.device, str(lab.record.data / FILES), group=FILES, extra=LONG)
-            + copied.manifest(COPIED_AT, exclude=["local"])
+            + group_manifest(NOTES_GROUP)
+            + group_manifest(DISK_GROUP)
+            + disk_manifest(disk.device, str(lab.record.data / DISK_GROUP), group=DISK_GROUP, extra=SLOW_UNMOUNT)
+            + copied.manifest(SHOP_ADDRESS, exclude=["local"])
         )
-        cluster.wait_running(FILES)
+        cluster.wait_running(DISK_GROUP)
         cluster.wait_running(GROUP)
-        copies(cluster).wait_in_step()
-        copies(cluster).write(COPIED_AT)
-        stage = Stage(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
-        stage.wait_holder(cluster.wait_redundant(GROUP))
-        stage.probe.wait_answer(10)
-        yield stage, marks
+        shop_workload(cluster).wait_in_sync()
+        shop_workload(cluster).start_client(SHOP_ADDRESS)
+        env = FailoverEnv(cluster, lab.watch([VIP, VIP6], cluster.nodes), lab.probe(VIP), lab.http_probe(VIP, PORT))
+        env.wait_holder(cluster.wait_redundant(GROUP))
+        env.probe.wait_answer(10)
+        yield env, heartbeat_dir
 
 
-def copies(cluster: Cluster) -> copied.Copied:
+def shop_workload(cluster: Cluster) -> copied.DirectoryWorkload:
     """The group of the replicated directory."""
-    return copied.Copied(cluster, cluster.lab.record.data / "answered")
+    return copied.DirectoryWorkload(cluster, cluster.lab.record.data / "answered")
 
 
-def play(stage: Stage, marks: Path, strikes: list[Strike], say: Say) -> float:
+def run_round(env: FailoverEnv, heartbeat_dir: Path, faults: list[ScheduledFault], log: Log) -> float:
     """Raises :class:`tests.lab.storm.judge.Violation`, or :class:`TimeoutError` when a repaired cluster does not
     recover (L4). Returns the client's longest time without an answer, in seconds."""
     since = time.monotonic()
-    storm = Storm(stage, Damage(stage.cluster.members, stage.cluster.nodes))
+    injector = FaultInjector(env, FaultState(env.cluster.members, env.cluster.nodes))
     try:
-        for strike in strikes:
-            _wait(strike.after)
-            say(f"  {time.monotonic() - since:6.2f} s  {storm.strike(strike)}")
-        _wait(CALM)
-        judge.never_two(stage, marks, since, guarded=not storm.damage.unguarded)
-        if storm.damage.must_serve() and not judge.served(stage, since):
-            raise judge.Violation(f"L1: not served {CALM:g} s after the last fault: {judge.told(stage)}")
-        if not judge.served(stage, since):
-            say(f"          not served, as may be; status: {judge.told(stage)}")
+        for fault in faults:
+            _sleep(fault.delay)
+            log(f"  {time.monotonic() - since:6.2f} s  {injector.inject(fault)}")
+        _sleep(SETTLE_SECONDS)
+        judge.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
+        if injector.state.must_serve() and not judge.is_served(env, since):
+            raise judge.Violation(
+                f"L1: not served {SETTLE_SECONDS:g} s after the last fault: {judge.check_status(env)}"
+            )
+        if not judge.is_served(env, since):
+            log(f"          not served, as may be; status: {judge.check_status(env)}")
     finally:
-        storm.repair()
-    active = stage.cluster.wait_redundant(GROUP, HEALED)
-    stage.wait_holder(active)
-    stage.probe.wait_answer(10)
-    judge.never_two(stage, marks, since, guarded=not storm.damage.unguarded)
-    judge.nothing_lost(stage, storm.acknowledged)
-    judge.nothing_missing(copies(stage.cluster), HEALED)
-    for group in (NOTES, FILES):
-        stage.cluster.wait_running(group, timeout=HEALED)
-    for name in storm.acknowledged:
-        stage.cluster.hasys("delete", "delay", name, "-g", NOTES)
-    return stage.probe.outage(since).longest
+        injector.repair()
+    active = env.cluster.wait_redundant(GROUP, RECOVERY_TIMEOUT_SECONDS)
+    env.wait_holder(active)
+    env.probe.wait_answer(10)
+    judge.check_single_holder(env, heartbeat_dir, since, guarded=not injector.state.unguarded)
+    judge.check_store_writes(env, injector.acknowledged)
+    judge.check_replicas(shop_workload(env.cluster), RECOVERY_TIMEOUT_SECONDS)
+    for group in (NOTES_GROUP, DISK_GROUP):
+        env.cluster.wait_running(group, timeout=RECOVERY_TIMEOUT_SECONDS)
+    for name in injector.acknowledged:
+        env.cluster.hasys("delete", "delay", name, "-g", NOTES_GROUP)
+    return env.probe.outage(since).longest
 
 
-def _wait(seconds: float) -> None:
+def _sleep(seconds: float) -> None:
     end = time.monotonic() + seconds
     until(lambda: time.monotonic() >= end, seconds + 5, "time to pass")

@@ -11,23 +11,23 @@ from dataclasses import dataclass
 
 TARGETS = ("active", "standby", "witness", "leader")
 ROLES = ("agent", "store", "guard", "node")
-CALM = 9.0
+SETTLE_SECONDS = 9.0
 """Seconds from the last strike of a round until the promises about service are judged."""
 
 
 @dataclass(frozen=True, slots=True)
-class Strike:
+class ScheduledFault:
     """One fault at one moment."""
 
-    after: float
+    delay: float
     """Seconds since the strike before it."""
-    fault: str
+    kind: str
     target: str
     detail: str = ""
     """Role of a process, name of a network, direction, or the other machine of a partition."""
 
     def __str__(self) -> str:
-        return f"+{self.after:.2f}s {self.fault} {self.target} {self.detail}".rstrip()
+        return f"+{self.delay:.2f}s {self.kind} {self.target} {self.detail}".rstrip()
 
 
 _KINDS: tuple[tuple[str, int, tuple[str, ...], tuple[str, ...]], ...] = (
@@ -50,12 +50,12 @@ _KINDS: tuple[tuple[str, int, tuple[str, ...], tuple[str, ...]], ...] = (
 )
 
 
-def draw(seed: int) -> list[Strike]:
+def generate_schedule(seed: int) -> list[ScheduledFault]:
     """The strikes of the round with this seed: two or three, seldom one, close together or seconds apart."""
-    chance = random.Random(seed)
-    kinds = chance.choices(_KINDS, weights=[k[1] for k in _KINDS], k=chance.choice((1, 2, 2, 2, 3, 3, 3)))
-    strikes = []
-    for number, (fault, _, targets, details) in enumerate(kinds):
-        after = 0.0 if number == 0 else chance.choice((0.0, chance.uniform(0, 0.3), chance.uniform(0, 2), 4.0))
-        strikes.append(Strike(after, fault, chance.choice(targets), chance.choice(details) if details else ""))
-    return strikes
+    rng = random.Random(seed)
+    kinds = rng.choices(_KINDS, weights=[k[1] for k in _KINDS], k=rng.choice((1, 2, 2, 2, 3, 3, 3)))
+    faults = []
+    for number, (kind, _, targets, details) in enumerate(kinds):
+        delay = 0.0 if number == 0 else rng.choice((0.0, rng.uniform(0, 0.3), rng.uniform(0, 2), 4.0))
+        faults.append(ScheduledFault(delay, kind, rng.choice(targets), rng.choice(details) if details else ""))
+    return faults

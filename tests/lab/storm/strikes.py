@@ -10,71 +10,71 @@ from dataclasses import dataclass, field
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError
 from hasys.lab.switch import Direction
-from tests.lab.stage import VIP, Stage
+from tests.lab.stage import VIP, FailoverEnv
 from tests.lab.storm import app
-from tests.lab.storm.damage import NETWORKS, Damage
-from tests.lab.storm.schedule import Strike
+from tests.lab.storm.damage import NETWORKS, FaultState
+from tests.lab.storm.schedule import ScheduledFault
 
 _DIRECTIONS = {"both": Direction.BOTH, "in": Direction.IN, "out": Direction.OUT}
 _NETWORKS = {"all": (0, 1), "public": (0,), "heartbeat": (1,)}
 
 
-NOTES = "notes"
+NOTES_GROUP = "notes"
 """Name of the group that holds what was written during faults."""
 
 
-def note(name: str) -> str:
+def note_manifest(name: str) -> str:
     """The manifest of one write."""
-    return f"apiVersion: hasys/v1\nkind: Delay\nmetadata: {{name: {name}, group: {NOTES}}}\nspec: {{duration: 1ms}}\n"
+    return f"apiVersion: hasys/v1\nkind: Delay\nmetadata: {{name: {name}, group: {NOTES_GROUP}}}\nspec: {{duration: 1ms}}\n"
 
 
 @dataclass
-class Storm:
+class FaultInjector:
     """One round on the stage."""
 
-    stage: Stage
-    damage: Damage
-    frozen: list[int] = field(default_factory=list)
-    burning: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    env: FailoverEnv
+    state: FaultState
+    frozen_pids: list[int] = field(default_factory=list)
+    busy_loops: list[subprocess.Popen[bytes]] = field(default_factory=list)
     commands: list[subprocess.Popen[bytes]] = field(default_factory=list)
-    writes: int = 0
+    write_count: int = 0
     acknowledged: list[str] = field(default_factory=list)
     """Names of objects whose writing was confirmed."""
 
     def resolve(self, target: str) -> str:
         """The machine that plays this part now, as far as the latest status knows."""
-        status = self.stage.cluster.feed.latest or {"groups": [], "cluster": {}}
-        nodes = self.stage.cluster.nodes
+        status = self.env.cluster.feed.latest or {"groups": [], "cluster": {}}
+        nodes = self.env.cluster.nodes
         active = next((g.get("active") for g in status["groups"] if g.get("active")), None) or nodes[0]
         return {
             "active": active,
-            "standby": self.stage.other(active),
+            "standby": self.env.other(active),
             "witness": "w",
             "leader": status["cluster"].get("leader") or "w",
         }[target]
 
-    def strike(self, strike: Strike) -> str:
+    def inject(self, fault: ScheduledFault) -> str:
         """Do it; returns what was done to whom, in words. What cannot be done now (its target is off) is no fault."""
-        name = self.resolve(strike.target)
-        machine = self.stage.machine(name)
+        name = self.resolve(fault.target)
+        machine = self.env.machine(name)
         if not machine.on:
-            return f"{strike.fault} {name}: it is off"
-        act: Callable[[Machine, str], None] = getattr(self, "_" + strike.fault.replace(" ", "_"))
+            return f"{fault.kind} {name}: it is off"
+        handler: Callable[[Machine, str], None] = getattr(self, "_" + fault.kind.replace(" ", "_"))
         try:
-            act(machine, strike.detail)
+            handler(machine, fault.detail)
         except LabError as e:
-            return f"{strike.fault} {name}: {e}"
-        return f"{strike.fault} {name} {strike.detail}".rstrip()
+            return f"{fault.kind} {name}: {e}"
+        return f"{fault.kind} {name} {fault.detail}".rstrip()
 
     def repair(self) -> None:
         """Undo everything."""
-        Machine.thaw(self.frozen)
-        self.frozen.clear()
-        for child in self.burning:
+        Machine.thaw(self.frozen_pids)
+        self.frozen_pids.clear()
+        for child in self.busy_loops:
             child.kill()
             child.wait()
-        self.burning.clear()
-        self.stage.cluster.restore()
+        self.busy_loops.clear()
+        self.env.cluster.restore()
         for child in self.commands:
             child.wait(timeout=60)
         self.commands.clear()
@@ -82,62 +82,62 @@ class Storm:
     # ------------------------------------------------------------ machines and networks
 
     def _power_off(self, machine: Machine, _: str) -> None:
-        self.damage.off.add(machine.name)
-        self.stage.lab.power_off(machine.name)
+        self.state.off.add(machine.name)
+        self.env.lab.power_off(machine.name)
 
-    def _pull_cables(self, machine: Machine, which: str) -> None:
-        self._unplugged(machine, which)
-        machine.cable(plugged=False, networks=_NETWORKS[which])
+    def _pull_cables(self, machine: Machine, networks: str) -> None:
+        self._mark_unplugged(machine, networks)
+        machine.cable(plugged=False, networks=_NETWORKS[networks])
 
-    def _lose_frames(self, machine: Machine, how: str) -> None:
-        which, direction = how.split()
+    def _lose_frames(self, machine: Machine, detail: str) -> None:
+        networks, direction = detail.split()
         if direction == "both":
-            self._unplugged(machine, which)
+            self._mark_unplugged(machine, networks)
         else:
-            self.damage.doubtful.add(machine.name)
-        machine.drop(_DIRECTIONS[direction], networks=_NETWORKS[which])
+            self.state.impaired.add(machine.name)
+        machine.drop(_DIRECTIONS[direction], networks=_NETWORKS[networks])
 
-    def _unplugged(self, machine: Machine, which: str) -> None:
-        self.damage.unplugged |= {(machine.name, NETWORKS[n]) for n in _NETWORKS[which]}
+    def _mark_unplugged(self, machine: Machine, networks: str) -> None:
+        self.state.unplugged |= {(machine.name, NETWORKS[n]) for n in _NETWORKS[networks]}
 
-    def _partition(self, machine: Machine, other_part: str) -> None:
-        other = self.resolve(other_part)
+    def _partition(self, machine: Machine, other_role: str) -> None:
+        other = self.resolve(other_role)
         if other == machine.name:
             raise LabError("there is no other side")
-        self.damage.cut.add(frozenset((machine.name, other)))
-        self.stage.lab.partition([machine.name], [other])
+        self.state.partitioned.add(frozenset((machine.name, other)))
+        self.env.lab.partition([machine.name], [other])
 
     # ------------------------------------------------------------ processes
 
     def _freeze(self, machine: Machine, role: str) -> None:
-        self.damage.doubtful.add(machine.name)
+        self.state.impaired.add(machine.name)
         if role in ("hasys", "guard"):
-            self.damage.unguarded = True
-            self.damage.unmended.add(machine.name)
+            self.state.unguarded = True
+            self.state.frozen_guards.add(machine.name)
         if machine.name == "w" and role in ("agent", "guard"):
             role = "store"
-        self.frozen += machine.freeze(*(() if role == "hasys" else (role,)))
+        self.frozen_pids += machine.freeze(*(() if role == "hasys" else (role,)))
 
     def _kill(self, machine: Machine, role: str) -> None:
         if machine.name == "w":
             role = "witness" if role == "node" else "store"
-        self.damage.unguarded |= role == "guard"
+        self.state.unguarded |= role == "guard"
         machine.kill(role)
 
     def _kill_all(self, machine: Machine, _: str) -> None:
-        self.damage.unguarded = True
+        self.state.unguarded = True
         machine.kill("hasys")
 
     def _kill_application(self, machine: Machine, _: str) -> None:
         machine.kill_all(str(app.__file__))
 
     def _burn_processor(self, machine: Machine, _: str) -> None:
-        self.burning += [machine.spawn("sh", "-c", "while :; do :; done") for _ in range(2)]
+        self.busy_loops += [machine.spawn("sh", "-c", "while :; do :; done") for _ in range(2)]
 
     # ------------------------------------------------------------ by hand
 
     def _flush_ruleset(self, machine: Machine, _: str) -> None:
-        if machine.name in self.damage.unmended:
+        if machine.name in self.state.frozen_guards:
             raise LabError("its guard is frozen")
         machine.run("nft", "flush", "ruleset")
 
@@ -150,15 +150,15 @@ class Storm:
             machine.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
 
     def _switchover(self, machine: Machine, _: str) -> None:
-        self._command("switchover", "web", "--to", machine.name)
+        self._spawn_command("switchover", "web", "--to", machine.name)
 
-    def _command(self, *argv: str) -> None:
-        self.commands.append(self.stage.lab.client.spawn(*self.stage.cluster.command(*argv)))
+    def _spawn_command(self, *argv: str) -> None:
+        self.commands.append(self.env.lab.client.spawn(*self.env.cluster.command(*argv)))
 
     def _write(self, _machine: Machine, _: str) -> None:
         """A write whose acknowledgement counts; without one nothing is claimed."""
-        self.writes += 1
-        name = f"w{self.writes}"
+        self.write_count += 1
+        name = f"w{self.write_count}"
         with suppress(LabError):
-            self.stage.cluster.hasys("apply", "-f", "-", feed=note(name), timeout=15)
+            self.env.cluster.hasys("apply", "-f", "-", feed=note_manifest(name), timeout=15)
             self.acknowledged.append(name)

@@ -11,83 +11,85 @@ from hasys.replication.changes import (
     ROOT,
     Allocated,
     Attributes,
+    AttributesChanged,
     Change,
-    Changed,
-    Id,
+    Created,
     Linked,
-    Made,
+    ObjectId,
     Removed,
     Renamed,
-    Tagged,
     Written,
+    XattrChanged,
 )
-from hasys.replication.port import Bytes, Cannot, Names, Touched
-from hasys.replication.writer import Writer
-from tests.sim.directories.files import BLOCK, PUNCH, Objects, cells
+from hasys.replication.port import ApplyError, Touched, TouchedDirectory, TouchedRange
+from hasys.replication.writer import Primary
+from tests.sim.directories.files import BLOCK_BYTES, PUNCH_HOLE, FakeObjectStore, cells
 from tests.sim.directories.history import Branch, History
 
 NAMES = [b"a", b"b", b"c", b"d"]
-LARGEST = 24 * BLOCK
+MAX_FILE_BYTES = 24 * BLOCK_BYTES
 
 
 class Application:
     """Does something at random each time."""
 
-    def __init__(self, rng: random.Random, writer: Writer, objects: Objects, history: History, branch: Branch) -> None:
+    def __init__(
+        self, rng: random.Random, primary: Primary, objects: FakeObjectStore, history: History, branch: Branch
+    ) -> None:
         self.rng = rng
-        self.writer = writer
+        self.primary = primary
         self.objects = objects
         self.history = history
         self.branch = branch
-        self.waiting = 0
-        self._known: set[Id] = set()
-        self._locked: set[Id] = set()
-        self._count = history.index << 8
+        self.pending = 0
+        self._cached: set[ObjectId] = set()
+        self._locked: set[ObjectId] = set()
+        self._counter = history.index << 8
 
     # ---- what the kernel knows ----
 
-    def _look_up(self, id: Id) -> None:
+    def _look_up(self, id: ObjectId) -> None:
         """The kernel has seen it, and all directories above it."""
-        if id == ROOT or id in self._known:
+        if id == ROOT or id in self._cached:
             return
         tree = self.objects.disk.tree
         parent, name = next(places[0] for n, places in tree.reachable().items() if tree.inodes[n].id == id)
         self._look_up(tree.inodes[parent].id)
         self.objects.locate(id, tree.inodes[parent].id, name)
-        self._known.add(id)
+        self._cached.add(id)
 
-    def _forget(self) -> None:
+    def _evict_cache(self) -> None:
         """The kernel needs memory; a directory stays as long as something in it is known."""
         tree = self.objects.disk.tree
-        above = {
+        parents = {
             tree.inodes[parent].id
             for n, places in tree.reachable().items()
             for parent, _ in places
-            if tree.inodes[n].id in self._known
+            if tree.inodes[n].id in self._cached
         }
-        for id in sorted(self._known - above):
-            self._known.discard(id)
+        for id in sorted(self._cached - parents):
+            self._cached.discard(id)
             self.objects.forget(id)
-            self.writer.forget(id)
+            self.primary.forget(id)
 
-    def _unique(self) -> int:
-        self._count += 1
-        return self._count
+    def _next_unique(self) -> int:
+        self._counter += 1
+        return self._counter
 
     # ---- changes ----
 
     def act(self) -> None:
         tree = self.objects.disk.tree
-        there = {0: [], **tree.reachable()}
-        directories = [tree.inodes[n].id for n in there if S_ISDIR(tree.inodes[n].mode)]
-        files = [tree.inodes[n].id for n in there if S_ISREG(tree.inodes[n].mode)]
+        reachable = {0: [], **tree.reachable()}
+        directories = [tree.inodes[n].id for n in reachable if S_ISDIR(tree.inodes[n].mode)]
+        files = [tree.inodes[n].id for n in reachable if S_ISREG(tree.inodes[n].mode)]
         objects = [*files, *directories[1:]]
         rng, parent, name = self.rng, self.rng.choice(directories), self.rng.choice(NAMES)
         kind = rng.random()
         if kind < 0.02:
-            return self._forget()
+            return self._evict_cache()
         if kind < 0.2 or not files:
-            return self._make(parent, name)
+            return self._create(parent, name)
         if kind < 0.55:
             return self._write(rng.choice(files))
         if kind < 0.65:
@@ -98,104 +100,118 @@ class Application:
             return self._remove(parent, name)
         if kind < 0.9:
             return self._link(rng.choice(files), parent, name)
-        return self._set(rng.choice(objects))
+        return self._set_attribute(rng.choice(objects))
 
-    def _do(self, touched: Sequence[Touched], change: Change, *locked: Id) -> None:
+    def _submit(self, touched: Sequence[Touched], change: Change, *locked: ObjectId) -> None:
         """The kernel has locked these until the answer, so the change is still the right one when it may be made."""
         ids = {id for id in locked if id}
         if ids & self._locked:
             return
         for id in sorted(ids):
-            if not isinstance(change, Made) or id != change.id:
+            if not isinstance(change, Created) or id != change.id:
                 self._look_up(id)
         self._locked |= ids
-        self.waiting += 1
+        self.pending += 1
 
-        def answer(index: int) -> None:
-            self.waiting -= 1
+        def on_confirmed(index: int) -> None:
+            self.pending -= 1
             self._locked.difference_update(ids)
             self.history.confirm(index)
 
-        def go() -> None:
+        def apply_locally() -> None:
             try:
                 self.objects.apply(change)
-            except Cannot:
-                self.waiting -= 1
+            except ApplyError:
+                self.pending -= 1
                 return self._locked.difference_update(ids)
-            if isinstance(change, Made):
-                self._known.add(change.id)
-            index = self.history.did(self.branch, cells(self.objects.disk.tree))
+            if isinstance(change, Created):
+                self._cached.add(change.id)
+            index = self.history.record(self.branch, cells(self.objects.disk.tree))
             if isinstance(change, Written) and self.rng.random() < 0.05:
-                return self.writer.unsure(change.id, change.offset, len(change.data), partial(answer, index))
-            return self.writer.changed((change,), partial(answer, index))
+                return self.primary.unsure(change.id, change.offset, len(change.data), partial(on_confirmed, index))
+            return self.primary.after_change((change,), partial(on_confirmed, index))
 
-        self.writer.ahead(touched, go)
+        self.primary.before_change(touched, apply_locally)
 
-    def _make(self, parent: Id, name: bytes) -> None:
+    def _create(self, parent: ObjectId, name: bytes) -> None:
         mode = S_IFDIR | 0o755 if self.rng.random() < 0.3 else S_IFREG | 0o644
-        self._do([Names(parent)], Made(parent, name, self.writer.new_id(), mode, 0, 0, self._unique()), parent)
+        self._submit(
+            [TouchedDirectory(parent)],
+            Created(parent, name, self.primary.new_id(), mode, 0, 0, self._next_unique()),
+            parent,
+        )
 
-    def _write(self, id: Id) -> None:
+    def _write(self, id: ObjectId) -> None:
         self._look_up(id)
-        kind, size = self.rng.random(), self.objects.present(id).attributes.size or 0
-        offset = self.rng.randrange(0, min(size + 2 * BLOCK, LARGEST), BLOCK)
+        kind, size = self.rng.random(), self.objects.get_state(id).attributes.size or 0
+        offset = self.rng.randrange(0, min(size + 2 * BLOCK_BYTES, MAX_FILE_BYTES), BLOCK_BYTES)
         count = self.rng.choice((1, 1, 2, 5))
         change: Change
         if kind < 0.1:
-            change = Changed(id, Attributes(size=offset, mtime=self._unique()))
-            touched = Bytes(id, min(size, offset), max(abs(size - offset), 1))
+            change = AttributesChanged(id, Attributes(size=offset, mtime=self._next_unique()))
+            touched = TouchedRange(id, min(size, offset), max(abs(size - offset), 1))
         elif kind < 0.2:
-            change = Allocated(id, self.rng.choice((0, PUNCH)), offset, count * BLOCK, self._unique())
-            touched = Bytes(id, offset, count * BLOCK)
+            change = Allocated(id, self.rng.choice((0, PUNCH_HOLE)), offset, count * BLOCK_BYTES, self._next_unique())
+            touched = TouchedRange(id, offset, count * BLOCK_BYTES)
         else:
-            data = b"".join(self._unique().to_bytes(BLOCK, "big") for _ in range(count))
-            change = Written(id, offset, data, self._unique())
-            touched = Bytes(id, offset, len(data))
-        self._do([touched], change, id)
+            data = b"".join(self._next_unique().to_bytes(BLOCK_BYTES, "big") for _ in range(count))
+            change = Written(id, offset, data, self._next_unique())
+            touched = TouchedRange(id, offset, len(data))
+        self._submit([touched], change, id)
 
-    def _flush(self, id: Id) -> None:
+    def _flush(self, id: ObjectId) -> None:
         self._look_up(id)
-        promised = self.history.newest(self.branch, id)
-        self.waiting += 1
+        promised = self.history.latest_changes(self.branch, id)
+        self.pending += 1
 
-        def answer(error: str) -> None:
-            self.waiting -= 1
+        def on_flushed(error: str) -> None:
+            self.pending -= 1
             if not error:
                 self.history.confirm_sync(self.branch, promised)
 
-        self.writer.flush(id, self.rng.random() < 0.5, answer)
+        self.primary.flush(id, self.rng.random() < 0.5, on_flushed)
 
-    def _id(self, parent: Id, name: bytes) -> Id:
+    def _entry_id(self, parent: ObjectId, name: bytes) -> ObjectId:
         self._look_up(parent)
         entry = self.objects.entry(parent, name)
         return entry.id if entry else b""
 
-    def _rename(self, parent: Id, name: bytes, to: Id, new: bytes) -> None:
-        moved, over, exchange = self._id(parent, name), self._id(to, new), self.rng.random() < 0.2
-        if moved and moved != over:
-            change = Renamed(parent, name, to, new, moved, over, exchange)
-            self._do([Names(parent), Names(to)], change, parent, to, moved, over)
+    def _rename(self, parent: ObjectId, name: bytes, new_parent: ObjectId, new_name: bytes) -> None:
+        moved, replaced, exchange = (
+            self._entry_id(parent, name),
+            self._entry_id(new_parent, new_name),
+            self.rng.random() < 0.2,
+        )
+        if moved and moved != replaced:
+            change = Renamed(parent, name, new_parent, new_name, moved, replaced, exchange)
+            self._submit(
+                [TouchedDirectory(parent), TouchedDirectory(new_parent)], change, parent, new_parent, moved, replaced
+            )
 
-    def _remove(self, parent: Id, name: bytes) -> None:
-        id = self._id(parent, name)
+    def _remove(self, parent: ObjectId, name: bytes) -> None:
+        id = self._entry_id(parent, name)
         if id:
-            self._do([Names(parent)], Removed(parent, name, id), parent, id)
+            self._submit([TouchedDirectory(parent)], Removed(parent, name, id), parent, id)
 
-    def _link(self, id: Id, parent: Id, name: bytes) -> None:
+    def _link(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         self._look_up(id)
-        place = self.objects.place(id)
-        if place is not None:
-            self._do([Names(parent), Names(place.parent)], Linked(id, parent, name), parent, id)
+        location = self.objects.location(id)
+        if location is not None:
+            self._submit(
+                [TouchedDirectory(parent), TouchedDirectory(location.parent)], Linked(id, parent, name), parent, id
+            )
 
-    def _set(self, id: Id) -> None:
+    def _set_attribute(self, id: ObjectId) -> None:
         self._look_up(id)
-        place = self.objects.place(id)
-        if place is None:
+        location = self.objects.location(id)
+        if location is None:
             return
-        change: Change = Changed(id, Attributes(mode=self.rng.choice((0o600, 0o640, 0o755)), uid=self.rng.randrange(3)))
+        change: Change = AttributesChanged(
+            id, Attributes(mode=self.rng.choice((0o600, 0o640, 0o755)), uid=self.rng.randrange(3))
+        )
         if self.rng.random() < 0.5:
-            change = Tagged(id, self.rng.choice(NAMES), self.rng.choice((None, b"1", b"2")))
-        touched: list[Touched] = [Names(place.parent)]
-        if place.links > 1:
-            touched.append(Bytes(id, 0, 0))
-        self._do(touched, change, id)
+            change = XattrChanged(id, self.rng.choice(NAMES), self.rng.choice((None, b"1", b"2")))
+        touched: list[Touched] = [TouchedDirectory(location.parent)]
+        if location.links > 1:
+            touched.append(TouchedRange(id, 0, 0))
+        self._submit(touched, change, id)

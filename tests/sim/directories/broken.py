@@ -16,216 +16,224 @@ from hasys.config import ALONE_ALLOWED, ARBITER
 from hasys.model import copyset
 from hasys.model.copyset import CopySet, Notes
 from hasys.replication import session
-from hasys.replication.agreement import Agreement
-from hasys.replication.changes import Id, Written
-from hasys.replication.company import Company
-from hasys.replication.messages import Checkpoint
-from hasys.replication.outside import Answer, Done, Mark
-from hasys.replication.peer import Peer, State
-from hasys.replication.pieces import Pieces
-from hasys.replication.port import Cannot
-from hasys.replication.session import Session
-from hasys.replication.writer import Writer
-from tests.sim.directories.keeping import Kept
-from tests.sim.directories.store import Agent, Record
+from hasys.replication.agreement import InSyncSet
+from hasys.replication.changes import ObjectId, Written
+from hasys.replication.company import ReplicaSet
+from hasys.replication.messages import StartCheckpoint
+from hasys.replication.outside import Callback, Checkpoint, StoreResponse
+from hasys.replication.peer import Peer, PeerState
+from hasys.replication.pieces import BlockResync
+from hasys.replication.port import ApplyError
+from hasys.replication.session import ReceiverSession
+from hasys.replication.writer import Primary
+from tests.sim.directories.keeping import FakeMetadataFiles
+from tests.sim.directories.store import FakeAgent, FakeStore
 from tests.sim.directories.world import Node
 
-Broken = Callable[[], Any]
+Mutation = Callable[[], Any]
 
 
-def _instead(owner: Any, name: str, value: Any) -> Broken:
+def _patcher(owner: Any, name: str, value: Any) -> Mutation:
     return partial(patch.object, owner, name, value)
 
 
-def _whole_whatever_its_life(self: CopySet, lives: dict[str, str]) -> frozenset[str]:
-    return frozenset(set(self.members) & set(lives))
+def _in_sync_ignoring_incarnation(self: CopySet, incarnations: dict[str, str]) -> frozenset[str]:
+    return frozenset(set(self.members) & set(incarnations))
 
 
-_begun = copyset._begun
+_original_apply_begin = copyset._apply_begin
 
 
-def _begun_by_anybody(record: CopySet, *asked: Any) -> CopySet:
-    return _begun(replace(record, kept=False), *asked)
+def _begin_ignoring_hold(record: CopySet, *args: Any) -> CopySet:
+    return _original_apply_begin(replace(record, kept=False), *args)
 
 
-def _needed_members(self: Agreement) -> set[str]:
-    return {*self.copies.members} - {self._copy.node}
+def _needed_ignoring_pending_adds(self: InSyncSet) -> set[str]:
+    return {*self.record.members} - {self._replica.node}
 
 
-_answered = Agreement._answered
+_original_on_response = InSyncSet._on_response
 
 
-def _answered_by_reading(self: Agreement, change: Any, answer: Answer) -> None:
-    if answer.copies is None:
-        self._asked.clear()
-    _answered(self, change, answer)
+def _settle_by_reading(self: InSyncSet, change: Any, response: StoreResponse) -> None:
+    if response.record is None:
+        self._pending_adds.clear()
+    _original_on_response(self, change, response)
 
 
-_differ = Company._differ
+_original_differences = ReplicaSet._differences
 
 
-def _same_as_before(self: Company, peer: Peer) -> Any:
+def _trust_returning_member(self: ReplicaSet, peer: Peer) -> Any:
     """Who was in the set when it left is taken as it is."""
-    common, records = _differ(self, peer)
-    return common, [] if self._agreement.copies.members.get(peer.node) == peer.life else records
+    common, records = _original_differences(self, peer)
+    return common, [] if self._in_sync_set.record.members.get(peer.node) == peer.incarnation else records
 
 
-def _own_lists(self: Company, peer: Peer) -> Any:
+def _use_only_local_log(self: ReplicaSet, peer: Peer) -> Any:
     peer.records = []
-    return _differ(self, peer)
+    return _original_differences(self, peer)
 
 
-def _add_late(self: Kept, records: Any, then: Done) -> None:
+def _add_record_late(self: FakeMetadataFiles, records: Any, on_done: Callback) -> None:
     self._later(1.0, lambda: self._write(lambda: None, "add", tuple(records)))
-    then()
+    on_done()
 
 
-class _OpenLate:
+class _LateOpen:
     """The list is opened only when everything was written back."""
 
     @staticmethod
-    def open(self: Kept, mark: Mark) -> None:
-        self.__dict__.setdefault("marks_to_open", {})[mark.name] = mark
+    def open(self: FakeMetadataFiles, checkpoint: Checkpoint) -> None:
+        self.__dict__.setdefault("marks_to_open", {})[checkpoint.name] = checkpoint
 
     @staticmethod
-    def good(self: Kept, name: bytes, then: Done) -> None:
-        self.folder.do("open", self.__dict__["marks_to_open"].pop(name))
-        self._write(then, "good", name)
+    def mark_durable(self: FakeMetadataFiles, name: bytes, on_done: Callback) -> None:
+        self.directory.apply("open", self.__dict__["marks_to_open"].pop(name))
+        self._write(on_done, "good", name)
 
 
 @contextmanager
-def _lists_opened_late() -> Iterator[None]:
-    with patch.object(Kept, "open", _OpenLate.open), patch.object(Kept, "good", _OpenLate.good):
+def _open_segments_late() -> Iterator[None]:
+    with (
+        patch.object(FakeMetadataFiles, "open", _LateOpen.open),
+        patch.object(FakeMetadataFiles, "mark_durable", _LateOpen.mark_durable),
+    ):
         yield
 
 
-def _good_from_the_beginning(self: Kept) -> list[Mark]:
-    return [one.mark for one in self.folder.now.lists]
+def _all_checkpoints_durable(self: FakeMetadataFiles) -> list[Checkpoint]:
+    return [segment.checkpoint for segment in self.directory.current.segments]
 
 
-def _joined_without_sync(self: Session, message: Checkpoint) -> None:
-    if message.joined < 0:
-        return _checkpoint(self, message)
-    if message.joined == self._unable and self._mixture is not None:
-        self._mixture.finish("")
-        self._mixture = None
-        self._copy.lists.open(message.mark)
-        self._synced(message, "")
+def _finish_resync_without_sync(self: ReceiverSession, message: StartCheckpoint) -> None:
+    if message.resync_failures < 0:
+        return _original_on_checkpoint(self, message)
+    if message.resync_failures == self._failure_count and self._resync is not None:
+        self._resync.finish("")
+        self._resync = None
+        self._replica.log.open(message.checkpoint)
+        self._on_checkpoint_synced(message, "")
     return None
 
 
-_checkpoint = Session._checkpoint
-_cannot = Session._cannot
+_original_on_checkpoint = ReceiverSession._on_checkpoint
+_original_report_failure = ReceiverSession._report_failure
 
 
-def _go_on_without(self: Session, number: int, records: Any, why: Cannot) -> None:
-    if self._mixture is not None:
-        _cannot(self, number, records, why)
+def _ignore_apply_failure(self: ReceiverSession, number: int, records: Any, error: ApplyError) -> None:
+    if self._resync is not None:
+        _original_report_failure(self, number, records, error)
 
 
-def _send_read_before(self: Pieces, id: Id, offset: int, fresh: bool = False) -> int:
+def _send_stale_piece(self: BlockResync, id: ObjectId, offset: int, fresh: bool = False) -> int:
     """The bytes are read now, and sent with the next ones."""
-    late = self.__dict__.setdefault("late", [])
+    delayed = self.__dict__.setdefault("late", [])
     data = self._objects.read(id, offset, 8)
-    late.append(Written(id, offset, data, self._objects.present(id).attributes.mtime or 0))
-    if len(late) > 1:
-        self._send(late.pop(0))
+    delayed.append(Written(id, offset, data, self._objects.get_state(id).attributes.mtime or 0))
+    if len(delayed) > 1:
+        self._send(delayed.pop(0))
     return 1
 
 
-def _unsure(self: Writer, id: Id, offset: int, length: int, answer: Done) -> None:
-    self.changed((), answer)
+def _ignore_uncertain_write(self: Primary, id: ObjectId, offset: int, length: int, on_done: Callback) -> None:
+    self.after_change((), on_done)
 
 
-def _flushed_here(self: Writer, number: int, error: str) -> None:
-    self.pending.failed(number, error)
+def _flush_only_locally(self: Primary, number: int, error: str) -> None:
+    self.pending.fail_flush(number, error)
 
 
-def _drop_first(self: Agreement, change: Any) -> None:
-    if not self.busy and type(change).__name__ == "Drop":
-        members = {name: life for name, life in self.copies.members.items() if name not in change.nodes}
-        self.copies = replace(self.copies, members=members)
-    _ask(self, change)
+def _drop_before_response(self: InSyncSet, change: Any) -> None:
+    if not self.request_pending and type(change).__name__ == "Drop":
+        members = {name: incarnation for name, incarnation in self.record.members.items() if name not in change.nodes}
+        self.record = replace(self.record, members=members)
+    _original_request(self, change)
 
 
-_ask = Agreement.ask
+_original_request = InSyncSet.request
 
 
-def _old_process_lives(self: Node) -> None:
+def _keep_old_process(self: Node) -> None:
     """Nobody holds a lock."""
 
 
-def _mark_nothing(self: Record, node: str) -> bool:
-    return self.taken in ("", node)
+def _skip_arbiter_mark(self: FakeStore, node: str) -> bool:
+    return self.taken_over_by in ("", node)
 
 
-def _settle_nothing(self: Agent, copies: CopySet) -> Answer:
-    return Answer(copies)
+def _skip_settle(self: FakeAgent, copy_set: CopySet) -> StoreResponse:
+    return StoreResponse(copy_set)
 
 
-def _begun_on_the_same_line(record: CopySet, begin: copyset.Begin, *asked: Any) -> CopySet:
-    return replace(_begun(record, begin, *asked), line=record.line or begin.line)
+def _begin_on_same_timeline(record: CopySet, begin: copyset.Begin, *args: Any) -> CopySet:
+    return replace(_original_apply_begin(record, begin, *args), line=record.line or begin.line)
 
 
-_reported = copyset._reported
+_original_apply_report = copyset._apply_report
 
 
-def _reported_by_anybody(record: CopySet, report: copyset.Report, node: str, _assigned: str) -> CopySet:
-    return _reported(record, report, node, None)
+def _accept_report_from_any_node(record: CopySet, report: copyset.Report, node: str, _assigned: str) -> CopySet:
+    return _original_apply_report(record, report, node, None)
 
 
-def _newest_for_ever(self: Notes, record: CopySet) -> CopySet:
+def _always_prefer_newer_generation(self: Notes, record: CopySet) -> CopySet:
     return self.copies if self.copies.generation > record.generation else record
 
 
 @contextmanager
-def _mixtures_begin() -> Iterator[None]:
+def _allow_inconsistent_primary() -> Iterator[None]:
     """Whatever the notes say, the store's record counts."""
 
-    def fit(_self: Notes, node: str, life: str, record: CopySet) -> bool:
-        return node in record.whole({node: life})
+    def is_in_sync(_self: Notes, node: str, incarnation: str, record: CopySet) -> bool:
+        return node in record.in_sync_nodes({node: incarnation})
 
-    with patch.object(Notes, "is_fit", fit), patch.object(Agreement, "_newest", lambda _self, known: known):
+    with (
+        patch.object(Notes, "is_in_sync", is_in_sync),
+        patch.object(InSyncSet, "_latest_record", lambda _self, known: known),
+    ):
         yield
 
 
-APART: dict[str, tuple[str, int, Broken]] = {
-    "who goes on alone says so on the disk first": (ARBITER, 23, _instead(Record, "mark", _mark_nothing)),
-    "who is left behind hears of it first": (ALONE_ALLOWED, 20, _instead(Agent, "settle", _settle_nothing)),
-    "who takes over draws a new line": (ALONE_ALLOWED, 11, _instead(copyset, "_begun", _begun_on_the_same_line)),
-    "the word of who has the group counts": (ALONE_ALLOWED, 0, _instead(copyset, "_reported", _reported_by_anybody)),
+TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
+    "who goes on alone says so on the disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
+    "who is left behind hears of it first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
+    "who takes over draws a new line": (ALONE_ALLOWED, 11, _patcher(copyset, "_begun", _begin_on_same_timeline)),
+    "the word of who has the group counts": (ALONE_ALLOWED, 0, _patcher(copyset, "_reported", _accept_report_from_any_node)),
     "what was decided alone is over once the store went on": (
-        ALONE_ALLOWED, 20, _instead(Notes, "newest", _newest_for_ever),
+        ALONE_ALLOWED, 20, _patcher(Notes, "newest", _always_prefer_newer_generation),
     ),
-    "a mixture never begins": (ALONE_ALLOWED, 5, _mixtures_begin),
-    "only who has everything overwrites": (ALONE_ALLOWED, 11, _instead(session, "_has_all", lambda *_: True)),
+    "a mixture never begins": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
+    "only who has everything overwrites": (ALONE_ALLOWED, 11, _patcher(session, "_has_all", lambda *_: True)),
 }  # fmt: skip
 """Rules for two nodes of which each may go on without the other: with the policy and a history that shows it."""
-RULES: dict[str, Broken] = {
-    "a reboot ends a copy's life": _instead(CopySet, "whole", _whole_whatever_its_life),
-    "a joiner is needed from its last checkpoint on": _instead(
-        Peer, "followed", property(lambda peer: peer.state > State.LAST)
+MUTATIONS: dict[str, Mutation] = {
+    "a reboot ends a copy's life": _patcher(CopySet, "whole", _in_sync_ignoring_incarnation),
+    "a joiner is needed from its last checkpoint on": _patcher(
+        Peer, "followed", property(lambda peer: peer.state > PeerState.FINALIZING)
     ),
-    "who may have been added is needed": _instead(Agreement, "needed", _needed_members),
-    "an unknown outcome is settled by a write": _instead(Agreement, "_answered", _answered_by_reading),
-    "a member that comes back has to be equal": _instead(Company, "_differ", _same_as_before),
-    "the lists of both sides count": _instead(Company, "_differ", _own_lists),
-    "an entry is on the disk before the change": _instead(Kept, "add", _add_late),
-    "a new list is opened before the sync": _lists_opened_late,
-    "a list is good only after the sync": _instead(Kept, "marks", _good_from_the_beginning),
-    "a join ends with a sync": _instead(Session, "_checkpoint", _joined_without_sync),
-    "a copy that cannot follow leaves": _instead(Session, "_cannot", _go_on_without),
-    "a piece is read and sent in one turn": _instead(Pieces, "_send_piece", _send_read_before),
-    "after a failure the present state is sent": _instead(Writer, "unsure", _unsure),
-    "fsync is everywhere": _instead(Writer, "flushed", _flushed_here),
-    "nothing is confirmed before the store's answer": _instead(Agreement, "ask", _drop_first),
-    "one process touches a copy": _instead(Node, "end_process", _old_process_lives),
-    "two nodes: nobody begins before the last writer gave the set back": _instead(copyset, "_begun", _begun_by_anybody),
-    "two nodes: what was decided alone is told before the next begin": _instead(
-        Agreement, "_decided_more", lambda self, known: False
+    "who may have been added is needed": _patcher(InSyncSet, "needed", _needed_ignoring_pending_adds),
+    "an unknown outcome is settled by a write": _patcher(InSyncSet, "_answered", _settle_by_reading),
+    "a member that comes back has to be equal": _patcher(ReplicaSet, "_differ", _trust_returning_member),
+    "the lists of both sides count": _patcher(ReplicaSet, "_differ", _use_only_local_log),
+    "an entry is on the disk before the change": _patcher(FakeMetadataFiles, "add", _add_record_late),
+    "a new list is opened before the sync": _open_segments_late,
+    "a list is good only after the sync": _patcher(FakeMetadataFiles, "marks", _all_checkpoints_durable),
+    "a join ends with a sync": _patcher(ReceiverSession, "_checkpoint", _finish_resync_without_sync),
+    "a copy that cannot follow leaves": _patcher(ReceiverSession, "_cannot", _ignore_apply_failure),
+    "a piece is read and sent in one turn": _patcher(BlockResync, "_send_piece", _send_stale_piece),
+    "after a failure the present state is sent": _patcher(Primary, "unsure", _ignore_uncertain_write),
+    "fsync is everywhere": _patcher(Primary, "flushed", _flush_only_locally),
+    "nothing is confirmed before the store's answer": _patcher(InSyncSet, "ask", _drop_before_response),
+    "one process touches a copy": _patcher(Node, "end_process", _keep_old_process),
+    "two nodes: nobody begins before the last writer gave the set back": _patcher(
+        copyset, "_begun", _begin_ignoring_hold
+    ),
+    "two nodes: what was decided alone is told before the next begin": _patcher(
+        InSyncSet, "_decided_more", lambda self, known: False
     ),
 }
-TOLD = {
+SCRIPTED_MUTATIONS = {
     "a new list is opened before the sync",
     "two nodes: what was decided alone is told before the next begin",
 }

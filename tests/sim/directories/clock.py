@@ -14,11 +14,11 @@ class Clock:
     def __init__(self) -> None:
         self.now = 90_000.0  # the machine runs since yesterday
         self._events: list[tuple[float, int, Action]] = []
-        self._count = 0
+        self._sequence = 0
 
     def at(self, time: float, action: Action) -> None:
-        self._count += 1
-        heapq.heappush(self._events, (max(time, self.now), self._count, action))
+        self._sequence += 1
+        heapq.heappush(self._events, (max(time, self.now), self._sequence, action))
 
     def step(self) -> float:
         """Do what comes next; returns the time."""
@@ -33,14 +33,14 @@ class Process:
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
         self.alive = True
-        self.until = 0.0
+        self.suspended_until = 0.0
         """It is suspended."""
 
     def later(self, seconds: float, action: Action) -> None:
-        self.clock.at(self.clock.now + seconds, lambda: self.do(action))
+        self.clock.at(self.clock.now + seconds, lambda: self.run(action))
 
-    def do(self, action: Action) -> None:
-        if self.alive and self.clock.now < self.until:
-            self.clock.at(self.until, lambda: self.do(action))
+    def run(self, action: Action) -> None:
+        if self.alive and self.clock.now < self.suspended_until:
+            self.clock.at(self.suspended_until, lambda: self.run(action))
         elif self.alive:
             action()

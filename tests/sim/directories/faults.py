@@ -6,136 +6,138 @@ from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hasys.model.copyset import formed
+from hasys.model.copyset import initial_set
 from hasys.model.errors import Refused
-from hasys.replication.writer import Writer
+from hasys.replication.writer import Primary
 
 if TYPE_CHECKING:
     from tests.sim.directories.world import Node, World
 
 
-class Faults:
+class FaultInjector:
     """Those of one world, as long as it has any."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.rng = world.rng
-        self._next()
+        self._schedule_next()
 
-    def _next(self) -> None:
-        self.world.clock.at(self.world.clock.now + self.rng.expovariate(self.world.rate), self._harm)
+    def _schedule_next(self) -> None:
+        self.world.clock.at(self.world.clock.now + self.rng.expovariate(self.world.fault_rate), self._inject)
 
-    def _harm(self) -> None:
-        self._next()
-        if self.world.faults:
+    def _inject(self) -> None:
+        self._schedule_next()
+        if self.world.faults_enabled:
             node = self.rng.choice(list(self.world.nodes.values()))
             kinds = (
-                (10, self._power),
-                (5, self._restart),
+                (10, self._cut_power),
+                (5, self._restart_worker),
                 (10, self._suspend),
-                (10, self._break_link),
+                (10, self._break_connection),
                 (10, self._partition),
-                (6, self._fill),
+                (6, self._toggle_disk_full),
                 (3, self._break_disk),
-                (3, self._copy_disk),
-                (5, self._set_disk_back),
-                (3, self._lose_record),
-                (40 if self.world.record.takes_over else 5, self._lose_majority),
+                (3, self._snapshot_disk),
+                (5, self._roll_back_disk),
+                (3, self._lose_store_record),
+                (40 if self.world.store.allows_takeover else 5, self._lose_quorum),
             )
             self.rng.choices([kind for _, kind in kinds], [weight for weight, _ in kinds])[0](node)
 
-    def _power(self, node: Node) -> None:
+    def _cut_power(self, node: Node) -> None:
         if node.up:
-            self.world.say(f"{node.name} loses power")
-            node.lose()
-            off = self.rng.choice((0.3, 6, 12) if self.world.record.takes_over else (0.3, 2, 9))
-            self.world.clock.at(self.world.clock.now + off, node.boot)
-            if self.world.record.takes_over and self.world.record.node and not self.world.record.alone:
-                self.world.apart.begin(off, cut=False)
+            self.world.trace(f"{node.name} loses power")
+            node.crash()
+            downtime = self.rng.choice((0.3, 6, 12) if self.world.store.allows_takeover else (0.3, 2, 9))
+            self.world.clock.at(self.world.clock.now + downtime, node.boot)
+            if self.world.store.allows_takeover and self.world.store.node and not self.world.store.alone:
+                self.world.takeover.lose_quorum(downtime, partitioned=False)
 
-    def _restart(self, node: Node) -> None:
-        if node.up and node.writer is None:
-            self.world.say(f"the worker on {node.name} restarts")
-            node.work()
+    def _restart_worker(self, node: Node) -> None:
+        if node.up and node.primary is None:
+            self.world.trace(f"the worker on {node.name} restarts")
+            node.start_worker()
 
     def _suspend(self, node: Node) -> None:
-        node.process.until = self.world.clock.now + self.rng.choice((0.3, 2, 7))
-        self.world.say(f"{node.name} is suspended until {node.process.until:.3f}")
+        node.process.suspended_until = self.world.clock.now + self.rng.choice((0.3, 2, 7))
+        self.world.trace(f"{node.name} is suspended until {node.process.suspended_until:.3f}")
 
-    def _break_link(self, node: Node) -> None:
-        links = [end for end in self.world.links if end.open and end.process is node.process]
-        if links:
-            self.world.say(f"a link of {node.name} breaks")
-            end = self.rng.choice(links)
-            end.breaks(self.rng.choice((0, 0.5)))
-            end.other.breaks(self.rng.choice((0, 0.5)))
+    def _break_connection(self, node: Node) -> None:
+        endpoints = [
+            endpoint for endpoint in self.world.endpoints if endpoint.open and endpoint.process is node.process
+        ]
+        if endpoints:
+            self.world.trace(f"a link of {node.name} breaks")
+            endpoint = self.rng.choice(endpoints)
+            endpoint.fail_after(self.rng.choice((0, 0.5)))
+            endpoint.peer.fail_after(self.rng.choice((0, 0.5)))
 
     def _partition(self, node: Node) -> None:
         world = self.world
         other = self.rng.choice([n for n in world.nodes.values() if n is not node])
         pair, seconds = frozenset((node.name, other.name)), self.rng.choice((0.5, 2, 8))
-        world.say(f"{node.name} and {other.name} are cut off for {seconds} s")
-        world.cut.add(pair)
-        world.clock.at(world.clock.now + seconds, lambda: world.cut.discard(pair))
-        for end in world.links:
-            if end.pair == pair:
-                end.stuck = world.clock.now + seconds
+        world.trace(f"{node.name} and {other.name} are cut off for {seconds} s")
+        world.partitions.add(pair)
+        world.clock.at(world.clock.now + seconds, lambda: world.partitions.discard(pair))
+        for endpoint in world.endpoints:
+            if endpoint.pair == pair:
+                endpoint.stalled_until = world.clock.now + seconds
                 if self.rng.random() < 0.5:
-                    end.breaks(self.rng.uniform(0.1, seconds))
+                    endpoint.fail_after(self.rng.uniform(0.1, seconds))
 
-    def _fill(self, node: Node) -> None:
+    def _toggle_disk_full(self, node: Node) -> None:
         node.disk.full = not node.disk.full
 
     def _break_disk(self, node: Node) -> None:
-        self.world.say(f"the disk of {node.name} fails")
+        self.world.trace(f"the disk of {node.name} fails")
         node.disk.failing = True
 
-    def _copy_disk(self, node: Node) -> None:
-        node.image = deepcopy((node.disk.safe, node.folder.safe, node.crates))
+    def _snapshot_disk(self, node: Node) -> None:
+        node.disk_image = deepcopy((node.disk.durable, node.metadata_dir.durable, node.spools))
 
-    def _set_disk_back(self, node: Node) -> None:
+    def _roll_back_disk(self, node: Node) -> None:
         """An old image, or a new disk: only where nobody counts on this copy."""
-        writers = [n.writer for n in self.world.nodes.values() if n.writer is not None]
-        needed = node.name in self.world.record.copies.members or node.writer is not None
-        if node.image is None or needed or not node.up or any(_counts(w, node.name) for w in writers):
+        primaries = [n.primary for n in self.world.nodes.values() if n.primary is not None]
+        needed = node.name in self.world.store.copy_set.members or node.primary is not None
+        if node.disk_image is None or needed or not node.up or any(_depends_on(w, node.name) for w in primaries):
             return
-        self.world.say(f"the disk of {node.name} is set back to an old image")
-        node.lose()
-        node.mine.clear()
-        self.world.set_back(node)
-        node.disk.safe, node.folder.safe, node.crates = deepcopy(node.image)
-        for crate in node.crates.values():
-            crate.lose_power()
-        node.disk.tree, node.folder.now = node.disk.safe.copy(), deepcopy(node.folder.safe)
+        self.world.trace(f"the disk of {node.name} is set back to an old image")
+        node.crash()
+        node.diverged_blocks.clear()
+        self.world.on_disk_rollback(node)
+        node.disk.durable, node.metadata_dir.durable, node.spools = deepcopy(node.disk_image)
+        for spool in node.spools.values():
+            spool.lose_power()
+        node.disk.tree, node.metadata_dir.current = node.disk.durable.copy(), deepcopy(node.metadata_dir.durable)
         node.boot()
 
-    def _lose_record(self, _: Node) -> None:
+    def _lose_store_record(self, _: Node) -> None:
         """The store has nothing: when nobody writes any more, the notes of all copies tell what it was."""
-        nodes, record = self.world.nodes, self.world.record
-        if record.alone or not all(node.heard() for node in nodes.values()):
+        nodes, store = self.world.nodes, self.world.store
+        if store.alone or not all(node.is_reachable() for node in nodes.values()):
             return None
         for node in nodes.values():
-            node.work()
+            node.start_worker()
         try:
-            record.copies = formed({name: node.folder.now.notes for name, node in nodes.items()})
+            store.copy_set = initial_set({name: node.metadata_dir.current.metadata for name, node in nodes.items()})
         except Refused as e:
-            return self.world.say(f"the set cannot be formed from the notes: {e}")
-        record.node = ""
-        return self.world.say(f"the set is formed from the notes: {dict(record.copies.members)}")
+            return self.world.trace(f"the set cannot be formed from the notes: {e}")
+        store.node = ""
+        return self.world.trace(f"the set is formed from the notes: {dict(store.copy_set.members)}")
 
-    def _lose_majority(self, _: Node) -> None:
+    def _lose_quorum(self, _: Node) -> None:
         """Two nodes without a witness: who writes has the right to go on alone."""
-        record, seconds = self.world.record, self.rng.choice((2, 6))
-        if len(self.world.nodes) == 2 and record.node and not record.alone:
-            record.token, record.alone = record.node, True
-            self.world.say(f"no majority for {seconds} s: {record.token} may go on alone")
-            if record.takes_over:
-                return self.world.apart.begin(2 * seconds, cut=True)
-            self.world.clock.at(self.world.clock.now + seconds, partial(setattr, record, "alone", False))
+        store, seconds = self.world.store, self.rng.choice((2, 6))
+        if len(self.world.nodes) == 2 and store.node and not store.alone:
+            store.token_holder, store.alone = store.node, True
+            self.world.trace(f"no majority for {seconds} s: {store.token_holder} may go on alone")
+            if store.allows_takeover:
+                return self.world.takeover.lose_quorum(2 * seconds, partitioned=True)
+            self.world.clock.at(self.world.clock.now + seconds, partial(setattr, store, "alone", False))
         return None
 
 
-def _counts(writer: Writer, node: str) -> bool:
+def _depends_on(primary: Primary, node: str) -> bool:
     """Does it need this copy now, or in a moment?"""
-    peer = writer.peers.get(node)
-    return node in writer.agreement.needed() or (peer is not None and peer.needed)
+    peer = primary.peers.get(node)
+    return node in primary.in_sync_set.needed() or (peer is not None and peer.needed)

@@ -16,26 +16,26 @@ class Violation(AssertionError):
 class Branch:
     """What one writer did, from the state on with which it began."""
 
-    def __init__(self, begin: int, state: State, whole: bool = True) -> None:
+    def __init__(self, begin: int, state: State, in_sync: bool = True) -> None:
         self.state = dict(state)
         """As it is now."""
-        self.first = dict(state)
-        self.begin, self.whole = begin, whole
+        self.initial = dict(state)
+        self.begin, self.in_sync = begin, in_sync
         self.values: dict[Cell, list[tuple[int, Any]]] = {}
         self.end = 1 << 60
         self.confirmed = False
 
-    def did(self, index: int, state: State) -> list[Cell]:
+    def record(self, index: int, state: State) -> list[Cell]:
         changed = [cell for cell in state.keys() | self.state.keys() if state.get(cell) != self.state.get(cell)]
         for cell in changed:
-            self.values.setdefault(cell, [(self.begin, self.first.get(cell))]).append((index, state.get(cell)))
+            self.values.setdefault(cell, [(self.begin, self.initial.get(cell))]).append((index, state.get(cell)))
         self.state = dict(state)
         return changed
 
-    def since(self, cell: Cell, index: int) -> list[Any]:
+    def values_since(self, cell: Cell, index: int) -> list[Any]:
         """The values that a cell has had since then."""
-        values = self.values.get(cell) or [(self.begin, self.first.get(cell))]
-        return [value for at, value in values if at >= index] or [values[-1][1]]
+        values = self.values.get(cell) or [(self.begin, self.initial.get(cell))]
+        return [value for changed_at, value in values if changed_at >= index] or [values[-1][1]]
 
 
 class History:
@@ -53,65 +53,69 @@ class History:
     def branch(self) -> Branch:
         return self.branches[-1]
 
-    def begin(self, state: State, whole: bool, who: str) -> Branch:
+    def start_branch(self, state: State, in_sync: bool, node: str) -> Branch:
         """Somebody starts with this."""
-        self.check(state, self.acked if whole else self.synced, f"{who} starts without")
+        self.check(state, self.acked if in_sync else self.synced, f"{node} starts without")
         self.index += 1
         self.branch.end = self.index
-        self.branches.append(Branch(self.index, state, whole))
+        self.branches.append(Branch(self.index, state, in_sync))
         return self.branch
 
-    def did(self, branch: Branch, state: State) -> int:
+    def record(self, branch: Branch, state: State) -> int:
         self.index += 1
-        self._cells[self.index] = branch, branch.did(self.index, state)
+        self._cells[self.index] = branch, branch.record(self.index, state)
         return self.index
 
-    def newest(self, branch: Branch, id: bytes) -> dict[Cell, int]:
+    def latest_changes(self, branch: Branch, id: bytes) -> dict[Cell, int]:
         """What an fsync of this object promises."""
         kinds = ("size", "block", "mode", "tags")
         return {c: v[-1][0] for c, v in branch.values.items() if c[0] in kinds and c[1] == id}
 
     def confirm(self, index: int) -> None:
         branch, cells = self._cells[index]
-        self._promise(branch, dict.fromkeys(cells, index), self.acked)
+        self._guarantee(branch, dict.fromkeys(cells, index), self.acked)
 
     def confirm_sync(self, branch: Branch, cells: Mapping[Cell, int]) -> None:
-        self._promise(branch, cells, self.synced)
+        self._guarantee(branch, cells, self.synced)
 
-    def _promise(self, branch: Branch, cells: Mapping[Cell, int], to: dict[Cell, int]) -> None:
+    def _guarantee(self, branch: Branch, cells: Mapping[Cell, int], guarantees: dict[Cell, int]) -> None:
         self.confirmations += 1
         if branch is self.branch:
             branch.confirmed = True
             for cell, index in cells.items():
-                to[cell] = max(to.get(cell, 0), index)
+                guarantees[cell] = max(guarantees.get(cell, 0), index)
             return
-        after = self.branches[self.branches.index(branch) + 1]  # an old writer: what it says must have been taken over
-        if to is self.acked and not after.whole:
+        successor = self.branches[
+            self.branches.index(branch) + 1
+        ]  # an old writer: what it says must have been taken over
+        if guarantees is self.acked and not successor.in_sync:
             return  # it began with a copy that had lost power, for no other was heard
         for cell, index in cells.items():
-            if not _absent(after.first, cell) and after.first.get(cell) not in branch.since(cell, index):
+            if not _is_object_absent(successor.initial, cell) and successor.initial.get(
+                cell
+            ) not in branch.values_since(cell, index):
                 raise Violation(f"an old writer confirms {cell}, which the next one never had")
 
-    def check(self, state: State, promised: Mapping[Cell, int], what: str) -> None:
+    def check(self, state: State, guarantees: Mapping[Cell, int], message_prefix: str) -> None:
         """Is everything there that was promised, or something newer?"""
-        last = max(at for at, branch in enumerate(self.branches) if branch.confirmed or not at)
+        last = max(position for position, branch in enumerate(self.branches) if branch.confirmed or not position)
         branches = self.branches[last:]  # what was done since and nobody confirmed may still be around
-        now = self.branch.state
-        for cell, index in promised.items():
+        current = self.branch.state
+        for cell, index in guarantees.items():
             value = state.get(cell)
-            if value == now.get(cell):
+            if value == current.get(cell):
                 continue
-            if promised is self.synced:  # the medium may have any state since then
+            if guarantees is self.synced:  # the medium may have any state since then
                 branches = [branch for branch in self.branches if branch.end >= index]
-            values = [value for branch in branches for value in branch.since(cell, index)]
-            if _absent(state, cell) or value in values:
+            values = [value for branch in branches for value in branch.values_since(cell, index)]
+            if _is_object_absent(state, cell) or value in values:
                 continue
-            if promised is self.synced and cell[0] == "block" and None in values and not any(value or b""):
+            if guarantees is self.synced and cell[0] == "block" and None in values and not any(value or b""):
                 continue  # the file has grown there, and its bytes are not on the disk yet
-            raise Violation(f"{what} {cell}: {value}, not {self.branch.since(cell, index)}")
+            raise Violation(f"{message_prefix} {cell}: {value}, not {self.branch.values_since(cell, index)}")
 
 
-def _absent(state: State, cell: Cell) -> bool:
+def _is_object_absent(state: State, cell: Cell) -> bool:
     """The object is not there at all: its own name tells whether that is right."""
     return ("mode", cell[1]) not in state
 

@@ -9,117 +9,117 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.model.copyset import Notes
-from hasys.replication.outside import Done, Mark, Record
+from hasys.replication.outside import Callback, Checkpoint, IntentRecord
 
 
 @dataclass
-class List:
-    mark: Mark
-    good: bool = False
-    records: dict[Record, None] = field(default_factory=dict)
+class LogSegment:
+    checkpoint: Checkpoint
+    is_durable: bool = False
+    records: dict[IntentRecord, None] = field(default_factory=dict)
 
 
 @dataclass
-class Papers:
+class MetadataContents:
     """What is on the disk."""
 
-    notes: Notes = field(default_factory=Notes)
-    lists: list[List] = field(default_factory=list)
+    metadata: Notes = field(default_factory=Notes)
+    segments: list[LogSegment] = field(default_factory=list)
 
-    def do(self, op: str, *args: Any) -> None:
-        names = [one.mark.name for one in self.lists]
+    def apply(self, op: str, *args: Any) -> None:
+        names = [segment.checkpoint.name for segment in self.segments]
         match op:
             case "notes":
-                (self.notes,) = args
+                (self.metadata,) = args
             case "add":
-                if self.lists:
-                    self.lists[-1].records |= dict.fromkeys(args[0])
+                if self.segments:
+                    self.segments[-1].records |= dict.fromkeys(args[0])
             case "open":
-                self.lists.append(List(args[0]))
+                self.segments.append(LogSegment(args[0]))
             case "good":
-                for one in self.lists:
-                    one.good |= one.mark.name == args[0]
+                for segment in self.segments:
+                    segment.is_durable |= segment.checkpoint.name == args[0]
             case "drop" if args[0] in names:
-                del self.lists[: names.index(args[0])]
+                del self.segments[: names.index(args[0])]
             case "merge" if args[0] in names[1:]:
-                merged = self.lists.pop(names.index(args[0]))
-                self.lists[names.index(args[0]) - 1].records |= merged.records
+                merged = self.segments.pop(names.index(args[0]))
+                self.segments[names.index(args[0]) - 1].records |= merged.records
             case "clear":
-                self.lists.clear()
+                self.segments.clear()
 
 
-class Folder:
+class MetadataDirectory:
     """Survives its node: what was written, and what the disk may not have yet."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
-        self.now = Papers()
-        self.safe = Papers()
-        self.waiting: list[tuple[int, tuple[Any, ...]]] = []
-        self.number = 0
+        self.current = MetadataContents()
+        self.durable = MetadataContents()
+        self.pending: list[tuple[int, tuple[Any, ...]]] = []
+        self.sequence = 0
 
-    def do(self, *op: Any) -> int:
-        self.number += 1
-        self.waiting.append((self.number, op))
-        self.now.do(*op)
-        return self.number
+    def apply(self, *op: Any) -> int:
+        self.sequence += 1
+        self.pending.append((self.sequence, op))
+        self.current.apply(*op)
+        return self.sequence
 
-    def written(self, until: int) -> None:
-        while self.waiting and self.waiting[0][0] <= until:
-            self.safe.do(*self.waiting.pop(0)[1])
+    def write_back(self, until: int) -> None:
+        while self.pending and self.pending[0][0] <= until:
+            self.durable.apply(*self.pending.pop(0)[1])
 
     def lose_power(self) -> None:
-        self.written(self.number - self.rng.randint(0, len(self.waiting)))
-        self.waiting.clear()
-        self.now = deepcopy(self.safe)
+        self.write_back(self.sequence - self.rng.randint(0, len(self.pending)))
+        self.pending.clear()
+        self.current = deepcopy(self.durable)
 
 
-class Kept:
-    """The folder as one process has it open: is both ports, :class:`Lists` and :class:`Keeper`."""
+class FakeMetadataFiles:
+    """The folder as one process has it open: is both ports, :class:`WriteIntentLog` and :class:`Keeper`."""
 
-    def __init__(self, folder: Folder, later: Callable[[float, Callable[[], None]], None]) -> None:
-        self.folder = folder
+    def __init__(self, directory: MetadataDirectory, later: Callable[[float, Callable[[], None]], None]) -> None:
+        self.directory = directory
         self._later = later
         self._free = 0
 
-    def _write(self, then: Done, *op: Any) -> None:
-        until = self.folder.do(*op)
+    def _write(self, on_done: Callback, *op: Any) -> None:
+        until = self.directory.apply(*op)
 
         def done() -> None:
-            self.folder.written(until)
-            then()
+            self.directory.write_back(until)
+            on_done()
 
         self._later(0.002, done)
 
     @property
-    def notes(self) -> Notes:
-        return self.folder.now.notes
+    def metadata(self) -> Notes:
+        return self.directory.current.metadata
 
-    def write(self, notes: Notes, then: Done) -> None:
-        self._write(then, "notes", notes)
+    def write(self, metadata: Notes, on_done: Callback) -> None:
+        self._write(on_done, "notes", metadata)
 
-    def marks(self) -> Sequence[Mark]:
-        return [one.mark for one in self.folder.now.lists if one.good]
+    def durable_checkpoints(self) -> Sequence[Checkpoint]:
+        return [segment.checkpoint for segment in self.directory.current.segments if segment.is_durable]
 
-    def add(self, records: Sequence[Record], then: Done) -> None:
-        self._write(then, "add", tuple(records))
+    def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
+        self._write(on_done, "add", tuple(records))
 
-    def since(self, name: bytes) -> Iterable[Record]:
-        lists = self.folder.now.lists
-        at = [one.mark.name for one in lists].index(name)
-        return dict.fromkeys(record for one in lists[at:] for record in one.records)
+    def records_since(self, name: bytes) -> Iterable[IntentRecord]:
+        segments = self.directory.current.segments
+        start = [segment.checkpoint.name for segment in segments].index(name)
+        return dict.fromkeys(record for segment in segments[start:] for record in segment.records)
 
-    def open(self, mark: Mark) -> None:
-        self.folder.do("open", mark)
+    def open(self, checkpoint: Checkpoint) -> None:
+        self.directory.apply("open", checkpoint)
 
-    def good(self, name: bytes, then: Done) -> None:
-        self._write(then, "good", name)
+    def mark_durable(self, name: bytes, on_done: Callback) -> None:
+        self._write(on_done, "good", name)
 
     def drop_before(self, name: bytes) -> None:
-        self.folder.do("drop", name)
+        self.directory.apply("drop", name)
 
     def merge(self, name: bytes) -> None:
-        self.folder.do("merge", name)
+        self.directory.apply("merge", name)
 
-    def clear(self, then: Done) -> None:
-        self._write(then, "clear")
+    def clear(self, on_done: Callback) -> None:
+        self._write(on_done, "clear")

@@ -22,14 +22,14 @@ class _Frame:
     message: Message
 
 
-class Form:
+class Transport:
     """How messages travel at present."""
 
     as_bytes = True
 
 
 @contextmanager
-def unpacked() -> Iterator[None]:
+def skip_serialization() -> Iterator[None]:
     """Messages travel as they are."""
 
     def pack(message: Message, number: int = 0) -> tuple[_Frame]:
@@ -39,80 +39,82 @@ def unpacked() -> Iterator[None]:
         patch.object(stream, "pack", pack),
         patch.object(session, "pack", pack),
         patch.object(rounds, "pack", pack),
-        patch.object(Form, "as_bytes", False),
+        patch.object(Transport, "as_bytes", False),
     ):
         yield
 
 
-class End:
+class Endpoint:
     """One end of a connection: the port of the rules."""
 
     def __init__(self, clock: Clock, rng: random.Random, process: Process) -> None:
         self.process = process
-        self.other: End
+        self.peer: Endpoint
         self.pair: frozenset[str] = frozenset()
-        self.got: Callable[[End, int, object], None]
+        self.on_message: Callable[[Endpoint, int, object], None]
         """What to do with each message."""
-        self.rested: Callable[[End], None]
-        self.broke: Callable[[End], None]
+        self.on_idle: Callable[[Endpoint], None]
+        self.on_disconnected: Callable[[Endpoint], None]
         self.open = True
-        self.stuck = 0.0
+        self.stalled_until = 0.0
         """What is sent before that time arrives after it."""
         self._clock = clock
         self._rng = rng
-        self._way: list[Buffer] = []
-        self._flies = False
-        self._jams = rng.choice((0, 0, 0.3))
+        self._in_flight: list[Buffer] = []
+        self._delivery_scheduled = False
+        self._congestion_probability = rng.choice((0, 0, 0.3))
         """How often so much waits that a join has to spare memory."""
-        self._frames = wire.Frames()
+        self._decoder = wire.FrameDecoder()
 
     def send(self, parts: Sequence[Buffer]) -> None:
         if not self.open:
             return
-        self._way += parts
-        if not self._flies:
-            self._flies = True
-            self._clock.at(max(self._clock.now + self._rng.choice((0.0002, 0.001, 0.02)), self.stuck), self._arrive)
+        self._in_flight += parts
+        if not self._delivery_scheduled:
+            self._delivery_scheduled = True
+            self._clock.at(
+                max(self._clock.now + self._rng.choice((0.0002, 0.001, 0.02)), self.stalled_until), self._deliver
+            )
 
-    def _arrive(self) -> None:
-        if self._clock.now < self.stuck:
-            self._clock.at(self.stuck, self._arrive)
-        elif self.other.process.alive and self._clock.now < self.other.process.until:
-            self._clock.at(self.other.process.until, self._arrive)
+    def _deliver(self) -> None:
+        if self._clock.now < self.stalled_until:
+            self._clock.at(self.stalled_until, self._deliver)
+        elif self.peer.process.alive and self._clock.now < self.peer.process.suspended_until:
+            self._clock.at(self.peer.process.suspended_until, self._deliver)
         else:
-            data, self._way, self._flies = self._way, [], False
-            if self.other.open and self.other.process.alive:
-                self.other.hear(data)
+            data, self._in_flight, self._delivery_scheduled = self._in_flight, [], False
+            if self.peer.open and self.peer.process.alive:
+                self.peer.receive(data)
 
-    def hear(self, parts: Sequence[Buffer]) -> None:
-        frames = self._frames.feed(b"".join(parts)) if Form.as_bytes else ((f.number, f.message) for f in parts)
+    def receive(self, parts: Sequence[Buffer]) -> None:
+        frames = self._decoder.feed(b"".join(parts)) if Transport.as_bytes else ((f.number, f.message) for f in parts)
         for number, message in frames:
             if not self.open:
                 return
-            self.got(self, number, message)
+            self.on_message(self, number, message)
         if self.open:
-            self.rested(self)
+            self.on_idle(self)
 
     def backlog(self) -> int:
-        return 1 << 30 if self._jams and self._rng.random() < self._jams else 0
+        return 1 << 30 if self._congestion_probability and self._rng.random() < self._congestion_probability else 0
 
-    def close(self, why: str) -> None:
+    def close(self, reason: str) -> None:
         if self.open:
             self.open = False
-            self.other.breaks(self._rng.choice((0.001, 0.5)))
+            self.peer.fail_after(self._rng.choice((0.001, 0.5)))
 
-    def breaks(self, seconds: float) -> None:
+    def fail_after(self, seconds: float) -> None:
         """This end notices by then that nothing arrives any more."""
 
-        def noticed() -> None:
+        def on_timeout() -> None:
             if self.open:
                 self.open = False
-                self.broke(self)
+                self.on_disconnected(self)
 
-        self.process.later(seconds, noticed)
+        self.process.later(seconds, on_timeout)
 
 
-def connect(clock: Clock, rng: random.Random, one: Process, other: Process) -> tuple[End, End]:
-    ends = End(clock, rng, one), End(clock, rng, other)
-    ends[0].other, ends[1].other = ends[1], ends[0]
-    return ends
+def connect(clock: Clock, rng: random.Random, client: Process, server: Process) -> tuple[Endpoint, Endpoint]:
+    endpoints = Endpoint(clock, rng, client), Endpoint(clock, rng, server)
+    endpoints[0].peer, endpoints[1].peer = endpoints[1], endpoints[0]
+    return endpoints

@@ -7,69 +7,69 @@ from dataclasses import replace
 
 from hasys.replication.changes import Written
 from hasys.replication.messages import ToReceiver
-from hasys.replication.outside import Done
+from hasys.replication.outside import Callback
 
 
-class Crate:
+class SpoolStorage:
     """Survives its node."""
 
     def __init__(self) -> None:
         self.messages: list[ToReceiver] = []
         self.sealed = False
-        self.safe: list[ToReceiver] | None = None
-        self.room = 1 << 30
-        self.done = self.last = 0
+        self.durable: list[ToReceiver] | None = None
+        self.capacity = 1 << 30
+        self.completed_write = self.last_write = 0
         """What was asked of the disk, by numbers."""
 
     def lose_power(self) -> None:
-        self.sealed = self.safe is not None
-        self.messages = list(self.safe or ())
+        self.sealed = self.durable is not None
+        self.messages = list(self.durable or ())
 
 
-class Parcel:
+class FakeSpoolFile:
     """The crate as one process has it open."""
 
-    def __init__(self, crate: Crate, later: Callable[[float, Done], None]) -> None:
-        self._crate = crate
+    def __init__(self, storage: SpoolStorage, later: Callable[[float, Callback], None]) -> None:
+        self._storage = storage
         self._later = later
 
     @property
     def size(self) -> int:
-        return sum(len(m.data) if isinstance(m, Written) else 8 for m in self._crate.messages)
+        return sum(len(m.data) if isinstance(m, Written) else 8 for m in self._storage.messages)
 
     @property
-    def whole(self) -> bool:
-        return self._crate.sealed
+    def sealed(self) -> bool:
+        return self._storage.sealed
 
-    def room(self) -> int:
-        return self._crate.room - self.size
+    def free_bytes(self) -> int:
+        return self._storage.capacity - self.size
 
     def add(self, message: ToReceiver) -> bool:
-        assert not self._crate.sealed
+        assert not self._storage.sealed
         if isinstance(message, Written):
             message = replace(message, data=bytes(message.data))
-        self._crate.messages.append(message)
-        return self.room() >= 0
+        self._storage.messages.append(message)
+        return self.free_bytes() >= 0
 
     def read(self) -> Iterator[ToReceiver]:
-        return iter(tuple(self._crate.messages))
+        return iter(tuple(self._storage.messages))
 
-    def seal(self, then: Done) -> None:
-        self._crate.sealed = True
-        self._write(self._crate.messages, then)
+    def seal(self, on_done: Callback) -> None:
+        self._storage.sealed = True
+        self._write(self._storage.messages, on_done)
 
-    def clear(self, then: Done = lambda: None) -> None:
-        self._crate.messages, self._crate.sealed = [], False
-        self._write(None, then)
+    def clear(self, on_done: Callback = lambda: None) -> None:
+        self._storage.messages, self._storage.sealed = [], False
+        self._write(None, on_done)
 
-    def _write(self, messages: list[ToReceiver] | None, then: Done) -> None:
-        crate = self._crate
-        crate.last += 1
-        number = crate.last
+    def _write(self, messages: list[ToReceiver] | None, on_done: Callback) -> None:
+        storage = self._storage
+        storage.last_write += 1
+        number = storage.last_write
 
         def done() -> None:
-            if number > crate.done:
-                crate.done, crate.safe = number, messages
-            then()
+            if number > storage.completed_write:
+                storage.completed_write, storage.durable = number, messages
+            on_done()
 
         self._later(0.002, done)

@@ -6,131 +6,151 @@ import random
 from collections.abc import Callable
 from functools import partial
 
-from hasys.config import ARBITER, TAKING_OVER
-from hasys.model.copyset import LEFT_BEHIND, Add, Begin, Change, CopySet, Drop, Report, Settle, changed
+from hasys.config import ARBITER, TAKEOVER_POLICIES
+from hasys.model.copyset import (
+    SUPERSEDE_GENERATION_STEP,
+    Add,
+    Begin,
+    Change,
+    CopySet,
+    Drop,
+    Report,
+    Settle,
+    apply_change,
+)
 from hasys.model.errors import Refused
-from hasys.replication.outside import Answer
+from hasys.replication.outside import StoreResponse
 from tests.sim.directories.clock import Clock, Process
 
-PATIENCE = 2.0
+REQUEST_TIMEOUT_SECONDS = 2.0
 
 
-class Record:
+class FakeStore:
     """What the majority has."""
 
     def __init__(
         self,
         clock: Clock,
         rng: random.Random,
-        first: str,
+        first_node: str,
         on_change: Callable[[Process, Change, CopySet], None],
         policy: str = "",
     ) -> None:
         self.clock = clock
         self.rng = rng
-        self.copies = CopySet({first: ""}, generation=1, permitted=first)
+        self.copy_set = CopySet({first_node: ""}, generation=1, permitted=first_node)
         self.node, self.epoch = "", 0
         """The assignment."""
-        self.calm = False
+        self.reliable = False
         self.alone = False
         """No majority: who has the token may go on alone."""
-        self.token = ""
+        self.token_holder = ""
         """Who had the group when the majority was lost."""
-        self.gave: set[str] = set()
+        self.gave_back: set[str] = set()
         """Who asked to give the set back, and has not begun with the store since: its agent keeps that on the disk."""
         self.policy = policy
-        self.takes_over = policy in TAKING_OVER
-        self.taken, self.oath = "", 0
+        self.allows_takeover = policy in TAKEOVER_POLICIES
+        self.taken_over_by, self.override_epoch = "", 0
         """Who took the group over without a majority, and its epoch there."""
-        self.marked: set[str] = set()
+        self.arbiter_marks: set[str] = set()
         """Policy arbiter: who says on the disk that it goes on without the other copy."""
-        self.heard_by_all = self.copies
+        self.known_to_all = self.copy_set
         """What the other node knows for sure: the last change but one."""
-        self.both: Callable[[], bool] = lambda: True
+        self.has_quorum: Callable[[], bool] = lambda: True
         """Two nodes: there is a majority."""
-        self._changed = on_change
+        self._on_change = on_change
 
-    def carry_out(self, process: Process, node: str, epoch: int, change: Change, generation: int) -> Answer:
+    def commit(self, process: Process, node: str, epoch: int, change: Change, generation: int) -> StoreResponse:
         if isinstance(change, Begin) and (node, epoch) != (self.node, self.epoch):
-            return Answer(self.copies, "the group is assigned elsewhere")
-        before = self.copies
+            return StoreResponse(self.copy_set, "the group is assigned elsewhere")
+        before = self.copy_set
         try:
-            assigned = self.node if self.takes_over else None
-            self.copies = changed(self.copies, change, node, epoch, generation, assigned)
+            assigned = self.node if self.allows_takeover else None
+            self.copy_set = apply_change(self.copy_set, change, node, epoch, generation, assigned)
         except Refused as e:
-            return Answer(self.copies, str(e))
-        self.heard_by_all = before
+            return StoreResponse(self.copy_set, str(e))
+        self.known_to_all = before
         if isinstance(change, Add | Begin):
-            self.marked.clear()
+            self.arbiter_marks.clear()
         if isinstance(change, Begin):
-            self.gave.discard(node)
-            self.taken = ""
-        self._changed(process, change, before)
-        return Answer(self.copies)
+            self.gave_back.discard(node)
+            self.taken_over_by = ""
+        self._on_change(process, change, before)
+        return StoreResponse(self.copy_set)
 
-    def may_go_on(self, node: str, epoch: int) -> bool:
+    def may_continue(self, node: str, epoch: int) -> bool:
         """Without a majority."""
-        if node == self.taken:
-            return epoch == self.oath
-        lost = self.policy == ARBITER and self.taken
-        return (node, epoch) == (self.token or self.node, self.epoch) and not lost
+        if node == self.taken_over_by:
+            return epoch == self.override_epoch
+        lost_arbitration = self.policy == ARBITER and self.taken_over_by
+        return (node, epoch) == (self.token_holder or self.node, self.epoch) and not lost_arbitration
 
     def mark(self, node: str) -> bool:
         """Say on the disk that this node goes on without the other copy; False: the other one has the group."""
-        if self.taken in ("", node):
-            self.marked.add(node)
+        if self.taken_over_by in ("", node):
+            self.arbiter_marks.add(node)
             return True
         return False
 
 
-class Agent:
-    """The way to the store from one node, in one epoch: :class:`hasys.replication.outside.Store`."""
+class FakeAgent:
+    """The way to the store from one node, in one epoch: :class:`hasys.replication.outside.InSyncStore`."""
 
-    def __init__(self, record: Record, process: Process, node: str, epoch: int) -> None:
-        self._record = record
+    def __init__(self, store: FakeStore, process: Process, node: str, epoch: int) -> None:
+        self._store = store
         self._process = process
         self._node = node
         self._epoch = epoch
-        self.copies: Callable[[], CopySet] = CopySet
+        self.get_copy_set: Callable[[], CopySet] = CopySet
         """As the writer knows them."""
 
-    def _leaves(self, change: Change) -> bool:
+    def _drops_peer(self, change: Change) -> bool:
         """Does it go on without the other copy from here on?"""
-        unsure = isinstance(change, Settle) and self._record.alone and self.copies().members.keys() == {self._node}
-        return isinstance(change, Drop) or unsure
+        may_drop = (
+            isinstance(change, Settle) and self._store.alone and self.get_copy_set().members.keys() == {self._node}
+        )
+        return isinstance(change, Drop) or may_drop
 
-    def ask(self, change: Change, generation: int, then: Callable[[Answer], None]) -> None:
-        record, rng, clock = self._record, self._record.rng, self._record.clock
+    def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
+        store, rng, clock = self._store, self._store.rng, self._store.clock
         answered = [False]
-        if record.policy == ARBITER and self._leaves(change) and not record.mark(self._node):
-            return self._process.later(PATIENCE, partial(then, Answer()))
-        if record.alone:
-            right = record.may_go_on(self._node, self._epoch)
-            right = right and not (
-                isinstance(change, Begin) and self._node in record.gave and self._node != record.taken
+        if store.policy == ARBITER and self._drops_peer(change) and not store.mark(self._node):
+            return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(on_response, StoreResponse()))
+        if store.alone:
+            allowed = store.may_continue(self._node, self._epoch)
+            allowed = allowed and not (
+                isinstance(change, Begin) and self._node in store.gave_back and self._node != store.taken_over_by
             )
-            return self._process.later(0.01 if right else PATIENCE, partial(then, Answer(alone=right)))
+            return self._process.later(
+                0.01 if allowed else REQUEST_TIMEOUT_SECONDS,
+                partial(on_response, StoreResponse(decide_locally=allowed)),
+            )
 
-        def answer(it: Answer) -> None:
+        def respond_once(response: StoreResponse) -> None:
             if not answered[0]:
                 answered[0] = True
-                then(it)
+                on_response(response)
 
-        def arrive() -> None:
-            if record.takes_over and not record.both():
+        def deliver() -> None:
+            if store.allows_takeover and not store.has_quorum():
                 return  # nothing is carried out
-            it = record.carry_out(self._process, self._node, self._epoch, change, generation)
-            if record.takes_over and isinstance(change, Drop | Report) and it.copies and len(it.copies.members) == 1:
-                it = self.settle(it.copies)
-            if record.calm or rng.random() < 0.9:
-                self._process.later(rng.choice((0.001, 0.01, 0.3)), partial(answer, it))
+            response = store.commit(self._process, self._node, self._epoch, change, generation)
+            if (
+                store.allows_takeover
+                and isinstance(change, Drop | Report)
+                and response.record
+                and len(response.record.members) == 1
+            ):
+                response = self.settle(response.record)
+            if store.reliable or rng.random() < 0.9:
+                self._process.later(rng.choice((0.001, 0.01, 0.3)), partial(respond_once, response))
 
-        chance = 0 if record.calm else rng.random()
+        chance = 0 if store.reliable else rng.random()
         if chance < 0.97:
-            clock.at(clock.now + (rng.choice((0.001, 0.02)) if chance < 0.85 else rng.uniform(0, 8)), arrive)
-        return self._process.later(PATIENCE, partial(answer, Answer()))
+            clock.at(clock.now + (rng.choice((0.001, 0.02)) if chance < 0.85 else rng.uniform(0, 8)), deliver)
+        return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(respond_once, StoreResponse()))
 
-    def settle(self, copies: CopySet) -> Answer:
+    def settle(self, copy_set: CopySet) -> StoreResponse:
         """The other node has to know for sure that it was left behind before anything is confirmed without it."""
-        settle = Settle(above=copies.generation + LEFT_BEHIND)
-        return self._record.carry_out(self._process, self._node, self._epoch, settle, copies.generation)
+        settle = Settle(above=copy_set.generation + SUPERSEDE_GENERATION_STEP)
+        return self._store.commit(self._process, self._node, self._epoch, settle, copy_set.generation)

@@ -8,41 +8,41 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from hasys.replication.behind import Behind
+from hasys.replication.behind import AsyncReceiver
 from hasys.replication.changes import Written
-from hasys.replication.company import Company
+from hasys.replication.company import ReplicaSet
 from hasys.replication.messages import ToReceiver
-from hasys.replication.port import Cannot
-from hasys.replication.rounds import Rounds
-from hasys.replication.session import Session
+from hasys.replication.port import ApplyError
+from hasys.replication.rounds import AsyncSender
+from hasys.replication.session import ReceiverSession
 
-_collect, _take = Session._collect, Rounds._take
+_original_spool_message, _original_final_pass = ReceiverSession._spool_message, AsyncSender._run_final_pass
 
 
-def _write_at_once(self: Session, message: ToReceiver) -> None:
+def _apply_immediately(self: ReceiverSession, message: ToReceiver) -> None:
     if isinstance(message, Written):
-        with suppress(Cannot):
+        with suppress(ApplyError):
             self._objects.apply(message)
-    _collect(self, message)
+    _original_spool_message(self, message)
 
 
-def _without_the_rest(self: Rounds) -> None:
+def _skip_final_changes(self: AsyncSender) -> None:
     """What was changed while the round was packed is left for the next one."""
-    rest, self._marks = self._marks, None
-    assert rest is not None
-    self._marks = type(rest)(self._objects)
-    _take(self)
-    assert self._marks is not None
-    self._marks.add(rest)
+    remaining, self._dirty = self._dirty, None
+    assert remaining is not None
+    self._dirty = type(remaining)(self._objects)
+    _original_final_pass(self)
+    assert self._dirty is not None
+    self._dirty.add(remaining)
 
 
-def _clear(self: Behind) -> None:
-    self._parcel.clear()
+def _discard_spool(self: AsyncReceiver) -> None:
+    self._spool.clear()
 
 
-RULES: dict[str, Callable[[], Any]] = {
-    "a round is whole before a byte changes": partial(patch.object, Session, "_collect", _write_at_once),
-    "a round is as it was at one moment": partial(patch.object, Rounds, "_take", _without_the_rest),
-    "a round is good at home first": partial(patch.object, Company, "is_good", lambda *_: True),
-    "a round is done again after a crash": partial(patch.object, Behind, "resume", _clear),
+MUTATIONS: dict[str, Callable[[], Any]] = {
+    "a round is whole before a byte changes": partial(patch.object, ReceiverSession, "_collect", _apply_immediately),
+    "a round is as it was at one moment": partial(patch.object, AsyncSender, "_take", _skip_final_changes),
+    "a round is good at home first": partial(patch.object, ReplicaSet, "is_good", lambda *_: True),
+    "a round is done again after a crash": partial(patch.object, AsyncReceiver, "resume", _discard_spool),
 }

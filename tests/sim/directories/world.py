@@ -18,29 +18,31 @@ from hasys import replication
 from hasys.config import ARBITER
 from hasys.model.copyset import Begin, Change, CopySet, Notes
 from hasys.model.errors import Refused
-from hasys.replication.outside import Copy
-from hasys.replication.peer import Limits
+from hasys.replication.outside import LocalReplica
+from hasys.replication.peer import ReplicationLimits
 from hasys.replication.receiver import Receiver
-from hasys.replication.writer import Writer
-from tests.sim.directories.apart import Apart, blocks
+from hasys.replication.writer import Primary
+from tests.sim.directories.apart import TakeoverModel, data_blocks
 from tests.sim.directories.application import Application
 from tests.sim.directories.clock import Clock, Process
-from tests.sim.directories.faults import Faults
-from tests.sim.directories.files import BLOCK, Disk, Objects, Tree, cells
+from tests.sim.directories.faults import FaultInjector
+from tests.sim.directories.files import BLOCK_BYTES, Disk, FakeObjectStore, Tree, cells
 from tests.sim.directories.history import Branch, History, Violation
-from tests.sim.directories.keeping import Folder, Kept, Papers
-from tests.sim.directories.links import End, connect, unpacked
-from tests.sim.directories.parcels import Crate, Parcel
-from tests.sim.directories.store import Agent, Record
+from tests.sim.directories.keeping import FakeMetadataFiles, MetadataContents, MetadataDirectory
+from tests.sim.directories.links import Endpoint, connect, skip_serialization
+from tests.sim.directories.parcels import FakeSpoolFile, SpoolStorage
+from tests.sim.directories.store import FakeAgent, FakeStore
 
-LIMITS = Limits(silent=1.5, slow=8.0, pause=0.5, checkpoint=6.0, rest=0.5, round=4.0)
+LIMITS = ReplicationLimits(
+    loss_timeout=1.5, slow_timeout=8.0, initial_backoff=0.5, checkpoint_interval=6.0, idle_delay=0.5, batch_interval=4.0
+)
 SIZES = {
-    "EXTENT": 4 * BLOCK, "PIECE": 2 * BLOCK, "SMALL": 3 * BLOCK,
+    "EXTENT": 4 * BLOCK_BYTES, "PIECE": 2 * BLOCK_BYTES, "SMALL": 3 * BLOCK_BYTES,
     "GROWING": 2, "TOGETHER": 3, "NAMES": 2, "FEW": 1, "SENT": 1,
-    "PAGE": BLOCK, "ENTRY": 1, "PAGES": 2, "LITTLE": 4 * BLOCK, "QUESTIONS": 4, "MESSAGES": 3,
+    "PAGE": BLOCK_BYTES, "ENTRY": 1, "PAGES": 2, "LITTLE": 4 * BLOCK_BYTES, "QUESTIONS": 4, "MESSAGES": 3,
 }  # fmt: skip
-for found in iter_modules(replication.__path__, f"{replication.__name__}."):
-    module = import_module(found.name)
+for module_info in iter_modules(replication.__path__, f"{replication.__name__}."):
+    module = import_module(module_info.name)
     for name, size in SIZES.items():
         if hasattr(module, name):
             setattr(module, name, size)  # files of some bytes have several extents and pieces
@@ -53,184 +55,210 @@ class Node:
         self.world = world
         self.name = name
         self.disk = Disk(world.rng)
-        self.folder = Folder(world.rng)
-        self.folder.do("notes", Notes("directories"))
-        self.folder.written(1)
-        self.crates: dict[str, Crate] = defaultdict(Crate)
+        self.metadata_dir = MetadataDirectory(world.rng)
+        self.metadata_dir.apply("notes", Notes("directories"))
+        self.metadata_dir.write_back(1)
+        self.spools: dict[str, SpoolStorage] = defaultdict(SpoolStorage)
         """Of the rounds that it collects, and of those for each copy at the other site."""
-        self.boots = 1
+        self.boot_count = 1
         self.up = True
         self.process = Process(world.clock)
         self.receiver: Receiver | None = None
-        self.writer: Writer | None = None
+        self.primary: Primary | None = None
         self.application: Application | None = None
         self.epoch = 0
-        self.image: tuple[Tree, Papers, dict[str, Crate]] | None = None
-        self.mine: set[bytes] = set()
+        self.disk_image: tuple[Tree, MetadataContents, dict[str, SpoolStorage]] | None = None
+        self.diverged_blocks: set[bytes] = set()
         """What it wrote alone while another one had the group, and must not lose."""
 
     @property
-    def life(self) -> str:
-        return f"{self.name}.{self.boots}"
+    def incarnation(self) -> str:
+        return f"{self.name}.{self.boot_count}"
 
-    def heard(self) -> bool:
-        return self.up and self.world.clock.now >= self.process.until
+    def is_reachable(self) -> bool:
+        return self.up and self.world.clock.now >= self.process.suspended_until
 
-    def wrote_alone(self) -> bool:
+    def wrote_without_quorum(self) -> bool:
         """It went on without the other copy, and the store has not heard of it."""
-        notes = self.folder.now.notes
-        return notes.since > 0 and notes.copies.members.keys() == {self.name}
+        metadata = self.metadata_dir.current.metadata
+        return metadata.since > 0 and metadata.copies.members.keys() == {self.name}
 
-    def is_fit(self, known: CopySet) -> bool:
+    def is_in_sync(self, copy_set: CopySet) -> bool:
         """Its copy was in step, by the store and by its own notes."""
-        return self.folder.now.notes.is_fit(self.name, self.life, known)
+        return self.metadata_dir.current.metadata.is_in_sync(self.name, self.incarnation, copy_set)
 
     # ---- workers ----
 
-    def work(self, writes: int = 0, known: CopySet | None = None, *, on_oath: bool = False, won: bool = False) -> None:
+    def start_worker(
+        self,
+        epoch: int = 0,
+        copy_set: CopySet | None = None,
+        *,
+        on_override: bool = False,
+        won_arbitration: bool = False,
+    ) -> None:
         """A new process, in place of the one that holds the notes; with an epoch it is to write."""
         self.end_process()
         process = self.process = Process(self.world.clock)
-        self.writer = self.receiver = self.application = None
-        kept = Kept(self.folder, process.later)
-        objects = Objects(self.disk, process.later)
-        copy = Copy(self.name, self.life, objects, kept, kept)
-        if not writes:
-            parcel = Parcel(self.crates[""], process.later) if self.world.far else None
-            self.receiver = Receiver(copy, self.failed, parcel)
-            if parcel is not None:
-                self._catch_up(process, self.receiver)
+        self.primary = self.receiver = self.application = None
+        metadata_files = FakeMetadataFiles(self.metadata_dir, process.later)
+        objects = FakeObjectStore(self.disk, process.later)
+        replica = LocalReplica(self.name, self.incarnation, objects, metadata_files, metadata_files)
+        if not epoch:
+            spool = FakeSpoolFile(self.spools[""], process.later) if self.world.remote_names else None
+            self.receiver = Receiver(replica, self.on_failure, spool)
+            if spool is not None:
+                self._apply_batches(process, self.receiver)
             return
-        world, self.epoch = self.world, writes
-        agent = Agent(world.record, process, self.name, writes)
-        draw = world.rng.randbytes
-        mine = self.writer = Writer(copy, agent, world.nodes, draw, self.failed, world.say, LIMITS, world.time)
-        if world.far:
-            world.watch(self, mine)
-            mine.settle_far({name: Parcel(self.crates[name], process.later) for name in world.across(self.name)})
-        then = partial(self._serve, process, mine, objects)
-        agent.copies = lambda: mine.agreement.copies
-        mine.begin(known or world.record.copies, writes, then, on_oath, keeps=len(world.nodes) == 2, won=won)
+        world, self.epoch = self.world, epoch
+        agent = FakeAgent(world.store, process, self.name, epoch)
+        random_bytes = world.rng.randbytes
+        primary = self.primary = Primary(
+            replica, agent, world.nodes, random_bytes, self.on_failure, world.trace, LIMITS, world.time_ns
+        )
+        if world.remote_names:
+            world.on_primary_created(self, primary)
+            primary.configure_remote(
+                {name: FakeSpoolFile(self.spools[name], process.later) for name in world.other_site_nodes(self.name)}
+            )
+        on_started = partial(self._serve, process, primary, objects)
+        agent.get_copy_set = lambda: primary.in_sync_set.record
+        primary.begin(
+            copy_set or world.store.copy_set,
+            epoch,
+            on_started,
+            on_override,
+            keeps=len(world.nodes) == 2,
+            won=won_arbitration,
+        )
 
-    def _catch_up(self, process: Process, receiver: Receiver) -> None:
+    def _apply_batches(self, process: Process, receiver: Receiver) -> None:
         """A copy at another site makes its next state."""
         busy = receiver.work()
-        if not busy and receiver.behind is not None:
-            receiver.behind.retry()
+        if not busy and receiver.async_receiver is not None:
+            receiver.async_receiver.retry()
         pause = self.world.rng.choice((0.0, 0.001, 0.05)) if busy else 0.1
-        process.later(pause, partial(self._catch_up, process, receiver))
+        process.later(pause, partial(self._apply_batches, process, receiver))
 
     def end_process(self) -> None:
         """The lock on the notes lets nobody in before."""
         self.process.alive = False
 
-    def _serve(self, process: Process, mine: Writer, objects: Objects) -> None:
-        branch, history = self.world.branches.get(process), self.world.apart.history(self)
+    def _serve(self, process: Process, primary: Primary, objects: FakeObjectStore) -> None:
+        branch, history = self.world.branches.get(process), self.world.takeover.history_of(self)
         if branch is None:  # it began alone, without the store
-            whole = self.world.record.copies.members.get(self.name) == self.life
-            branch = history.begin(cells(self.disk.tree), whole, self.name)
-        self.application = Application(self.world.rng, mine, objects, history, branch)
-        self._tick(process, mine)
-        self._act(process)
+            in_sync = self.world.store.copy_set.members.get(self.name) == self.incarnation
+            branch = history.start_branch(cells(self.disk.tree), in_sync, self.name)
+        self.application = Application(self.world.rng, primary, objects, history, branch)
+        self._tick(process, primary)
+        self._run_application(process)
 
-    def _tick(self, process: Process, mine: Writer) -> None:
+    def _tick(self, process: Process, primary: Primary) -> None:
         world = self.world
-        mine.tick(world.clock.now)
+        primary.tick(world.clock.now)
         for node in world.nodes.values():
-            if node is not self and node.name not in mine.peers and world.reach(self, node):
-                world.connect(self, node, process, mine)
-        self.drive(process, mine)
-        process.later(0.2, partial(self._tick, process, mine))
+            if node is not self and node.name not in primary.peers and world.can_reach(self, node):
+                world.connect(self, node, process, primary)
+        self.drive_resync(process, primary)
+        process.later(0.2, partial(self._tick, process, primary))
 
-    def drive(self, process: Process, mine: Writer) -> None:
+    def drive_resync(self, process: Process, primary: Primary) -> None:
         """A join goes on as long as it has something to do."""
-        if mine.work():
-            process.later(self.world.pace, partial(self.drive, process, mine))
+        if primary.work():
+            process.later(self.world.resync_interval, partial(self.drive_resync, process, primary))
 
-    def _act(self, process: Process) -> None:
-        application, mine = self.application, self.writer
-        if self.world.busy and application is not None and application.waiting < 4 and mine and not mine.over:
+    def _run_application(self, process: Process) -> None:
+        application, primary = self.application, self.primary
+        if (
+            self.world.workload_enabled
+            and application is not None
+            and application.pending < 4
+            and primary
+            and not primary.stop_reason
+        ):
             application.act()
-        process.later(self.world.rng.choice((0.01, 0.1, 0.5, 1.5)), partial(self._act, process))
+        process.later(self.world.rng.choice((0.01, 0.1, 0.5, 1.5)), partial(self._run_application, process))
 
-    def failed(self, why: str) -> None:
+    def on_failure(self, reason: str) -> None:
         """The worker ends; a new one follows, after a write-back error with a new life."""
-        self.world.say(f"{self.name} ends: {why}")
+        self.world.trace(f"{self.name} ends: {reason}")
         process = self.process
         if self.disk.failing:
             self.disk.failing = False
-            self.lose(power=False)
+            self.crash(power=False)
         process.alive = False
         self.world.clock.at(
-            self.world.clock.now + 0.5, lambda: self.work() if self.process is process and self.up else None
+            self.world.clock.now + 0.5, lambda: self.start_worker() if self.process is process and self.up else None
         )
 
     # ---- faults ----
 
-    def lose(self, power: bool = True) -> None:
+    def crash(self, power: bool = True) -> None:
         """What was not written back is gone."""
         self.disk.lose_power()
-        self.mine &= blocks(self.disk.tree, 0, 1, 2)
-        self.boots += 1
+        self.diverged_blocks &= data_blocks(self.disk.tree, 0, 1, 2)
+        self.boot_count += 1
         if power:
-            self.folder.lose_power()
-            for crate in self.crates.values():
+            self.metadata_dir.lose_power()
+            for crate in self.spools.values():
                 crate.lose_power()
             self.process.alive = self.up = False
 
     def boot(self) -> None:
         if not self.up:
             self.up = True
-            self.work()
+            self.start_worker()
 
 
 class World:
     """One history."""
 
-    def __init__(self, seed: int, count: int = 0, policy: str = "", far: Sequence[str] = ()) -> None:
-        """``far``: names of nodes at another site."""
+    def __init__(self, seed: int, node_count: int = 0, policy: str = "", remote_names: Sequence[str] = ()) -> None:
+        """``remote_names``: names of nodes at another site."""
         self.rng = random.Random(seed)
-        self.far = far
+        self.remote_names = remote_names
         self.clock = Clock()
         self.history = History()
         self.branches: dict[Process, Branch] = {}
-        names = [*(f"n{i + 1}" for i in range(count or 2 + seed % 2)), *far]
-        self.record = Record(self.clock, self.rng, names[0], self._set_changed, policy)
-        self.apart = Apart(self, policy)
-        self.record.both = lambda: not self.record.alone and all(node.heard() for node in self.nodes.values())
+        names = [*(f"n{i + 1}" for i in range(node_count or 2 + seed % 2)), *remote_names]
+        self.store = FakeStore(self.clock, self.rng, names[0], self._on_store_change, policy)
+        self.takeover = TakeoverModel(self, policy)
+        self.store.has_quorum = lambda: (
+            not self.store.alone and all(node.is_reachable() for node in self.nodes.values())
+        )
         self.nodes = {name: Node(self, name) for name in names}
-        self.cut: set[frozenset[str]] = set()
-        self.links: list[End] = []
+        self.partitions: set[frozenset[str]] = set()
+        self.endpoints: list[Endpoint] = []
         self.log: list[str] = []
-        self.seen: dict[tuple[str, int], object] = {}
-        self.places = True
+        self.last_checked: dict[tuple[str, int], object] = {}
+        self.placement_enabled = True
         """Somebody looks whether the group is served."""
-        self.old_writers_end = True
-        self.busy = True
-        self.rate = self.rng.choice((0.05, 0.15, 0.5))
-        self.pace = self.rng.choice((0.001, 0.001, 0.1))
+        self.stops_old_primaries = True
+        self.workload_enabled = True
+        self.fault_rate = self.rng.choice((0.05, 0.15, 0.5))
+        self.resync_interval = self.rng.choice((0.001, 0.001, 0.1))
         """Seconds between two pieces of a join."""
-        self.faults = True
-        self.silent = 0.0
+        self.faults_enabled = True
+        self.unserved_seconds = 0.0
         for node in self.nodes.values():
-            node.work()
+            node.start_worker()
         self._place()
-        Faults(self)
+        FaultInjector(self)
 
-    def say(self, text: str) -> None:
+    def trace(self, text: str) -> None:
         self.log.append(f"{self.clock.now:8.3f} {text}")
 
-    def time(self) -> int:
+    def time_ns(self) -> int:
         return round(self.clock.now * 1e9)
 
-    def across(self, name: str) -> list[str]:
+    def other_site_nodes(self, name: str) -> list[str]:
         """The nodes at the other site."""
-        return [other for other in self.nodes if (other in self.far) != (name in self.far)]
+        return [other for other in self.nodes if (other in self.remote_names) != (name in self.remote_names)]
 
-    def set_back(self, node: Node) -> None:
+    def on_disk_rollback(self, node: Node) -> None:
         """Its disk is an older one."""
 
-    def watch(self, node: Node, writer: Writer) -> None:
+    def on_primary_created(self, node: Node, primary: Primary) -> None:
         """It is about to begin."""
 
     # ---- who runs it ----
@@ -238,201 +266,220 @@ class World:
     def _place(self) -> None:
         """Twice a second: is it served? If not, start it at a whole copy; if none is heard for long, at another."""
         self.clock.at(self.clock.now + 0.5, self._place)
-        record, nodes = self.record, self.nodes
-        if not self.places:
+        store, nodes = self.store, self.nodes
+        if not self.placement_enabled:
             return None
-        if record.alone:
-            if record.takes_over:
-                self.apart.look()
-            return self._resume()
-        if self.apart.untold:
-            return self.apart.hear()
-        if record.takes_over and not record.both():
+        if store.alone:
+            if store.allows_takeover:
+                self.takeover.check_takeover()
+            return self._resume_without_quorum()
+        if self.takeover.awaiting_metadata:
+            return self.takeover.resolve_from_metadata()
+        if store.allows_takeover and not store.has_quorum():
             return None
         self._give_back()
-        holder = nodes.get(record.node)
-        serves = holder is not None and holder.heard() and holder.writer is not None and holder.epoch == record.epoch
-        if serves and not holder.writer.over and self.rng.random() < (0.997 if self.faults else 1):
-            self.silent = 0.0
+        holder = nodes.get(store.node)
+        serves = (
+            holder is not None and holder.is_reachable() and holder.primary is not None and holder.epoch == store.epoch
+        )
+        if serves and not holder.primary.stop_reason and self.rng.random() < (0.997 if self.faults_enabled else 1):
+            self.unserved_seconds = 0.0
             return None
-        lives = {node.name: node.life for node in nodes.values() if node.heard()}
-        whole = sorted(record.copies.whole(lives))
-        self.silent += 0.5
-        if not whole:
-            able = sorted(set(record.copies.members) & set(lives))
-            if record.copies.kept:
-                able = [name for name in able if name == record.copies.writer]
-            if self.silent < 3 or not able:
+        incarnations = {node.name: node.incarnation for node in nodes.values() if node.is_reachable()}
+        in_sync = sorted(store.copy_set.in_sync_nodes(incarnations))
+        self.unserved_seconds += 0.5
+        if not in_sync:
+            candidates = sorted(set(store.copy_set.members) & set(incarnations))
+            if store.copy_set.kept:
+                candidates = [name for name in candidates if name == store.copy_set.writer]
+            if self.unserved_seconds < 3 or not candidates:
                 return None
-            able = [self.rng.choice(able)]
+            candidates = [self.rng.choice(candidates)]
             try:
-                record.copies = record.copies.permitting(able[0], lives)
+                store.copy_set = store.copy_set.permit_primary(candidates[0], incarnations)
             except Refused:
                 return None
-            whole = able
-        chosen = nodes[self.rng.choice(whole)]
-        if serves and holder.writer is not None and chosen is not holder and self.rng.random() < 0.7:
-            return self._move(holder, chosen)
+            in_sync = candidates
+        chosen = nodes[self.rng.choice(in_sync)]
+        if serves and holder.primary is not None and chosen is not holder and self.rng.random() < 0.7:
+            return self._switch_over(holder, chosen)
         return self._assign(chosen)
 
-    def _resume(self) -> None:
+    def _resume_without_quorum(self) -> None:
         """Two nodes, and nobody else is heard: who had the group last begins again."""
-        holder = self.nodes[self.record.token or self.record.node]
-        if self.record.taken and self.record.policy == ARBITER:
+        holder = self.nodes[self.store.token_holder or self.store.node]
+        if self.store.taken_over_by and self.store.policy == ARBITER:
             return
-        if holder.heard() and holder.writer is None and self.rng.random() < 0.5:
-            self.say(f"{holder.name} begins alone")
-            holder.work(self.record.epoch)
+        if holder.is_reachable() and holder.primary is None and self.rng.random() < 0.5:
+            self.trace(f"{holder.name} begins alone")
+            holder.start_worker(self.store.epoch)
 
     def _give_back(self) -> None:
         """Two nodes: the last writer does not write any more, and the group is elsewhere."""
-        copies, record = self.record.copies, self.record
-        if record.takes_over and self.clock.now < self.apart.met + 4:
+        copy_set, store = self.store.copy_set, self.store
+        if store.allows_takeover and self.clock.now < self.takeover.reconnected_at + 4:
             return  # whoever took the group over is heard first
-        last = self.nodes.get(copies.writer)
-        if copies.kept and last and last.name != record.node and last.heard() and last.receiver is not None:
-            record.gave.add(last.name)
-            change = copies.returned(last.folder.now.notes)
-            late = 0 if record.calm else self.rng.choice((0, 0, 0.3, 3))
-            give = partial(record.carry_out, last.process, last.name, 0, change, 0)
-            self.clock.at(self.clock.now + late, lambda: None if record.alone else give())
+        last_primary = self.nodes.get(copy_set.writer)
+        if (
+            copy_set.kept
+            and last_primary
+            and last_primary.name != store.node
+            and last_primary.is_reachable()
+            and last_primary.receiver is not None
+        ):
+            store.gave_back.add(last_primary.name)
+            change = copy_set.give_back(last_primary.metadata_dir.current.metadata)
+            delay = 0 if store.reliable else self.rng.choice((0, 0, 0.3, 3))
+            commit = partial(store.commit, last_primary.process, last_primary.name, 0, change, 0)
+            self.clock.at(self.clock.now + delay, lambda: None if store.alone else commit())
 
-    def _move(self, holder: Node, chosen: Node) -> None:
+    def _switch_over(self, holder: Node, chosen: Node) -> None:
         """An orderly one: the application ends, and all copies are equal before the other node begins."""
-        self.say(f"planned move from {holder.name} to {chosen.name}")
-        mine, holder.application = holder.writer, None
-        assert mine is not None
-        mine.stop(lambda: self._assign(chosen) if self.record.node == holder.name else None)
+        self.trace(f"planned move from {holder.name} to {chosen.name}")
+        primary, holder.application = holder.primary, None
+        assert primary is not None
+        primary.stop(lambda: self._assign(chosen) if self.store.node == holder.name else None)
 
     def _assign(self, node: Node) -> None:
-        self.record.epoch += 1
-        self.record.node = node.name
-        self.silent = 0.0
-        self.say(f"{node.name} is to write, epoch {self.record.epoch}")
+        self.store.epoch += 1
+        self.store.node = node.name
+        self.unserved_seconds = 0.0
+        self.trace(f"{node.name} is to write, epoch {self.store.epoch}")
         for other in self.nodes.values():  # an old writer ends late
-            if other is not node and other.writer is not None and self.old_writers_end:
-                self.clock.at(self.clock.now + self.rng.uniform(0.1, 12), partial(self._end, other, other.process))
-        node.work(self.record.epoch)
+            if other is not node and other.primary is not None and self.stops_old_primaries:
+                self.clock.at(
+                    self.clock.now + self.rng.uniform(0.1, 12), partial(self._stop_old_primary, other, other.process)
+                )
+        node.start_worker(self.store.epoch)
 
-    def _end(self, node: Node, process: Process) -> None:
+    def _stop_old_primary(self, node: Node, process: Process) -> None:
         if node.process is process and node.up:
-            if self.clock.now < process.until:
-                self.clock.at(process.until, partial(self._end, node, process))
+            if self.clock.now < process.suspended_until:
+                self.clock.at(process.suspended_until, partial(self._stop_old_primary, node, process))
             else:
-                node.work()
+                node.start_worker()
 
-    def _set_changed(self, process: Process, change: Change, before: CopySet) -> None:
-        copies = self.record.copies
-        self.say(f"generation {copies.generation}: {type(change).__name__}, {dict(copies.members)}")
-        self.apart.counts(change)
-        node = self.nodes.get(copies.writer)
+    def _on_store_change(self, process: Process, change: Change, before: CopySet) -> None:
+        copy_set = self.store.copy_set
+        self.trace(f"generation {copy_set.generation}: {type(change).__name__}, {dict(copy_set.members)}")
+        self.takeover.on_store_change(change)
+        node = self.nodes.get(copy_set.writer)
         if isinstance(change, Begin) and process.alive and node is not None and node.application is None:
-            life = f"{node.name}.{node.boots}"
-            whole = before.members.get(node.name) == life or before.permitted != node.name
-            self.branches[process] = self.history.begin(cells(node.disk.tree), whole, node.name)
+            incarnation = f"{node.name}.{node.boot_count}"
+            in_sync = before.members.get(node.name) == incarnation or before.permitted != node.name
+            self.branches[process] = self.history.start_branch(cells(node.disk.tree), in_sync, node.name)
 
     # ---- links ----
 
-    def reach(self, one: Node, other: Node) -> bool:
-        return one.heard() and other.heard() and frozenset((one.name, other.name)) not in self.cut
+    def can_reach(self, source: Node, target: Node) -> bool:
+        return (
+            source.is_reachable()
+            and target.is_reachable()
+            and frozenset((source.name, target.name)) not in self.partitions
+        )
 
-    def connect(self, one: Node, other: Node, process: Process, mine: Writer) -> None:
-        receiver = other.receiver
-        if receiver is None or not other.process.alive or self.rng.random() < 0.3:
+    def connect(self, source: Node, target: Node, process: Process, primary: Primary) -> None:
+        receiver = target.receiver
+        if receiver is None or not target.process.alive or self.rng.random() < 0.3:
             return
-        here, there = connect(self.clock, self.rng, process, other.process)
-        here.pair = there.pair = frozenset((one.name, other.name))
-        here.broke = partial(mine.broken, other.name)
-        there.broke = receiver.broken
-        there.got, there.rested = receiver.received, receiver.rest  # type: ignore[assignment]
+        local_end, remote_end = connect(self.clock, self.rng, process, target.process)
+        local_end.pair = remote_end.pair = frozenset((source.name, target.name))
+        local_end.on_disconnected = partial(primary.on_disconnected, target.name)
+        remote_end.on_disconnected = receiver.on_disconnected
+        remote_end.on_message, remote_end.on_idle = receiver.on_message, receiver.on_idle  # type: ignore[assignment]
 
-        def got(end: End, number: int, message: object) -> None:
-            mine.received(other.name, end, number, message)  # type: ignore[arg-type]
+        def on_message(end: Endpoint, number: int, message: object) -> None:
+            primary.on_message(target.name, end, number, message)  # type: ignore[arg-type]
 
-        here.got, here.rested = got, lambda end: one.drive(process, mine)
-        self.links = [end for end in self.links if end.open] + [here, there]
-        receiver.connected(there)
-        mine.connected(other.name, here)
+        local_end.on_message, local_end.on_idle = on_message, lambda end: source.drive_resync(process, primary)
+        self.endpoints = [end for end in self.endpoints if end.open] + [local_end, remote_end]
+        receiver.on_connected(remote_end)
+        primary.on_connected(target.name, local_end)
 
     # ---- promises ----
 
     def check(self) -> None:
-        copies, taken = self.record.copies, self.record.taken
-        if self.apart.untold:
+        copy_set, taker = self.store.copy_set, self.store.taken_over_by
+        if self.takeover.awaiting_metadata:
             return
-        if self.apart.histories:
+        if self.takeover.histories:
             for node in self.nodes.values():
-                noted, joins = node.folder.safe.notes.copies, node.folder.now.notes.joining
-                if noted.writer == node.name and node.name in noted.members and not joins:
-                    self._check([node.name], noted, self.apart.history(node))
+                recorded, is_resyncing = (
+                    node.metadata_dir.durable.metadata.copies,
+                    node.metadata_dir.current.metadata.joining,
+                )
+                if recorded.writer == node.name and node.name in recorded.members and not is_resyncing:
+                    self._check_members([node.name], recorded, self.takeover.history_of(node))
             return
-        for name in {copies.writer, taken} if copies.kept or taken else ():  # it may decide alone: its notes come first
-            notes = self.nodes[name].folder.safe.notes if name else Notes()
-            copies = notes.newest(copies) if notes.copies.writer == name else copies
-        self._check(copies.members.keys(), copies, self.history)
+        for name in (
+            {copy_set.writer, taker} if copy_set.kept or taker else ()
+        ):  # it may decide alone: its notes come first
+            metadata = self.nodes[name].metadata_dir.durable.metadata if name else Notes()
+            copy_set = metadata.newest_set(copy_set) if metadata.copies.writer == name else copy_set
+        self._check_members(copy_set.members.keys(), copy_set, self.history)
 
-    def _check(self, names: Iterable[str], copies: CopySet, history: History) -> None:
+    def _check_members(self, names: Iterable[str], copy_set: CopySet, history: History) -> None:
         for name in names:
-            node, life = self.nodes[name], copies.members[name]
-            promised = history.confirmations, len(history.branches)
-            if node.life == life and self.seen.get((name, 1)) != (node.disk.number, promised):
-                self.seen[name, 1] = node.disk.number, promised
+            node, incarnation = self.nodes[name], copy_set.members[name]
+            progress = history.confirmations, len(history.branches)
+            if node.incarnation == incarnation and self.last_checked.get((name, 1)) != (node.disk.sequence, progress):
+                self.last_checked[name, 1] = node.disk.sequence, progress
                 history.check(cells(node.disk.tree), history.acked, f"R1: {name} is whole and lacks")
-            if life and self.seen.get((name, 2)) != (node.disk.backs, promised):
-                self.seen[name, 2] = node.disk.backs, promised
-                history.check(cells(node.disk.safe), history.synced, f"R2: the disk of {name} lacks")
+            if incarnation and self.last_checked.get((name, 2)) != (node.disk.writeback_count, progress):
+                self.last_checked[name, 2] = node.disk.writeback_count, progress
+                history.check(cells(node.disk.durable), history.synced, f"R2: the disk of {name} lacks")
 
-    def run(self, seconds: float, every: int = 7) -> None:
+    def run(self, seconds: float, check_interval: int = 7) -> None:
         """Play on, and look at the promises after each step that may have broken one."""
         until, steps = self.clock.now + seconds, 0
-        seen: tuple[int, int] = (0, 0)
-        self.seen.clear()
+        last_progress: tuple[int, int] = (0, 0)
+        self.last_checked.clear()
         while self.clock.step() < until:
             steps += 1
-            now = self.history.confirmations, self.record.copies.generation
-            if now != seen or steps % every == 0:
-                seen = now
+            progress = self.history.confirmations, self.store.copy_set.generation
+            if progress != last_progress or steps % check_interval == 0:
+                last_progress = progress
                 self.check()
 
     def settle(self) -> None:
         """All faults end: then every copy is in the set again, and all are the same."""
-        self.faults, self.record.calm = False, True
-        self.cut.clear()
+        self.faults_enabled, self.store.reliable = False, True
+        self.partitions.clear()
         for node in self.nodes.values():
             node.disk.full = node.disk.failing = False
-            node.process.until = 0.0
-            for end in self.links:
-                end.stuck = 0.0
+            node.process.suspended_until = 0.0
+            for endpoint in self.endpoints:
+                endpoint.stalled_until = 0.0
             node.boot()
-        if self.record.takes_over:
-            self.apart.meet()
-        self.record.alone = False
+        if self.store.allows_takeover:
+            self.takeover.regain_quorum()
+        self.store.alone = False
         self.run(25)
-        self.busy = False
+        self.workload_enabled = False
         self.run(8)
-        members, first = self.record.copies.members, cells(self.nodes[self.record.node].disk.tree)
+        members, primary_state = self.store.copy_set.members, cells(self.nodes[self.store.node].disk.tree)
         for node in self.nodes.values():
-            if (node.name in self.far) != (self.record.node in self.far):
+            if (node.name in self.remote_names) != (self.store.node in self.remote_names):
                 continue  # it has no part in the set
-            if members.get(node.name) != node.life:
+            if members.get(node.name) != node.incarnation:
                 raise Violation(f"{node.name} does not come back into the set: {dict(members)}")
             state = cells(node.disk.tree)
-            if state != first:
-                cell = next(c for c in state.keys() | first.keys() if state.get(c) != first.get(c))
-                raise Violation(f"R3: {node.name} differs at {cell}: {state.get(cell)}, not {first.get(cell)}")
-        self.apart.check_kept()
+            if state != primary_state:
+                cell = next(c for c in state.keys() | primary_state.keys() if state.get(c) != primary_state.get(c))
+                raise Violation(f"R3: {node.name} differs at {cell}: {state.get(cell)}, not {primary_state.get(cell)}")
+        self.takeover.check_preserved()
 
 
-def play(
+def run_simulation(
     seed: int,
     seconds: float = 60,
-    count: int = 0,
+    node_count: int = 0,
     prepare: Callable[[World], None] = lambda world: None,
     policy: str = "",
 ) -> World:
     """A whole history; raises :class:`Violation`, with what happened before."""
-    with unpacked() if seed % 4 else nullcontext():
-        world = World(seed, count, policy)
+    with skip_serialization() if seed % 4 else nullcontext():
+        world = World(seed, node_count, policy)
         prepare(world)
         try:
             world.run(seconds)
@@ -442,4 +489,4 @@ def play(
         return world
 
 
-__all__ = ["World", "play"]
+__all__ = ["World", "run_simulation"]

@@ -11,11 +11,11 @@ import sys
 import time
 from collections.abc import Callable
 
-from tests.sim.grants.arbiter import ArbiterNodes
-from tests.sim.grants.farms import FarmHistory, TwoNodeFarm
-from tests.sim.grants.faults import FAULTS
-from tests.sim.grants.history import FOCI, History, Parts
-from tests.sim.grants.tokens import TwoNodes
+from tests.sim.grants.arbiter import ArbiterSimulation
+from tests.sim.grants.farms import FarmSimulation, TwoNodeFarmSimulation
+from tests.sim.grants.faults import MUTATIONS
+from tests.sim.grants.history import FAULT_PROFILES, Components, LeaseSimulation
+from tests.sim.grants.tokens import TwoNodeSimulation
 from tests.sim.grants.world import Violation
 
 
@@ -23,49 +23,49 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.grants", description=__doc__)
     parser.add_argument("--seconds", type=float, default=30.0)
     parser.add_argument("--seed", type=int, default=0, help="first seed")
-    parser.add_argument("--focus", choices=FOCI, default="", help="draw faults of one sort only")
-    parser.add_argument("--fault", choices=FAULTS, help="break a rule on purpose")
+    parser.add_argument("--focus", choices=FAULT_PROFILES, default="", help="draw faults of one sort only")
+    parser.add_argument("--fault", choices=MUTATIONS, help="break a rule on purpose")
     parser.add_argument("--two-nodes", action="store_true", help="two voters that hold by tokens; alone")
     parser.add_argument("--farm", action="store_true", help="a farm beside a Mirror group; also with --two-nodes")
     parser.add_argument("--arbiter", action="store_true", help="two voters and a disk that decides; alone")
     parser.add_argument("--replay", type=int, metavar="SEED", help="play one seed and tell its story")
     args = parser.parse_args()
     if args.arbiter:
-        return run(args, lambda seed, trace: ArbiterNodes(seed, trace=trace))
+        return run(args, lambda seed, trace: ArbiterSimulation(seed, trace=trace))
     if args.farm:
-        farm = TwoNodeFarm if args.two_nodes else FarmHistory
+        farm = TwoNodeFarmSimulation if args.two_nodes else FarmSimulation
         return run(args, lambda seed, trace: farm(seed, trace=trace))
     if args.two_nodes:
-        return run(args, lambda seed, trace: TwoNodes(seed, trace=trace))
-    parts = FAULTS[args.fault] if args.fault else Parts
-    return run(args, lambda seed, trace: History(seed, parts(), args.focus, trace=trace))
+        return run(args, lambda seed, trace: TwoNodeSimulation(seed, trace=trace))
+    make_components = MUTATIONS[args.fault] if args.fault else Components
+    return run(args, lambda seed, trace: LeaseSimulation(seed, make_components(), args.focus, trace=trace))
 
 
-def run(args: argparse.Namespace, make: Callable[[int, bool], History]) -> int:
+def run(args: argparse.Namespace, make_simulation: Callable[[int, bool], LeaseSimulation]) -> int:
     if args.replay is not None:
-        return replay(make(args.replay, True))
-    end = time.monotonic() + args.seconds
-    broken = 0
+        return replay(make_simulation(args.replay, True))
+    deadline = time.monotonic() + args.seconds
+    failures = 0
     for seed in itertools.count(args.seed):
-        if time.monotonic() >= end:
+        if time.monotonic() >= deadline:
             break
         try:
-            make(seed, False).run()
+            make_simulation(seed, False).run()
         except Violation as e:
-            broken += 1
+            failures += 1
             print(f"seed {seed}: {e}", flush=True)
-    print(f"{seed - args.seed} histories, {broken} broke a promise")
-    return 1 if broken else 0
+    print(f"{seed - args.seed} histories, {failures} broke a promise")
+    return 1 if failures else 0
 
 
-def replay(history: History) -> int:
+def replay(simulation: LeaseSimulation) -> int:
     try:
-        history.run()
-        end = "nothing was broken"
+        simulation.run()
+        outcome = "nothing was broken"
     except Violation as e:
-        end = str(e)
-    print("\n".join([*history.world.trace, end]))
-    return 0 if end.startswith("nothing") else 1
+        outcome = str(e)
+    print("\n".join([*simulation.world.trace, outcome]))
+    return 0 if outcome.startswith("nothing") else 1
 
 
 if __name__ == "__main__":

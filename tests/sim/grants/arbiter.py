@@ -11,232 +11,252 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from hasys.lease.ballots import Block, Look
-from hasys.lease.held import KeeperState, Oath
-from hasys.lease.keeping import Keeper
-from hasys.lease.locks import Locks
+from hasys.lease.ballots import ClaimBlock, DiskRound
+from hasys.lease.held import HolderState, QuorumOverride
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.locks import ArbiterLocks
 from hasys.lease.wire import KeepAlive
 from hasys.model.errors import Refused
-from hasys.model.farms import farm_of, is_seat
+from hasys.model.farms import farm_of, is_instance
 from tests.sim.grants import rights
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import Guard
-from tests.sim.grants.history import Focus, Parts
+from tests.sim.grants.history import Components, FaultProfile
 from tests.sim.grants.state import Assign, Command
-from tests.sim.grants.tokens import TwoNodes
+from tests.sim.grants.tokens import TwoNodeSimulation
 
-FAULTY, HEALED = 9.0, 6.0
+FAULT_PHASE_TTLS, RECOVERY_TTLS = 9.0, 6.0
 """TTLs."""
-FOCI: Mapping[str, Focus] = {
-    "everything": Focus((
+ARBITER_PROFILES: Mapping[str, FaultProfile] = {
+    "everything": FaultProfile((
         "restart_store", "reboot", "reboot", "restart_guard", "freeze", "cut", "link", "link", "bad_weather",
         "force_election", "move", "blackout", "disk_away", "slow_disk",
     ), 10),
-    "takeovers": Focus(("link", "link", "reboot", "freeze", "disk_away", "slow_disk", "restart_guard"), 9, (0.0, 3e-3)),
-    "moves": Focus(("move", "move", "link", "restart_guard", "bad_weather", "slow_disk"), 12),
-    "freezes": Focus(("freeze", "freeze", "link", "move", "slow_disk"), 8, (0.003, 0.01), 2.5),
+    "takeovers": FaultProfile(("link", "link", "reboot", "freeze", "disk_away", "slow_disk", "restart_guard"), 9, (0.0, 3e-3)),
+    "moves": FaultProfile(("move", "move", "link", "restart_guard", "bad_weather", "slow_disk"), 12),
+    "freezes": FaultProfile(("freeze", "freeze", "link", "move", "slow_disk"), 8, (0.003, 0.01), 2.5),
 }  # fmt: skip
 
 
-class Hasty(Keeper):
+class FastArbiterHolder(LeaseHolder):
     """Goes on alone soon, and by short lives: how long they are is for comfort, their relations are for safety."""
 
-    def __init__(self, *args: Any, **named: Any) -> None:
-        super().__init__(*args, **named)
-        self.alone_after = 0.6 * self.ttl
-        self.ballots.life = 0.7 * self.ttl
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.isolation_timeout = 0.6 * self.ttl
+        self.claim_table.lifetime = 0.7 * self.ttl
 
 
-class Rude(Locks):
+class AggressiveLocks(ArbiterLocks):
     """Claims and takes over whenever it likes, beside a leader and beside an Active that lives. When to claim is a
     matter of comfort and of the data; that two never act must not depend on it."""
 
-    def _may_take(self, group: str, now: float) -> bool:
-        if group in self.ballots.claims and group not in self.keeper.tokens():
-            return self.keeper.asking._nonce() % 50 > 0
-        return not self.keeper.busy(group) and self.keeper.asking._nonce() % 8 == 0
+    def _can_take_over(self, group: str, now: float) -> bool:
+        if group in self.claim_table.claims and group not in self.holder.tokens():
+            return self.holder.schedule._nonce() % 50 > 0
+        return not self.holder.is_busy(group) and self.holder.schedule._nonce() % 8 == 0
 
-    def won(self, now: float) -> list[str]:
-        locked = [g for g in self.standbys if self.ballots.until(g) - self.keeper.budget > now]
-        return [group for group in locked if not self.keeper.busy(group)]
+    def won_groups(self, now: float) -> list[str]:
+        locked = [g for g in self.standbys if self.claim_table.valid_until(g) - self.holder.fence_budget > now]
+        return [group for group in locked if not self.holder.is_busy(group)]
 
 
-class Deaf(Hasty):
+class LeaderIgnoringHolder(FastArbiterHolder):
     """Takes over beside a leader."""
 
-    def take(self, group: str, epoch: int, now: float) -> Oath:
-        known = self._lease.until, self.answered_at
+    def take_over(self, group: str, epoch: int, now: float) -> QuorumOverride:
+        saved = self._lease.until, self.answered_at
         self._lease.until = self.answered_at = float("-inf")
         try:
-            return super().take(group, epoch, now)
+            return super().take_over(group, epoch, now)
         finally:
-            self._lease.until, self.answered_at = known
+            self._lease.until, self.answered_at = saved
 
 
-def rudely(**others: Any) -> Parts:
-    return Parts(**{"keeper": Deaf, "locks": Rude, **others})
+def aggressive_components(**overrides: Any) -> Components:
+    return Components(**{"keeper": LeaderIgnoringHolder, "locks": AggressiveLocks, **overrides})
 
 
-class Rounds:
+class ArbiterThread:
     """The disk's thread of one guard."""
 
-    def __init__(self, nodes: ArbiterNodes, guard: Guard) -> None:
-        self.nodes, self.guard, self.world = nodes, guard, nodes.world
-        self.keeper, self.locks = guard.keeper, nodes.parts.locks(guard.keeper, met=guard.run.met)
-        self.again(0.0)
+    def __init__(self, simulation: ArbiterSimulation, guard: Guard) -> None:
+        self.simulation, self.guard, self.world = simulation, guard, simulation.world
+        self.holder, self.locks = (
+            guard.holder,
+            simulation.components.locks(guard.holder, up_to_date=guard.run_dir.up_to_date),
+        )
+        self.schedule_round(0.0)
 
-    def again(self, pause: float) -> None:
-        self.world.at(self.world.now + pause, lambda: self.guard.do(self.begin))
+    def schedule_round(self, pause: float) -> None:
+        self.world.at(self.world.now + pause, lambda: self.guard.execute(self.start_round))
 
-    def begin(self) -> Iterator[None]:
+    def start_round(self) -> Iterator[None]:
         yield
-        self.locks.standbys = self.nodes.standbys(self.guard.node)
-        block = self.locks.round(self.guard.time())
+        self.locks.standbys = self.simulation.standby_groups(self.guard.node)
+        block = self.locks.next_block(self.guard.time())
         yield
         self.write(block)
 
-    def write(self, block: Block | None) -> None:
+    def write(self, block: ClaimBlock | None) -> None:
         """It lands somewhere on its way, also without the process; power and distance may keep it off."""
         now, node = self.world.now, self.guard.node
-        ends = now + (self.nodes.takes(node) if block is not None else 0.0)
+        end_time = now + (self.simulation.io_seconds(node) if block is not None else 0.0)
         if block is not None:
-            kernel, lands = self.guard.kernel, self.world.rng.uniform(now, ends)
-            boot = self.nodes.machines[node].boots
+            kernel, commit_time = self.guard.kernel, self.world.rng.uniform(now, end_time)
+            boot = self.simulation.machines[node].boot_count
 
-            def land() -> None:
-                machine = self.nodes.machines[node]
-                off = machine.boots != boot and self.world.rng.random() < 0.5
-                if not off and node not in self.nodes.away and kernel is machine.kernel and not self.overtaken(block):
-                    self.nodes.blocks[node] = block
+            def commit() -> None:
+                machine = self.simulation.machines[node]
+                lost = machine.boot_count != boot and self.world.rng.random() < 0.5
+                if (
+                    not lost
+                    and node not in self.simulation.without_disk
+                    and kernel is machine.kernel
+                    and not self.is_superseded(block)
+                ):
+                    self.simulation.blocks[node] = block
 
-            self.world.at(lands, land)
-        self.world.at(ends, partial(self.read, block))
+            self.world.at(commit_time, commit)
+        self.world.at(end_time, partial(self.read, block))
 
-    def overtaken(self, block: Block) -> bool:
+    def is_superseded(self, block: ClaimBlock) -> bool:
         """A new process begins when the old one's writes have ended: this one came too late to land at all."""
-        there = self.nodes.blocks.get(block.node)
-        return there is not None and there.seq >= block.seq
+        stored = self.simulation.blocks.get(block.node)
+        return stored is not None and stored.seq >= block.seq
 
-    def read(self, block: Block | None) -> None:
+    def read(self, block: ClaimBlock | None) -> None:
         if not self.guard.alive:
             return
-        began, node = self.guard.time(), self.guard.node
-        ends = self.world.now + self.nodes.takes(node)
-        seen: dict[str, Block | None] = {}
-        for other in self.nodes.nodes:
-            at = self.world.rng.uniform(self.world.now, ends)
-            self.world.at(at, lambda o=other: seen.__setitem__(o, self.nodes.blocks.get(o)))  # type: ignore[misc]
-        rival = next(n for n in self.nodes.nodes if n != node)
-        ok = node not in self.nodes.away
+        started_at, node = self.guard.time(), self.guard.node
+        end_time = self.world.now + self.simulation.io_seconds(node)
+        blocks: dict[str, ClaimBlock | None] = {}
+        for other in self.simulation.nodes:
+            read_time = self.world.rng.uniform(self.world.now, end_time)
+            self.world.at(read_time, lambda o=other: blocks.__setitem__(o, self.simulation.blocks.get(o)))  # type: ignore[misc]
+        peer = next(n for n in self.simulation.nodes if n != node)
+        was_reachable = node not in self.simulation.without_disk
 
-        def done() -> None:
-            if ok and node not in self.nodes.away:
-                look = Look(block, began, seen[node], seen[rival])
-                self.guard.do(lambda: self.looked(look))
+        def on_read() -> None:
+            if was_reachable and node not in self.simulation.without_disk:
+                disk_round = DiskRound(block, started_at, blocks[node], blocks[peer])
+                self.guard.execute(lambda: self.finish_round(disk_round))
             else:
-                self.again(self.keeper.ballots.life / 8)
+                self.schedule_round(self.holder.claim_table.lifetime / 8)
 
-        self.world.at(ends + self.nodes.late.pop(node, 0.0), done)
+        self.world.at(end_time + self.simulation.round_delays.pop(node, 0.0), on_read)
 
-    def looked(self, look: Look) -> Iterator[None]:
+    def finish_round(self, disk_round: DiskRound) -> Iterator[None]:
         yield
-        effects = self.guard.ask(rights.LOCK, lambda: self.locks.looked(look, self.guard.time()))
-        yield from self.guard.carry_out(effects)
-        self.guard.run.met = self.locks.met
-        seats = self.keeper.seats
-        here = [g for g in self.keeper.holdings() if is_seat(g) and self.locks.has_all(farm_of(g), self.guard.time())]
-        yield from self.guard.carry_out([share for group in here for share in seats.take_all(group)])
-        for group in self.locks.won(self.guard.time()):
-            known = self.nodes.known.get(self.guard.node)
-            epochs = [self.guard.run.floors.get(group, 0), known.groups[group].epoch if known else 0]
-            plan = self.guard.run.plans.get(group)
+        effects = self.guard.call_holder(rights.LOCK, lambda: self.locks.on_round(disk_round, self.guard.time()))
+        yield from self.guard.apply_effects(effects)
+        self.guard.run_dir.up_to_date = self.locks.up_to_date
+        instances = self.holder.instances
+        owned_instances = [
+            g
+            for g in self.holder.holdings()
+            if is_instance(g) and self.locks.owns_whole_farm(farm_of(g), self.guard.time())
+        ]
+        yield from self.guard.apply_effects([share for group in owned_instances for share in instances.take_all(group)])
+        for group in self.locks.won_groups(self.guard.time()):
+            state = self.simulation.last_read.get(self.guard.node)
+            epochs = [self.guard.run_dir.min_epochs.get(group, 0), state.groups[group].epoch if state else 0]
+            plan = self.guard.run_dir.plans.get(group)
             epochs.append(plan.epoch if plan else 0)
             try:
-                oath = self.keeper.take(group, max(epochs) + 1, self.guard.time())
+                override = self.holder.take_over(group, max(epochs) + 1, self.guard.time())
             except Refused:
                 continue
             yield
-            self.guard.run.oaths[group] = oath
-            self.guard.run.taken.add(group)
-            self.world.say(f"{self.guard.node} takes {group} over as {oath.epoch}")
-            self.nodes.taken_over += 1
-        self.again(self.keeper.ballots.life / 8)
+            self.guard.run_dir.overrides[group] = override
+            self.guard.run_dir.taken_over.add(group)
+            self.world.log(f"{self.guard.node} takes {group} over as {override.epoch}")
+            self.simulation.takeover_count += 1
+        self.schedule_round(self.holder.claim_table.lifetime / 8)
 
 
-class ArbiterNodes(TwoNodes):
+class ArbiterSimulation(TwoNodeSimulation):
     """One seed."""
 
-    foci = FOCI
+    fault_profiles = ARBITER_PROFILES
     policy = "arbiter"
 
-    def __init__(self, seed: int, parts: Parts | None = None, focus: str = "", *, trace: bool = False) -> None:
-        self.blocks: dict[str, Block] = {}
-        self.away: set[str] = set()
+    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+        self.blocks: dict[str, ClaimBlock] = {}
+        self.without_disk: set[str] = set()
         """Nodes that do not reach the disk."""
-        self.slow: set[str] = set()
-        self.late: dict[str, float] = {}
+        self.with_slow_disk: set[str] = set()
+        self.round_delays: dict[str, float] = {}
         """Seconds by which the next round of a node is told later than it was read."""
-        self.mute: set[str] = set()
+        self.unheard_guards: set[str] = set()
         """Guards of which no store hears anything."""
-        self.taken_over = 0
-        super().__init__(seed, parts or Parts(keeper=Hasty), focus, trace=trace)
+        self.takeover_count = 0
+        super().__init__(seed, parts or Components(keeper=FastArbiterHolder), focus, trace=trace)
 
-    def make_keeper(self, node: str, boot: str, restored: KeeperState, remaining: dict[str, float]) -> Keeper:
-        rng, run = self.world.rng, self.machines[node].run
-        return self.parts.keeper(
+    def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
+        rng, run = self.world.rng, self.machines[node].run_dir
+        return self.components.keeper(
             "sim", node, self.voters, self.timing, boot, lambda: rng.getrandbits(64), restored, remaining,
             tokens={**self.disks[node], **(run.tokens if run else {})},
-            taken=run.taken if run else (), policy=self.policy,
+            taken=run.taken_over if run else (), policy=self.policy,
         )  # fmt: skip
 
     def start_guard(self, name: str, *, wiped: bool) -> None:
         super().start_guard(name, wiped=wiped)
         guard = self.machines[name].guard
         assert guard is not None
-        Rounds(self, guard)
+        ArbiterThread(self, guard)
 
-    def ask(self, node: str, store: str, message: KeepAlive) -> None:
-        if node not in self.mute:
-            super().ask(node, store, message)
+    def send_keepalive(self, node: str, store: str, message: KeepAlive) -> None:
+        if node not in self.unheard_guards:
+            super().send_keepalive(node, store, message)
 
     def check_disks(self) -> None:
         """Two tokens are no fault here: a lock can be taken from a node that is off."""
 
-    def standbys(self, node: str) -> Mapping[str, float]:
-        state = self.read(node)
-        return {g: 0.0 for g, a in state.groups.items() if a.node != node} if state else {}
+    def standby_groups(self, node: str) -> Mapping[str, float]:
+        state = self.read_state(node)
+        return {g: 0.0 for g, assignment in state.groups.items() if assignment.node != node} if state else {}
 
-    def takes(self, node: str) -> float:
+    def io_seconds(self, node: str) -> float:
         rng = self.world.rng
-        return rng.uniform(0.0, 1.5) * self.ttl if node in self.slow and rng.random() < 0.3 else rng.uniform(0.0, 0.01)
+        return (
+            rng.uniform(0.0, 1.5) * self.ttl
+            if node in self.with_slow_disk and rng.random() < 0.3
+            else rng.uniform(0.0, 0.01)
+        )
 
-    def wanted(self, store: Store, group: str) -> Command | None:
-        a = store.state.groups.get(group)
-        if a is not None:
-            facts = store.granter.facts(store.time())
-            epochs = {n: facts[n].claims[group] for n in self.nodes if facts[n].claims.get(group, -1) >= 0}
+    def next_command(self, store: Store, group: str) -> Command | None:
+        assignment = store.state.groups.get(group)
+        if assignment is not None:
+            facts = store.grantor.facts(store.time())
+            epochs = {
+                n: facts[n].adopted_overrides[group]
+                for n in self.nodes
+                if facts[n].adopted_overrides.get(group, -1) >= 0
+            }
             for node, epoch in epochs.items():
-                if not (node == a.node and a.epoch > epoch):
-                    return Assign(group, a.epoch, node, True, above=epoch)
-        return super().wanted(store, group)
+                if not (node == assignment.node and assignment.epoch > epoch):
+                    return Assign(group, assignment.epoch, node, True, above=epoch)
+        return super().next_command(store, group)
 
     # ------------------------------------------------------------------ faults
 
     def disk_away(self, name: str) -> None:
         """For one node, or for both."""
         nodes = {name} if self.world.rng.random() < 0.7 else set(self.nodes)
-        self.world.say(f"FAULT disk away for {sorted(nodes)}")
-        self.away |= nodes
-        self.later(self.world.rng.uniform(0.2, 3.0) * self.ttl, lambda: self.away.difference_update(nodes))
+        self.world.log(f"FAULT disk away for {sorted(nodes)}")
+        self.without_disk |= nodes
+        self.later(self.world.rng.uniform(0.2, 3.0) * self.ttl, lambda: self.without_disk.difference_update(nodes))
 
     def slow_disk(self, name: str) -> None:
-        self.world.say(f"FAULT disk slow for {name}")
-        self.slow.add(name)
-        self.later(self.world.rng.uniform(0.5, 3.0) * self.ttl, lambda: self.slow.discard(name))
+        self.world.log(f"FAULT disk slow for {name}")
+        self.with_slow_disk.add(name)
+        self.later(self.world.rng.uniform(0.5, 3.0) * self.ttl, lambda: self.with_slow_disk.discard(name))
 
     def link(self, name: str) -> None:
         """Long enough for a lock to be taken over."""
-        self.world.say("FAULT link cut")
+        self.world.log("FAULT link cut")
         self.cut_link()
         self.later(self.world.rng.uniform(0.2, 6.0) * self.ttl, self.world.cuts.clear)
 
@@ -244,35 +264,35 @@ class ArbiterNodes(TwoNodes):
         if self.world.rng.random() < 0.5:
             super().reboot(name)
             return
-        m = self.machines[name]
-        if m.store is None or m.guard is None or not (m.store.alive and m.guard.alive):
+        machine = self.machines[name]
+        if machine.store is None or machine.guard is None or not (machine.store.alive and machine.guard.alive):
             return
-        self.world.say(f"FAULT {name} is off for long")
-        self.power(name, on=False)
-        self.later(self.world.rng.uniform(3.0, 7.0) * self.ttl, partial(self.power, name, on=True))
+        self.world.log(f"FAULT {name} is off for long")
+        self.set_power(name, on=False)
+        self.later(self.world.rng.uniform(3.0, 7.0) * self.ttl, partial(self.set_power, name, on=True))
 
     def run(self) -> None:
         """Longer than others: nothing is taken over in less."""
         world, rng = self.world, self.world.rng
         settle = rng.uniform(1.5, 3.0) * self.ttl
-        for _ in range(rng.randint(1, self.focus.most)):
-            world.at(settle + rng.uniform(0.0, FAULTY) * self.ttl, self.inject)
-        world.run(settle + (FAULTY + 7.5) * self.ttl)
+        for _ in range(rng.randint(1, self.fault_profile.max_faults)):
+            world.at(settle + rng.uniform(0.0, FAULT_PHASE_TTLS) * self.ttl, self.inject_fault)
+        world.run(settle + (FAULT_PHASE_TTLS + 7.5) * self.ttl)
         self.heal()
-        world.run(world.now + HEALED * self.ttl)
+        world.run(world.now + RECOVERY_TTLS * self.ttl)
         self.check_settled()
 
     def heal(self) -> None:
-        self.away.clear()
-        self.slow.clear()
+        self.without_disk.clear()
+        self.with_slow_disk.clear()
         super().heal()
 
 
-class RudeNodes(ArbiterNodes):
+class AggressiveArbiterSimulation(ArbiterSimulation):
     """Promised: S1a, and nothing else."""
 
-    def __init__(self, seed: int, parts: Parts | None = None, focus: str = "", *, trace: bool = False) -> None:
-        super().__init__(seed, parts or rudely(), focus, trace=trace)
+    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
+        super().__init__(seed, parts or aggressive_components(), focus, trace=trace)
 
     def check_settled(self) -> None:
         """Two that rob each other serve nobody for long."""

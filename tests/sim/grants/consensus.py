@@ -9,27 +9,27 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
-from hasys.lease.granting import Granter
+from hasys.lease.granting import Grantor
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive
 from hasys.model.timing import Timing
-from hasys.store.port import Authority
-from tests.sim.grants.state import Command, State
+from hasys.store.port import LeadershipProof
+from tests.sim.grants.state import ClusterState, Command
 from tests.sim.grants.world import Clock, World
 
 Log = tuple[tuple[int, Command | None], ...]
 
 
 @dataclass(slots=True)
-class Disk:
+class DurableState:
     """Durable."""
 
     term: int = 0
-    voted: str = ""
+    voted_for: str = ""
     log: Log = ()
 
 
 @dataclass(slots=True)
-class Leadership:
+class LeaderState:
     """What a leader knows; lost with its role."""
 
     silent_since: float
@@ -42,32 +42,32 @@ class Leadership:
 class Store:
     """One voter. ``guards`` delivers a grant to a node's guard."""
 
-    def __init__(self, world: World, name: str, clock: Clock, disk: Disk, setup: Setup) -> None:
+    def __init__(self, world: World, name: str, clock: Clock, disk: DurableState, setup: StoreEnvironment) -> None:
         self.world, self.name, self.clock, self.disk, self.setup = world, name, clock, disk, setup
         self.timing = setup.timing
         self.alive = True
         self.frozen_until = 0.0
         self.inbox: list[Callable[[], None]] = []
-        self.started = self.clock.at(world.now)
+        self.started = self.clock.to_local(world.now)
         self.last_ack = self.started
         """Own clock: last acknowledged a leader's round, or, as leader, sent one; never before its start."""
-        self.leader_heard = self.asked = self.started
-        self.would: set[str] = set()
+        self.last_leader_contact = self.last_election_activity = self.started
+        self.pre_votes: set[str] = set()
         """Who would vote for us (pre-vote)."""
         self.votes: dict[str, float] = {}
         """As candidate: voter -> (receipt - silence), own clock."""
-        self.leading: Leadership | None = None
+        self.leading: LeaderState | None = None
         self.commit = self.applied = 0
         self.state = setup.initial
-        self.granter = setup.make_granter(name)
+        self.grantor = setup.make_grantor(name)
         self.world.at(world.now + world.rng.uniform(0.0, 0.02), self.tick)
 
     # ------------------------------------------------------------------ being a process
 
     def time(self) -> float:
-        return self.clock.at(self.world.now)
+        return self.clock.to_local(self.world.now)
 
-    def do(self, call: Callable[[], None]) -> None:
+    def execute(self, call: Callable[[], None]) -> None:
         """Run now, or when thawed; never after death."""
         if not self.alive:
             return
@@ -88,11 +88,11 @@ class Store:
         if self.world.rng.random() < 0.5:
             self.world.rng.shuffle(waiting)
         for call in waiting:
-            self.do(call)
+            self.execute(call)
 
-    def post(self, target: str, message: Callable[[Store], None]) -> None:
-        store = self.setup.stores
-        self.world.send(self.name, target, lambda: store[target].do(lambda: message(store[target])))
+    def send(self, target: str, message: Callable[[Store], None]) -> None:
+        stores = self.setup.stores
+        self.world.send(self.name, target, lambda: stores[target].execute(lambda: message(stores[target])))
 
     @property
     def others(self) -> list[str]:
@@ -112,145 +112,145 @@ class Store:
             self.inbox.append(self.tick)
             return
         now, t = self.time(), self.timing
-        self.world.at(self.world.now + self.clock.lasts(t.heartbeat), self.tick)
+        self.world.at(self.world.now + self.clock.true_duration(t.heartbeat), self.tick)
         if self.leading is not None:
-            if now - self.leading.t_q > t.leader_fallback and now - self.leader_heard > t.leader_fallback:
-                self.follow(self.disk.term)
+            if now - self.leading.t_q > t.leader_fallback and now - self.last_leader_contact > t.leader_fallback:
+                self.become_follower(self.disk.term)
                 return
-            self.setup.control(self)
+            self.setup.run_controller(self)
             self.send_round()
         else:
             slot = self.setup.voters.index(self.name)
             span = (t.election_max - t.election_min) / len(self.setup.voters)
-            if now - max(self.leader_heard, self.asked) > t.election_min + slot * span:
-                self.ask_first()
+            if now - max(self.last_leader_contact, self.last_election_activity) > t.election_min + slot * span:
+                self.start_pre_vote()
 
     # ------------------------------------------------------------------ elections
 
-    def ask_first(self) -> None:
+    def start_pre_vote(self) -> None:
         """Pre-vote: raise the term only when a majority would vote."""
-        self.asked = self.time()
-        self.would = {self.name}
-        mine = self.up_to_date()
+        self.last_election_activity = self.time()
+        self.pre_votes = {self.name}
+        position = self.log_position()
         for other in self.others:
-            self.post(other, lambda s: s.would_vote(self.name, mine))
+            self.send(other, lambda s: s.on_pre_vote_request(self.name, position))
 
-    def would_vote(self, candidate: str, newest: tuple[int, int]) -> None:
-        live = self.leading is not None or self.time() - self.leader_heard < self.timing.election_min
-        if not live and newest >= self.up_to_date():
-            self.post(candidate, lambda s: s.backed(self.name))
+    def on_pre_vote_request(self, candidate: str, position: tuple[int, int]) -> None:
+        has_leader = self.leading is not None or self.time() - self.last_leader_contact < self.timing.election_min
+        if not has_leader and position >= self.log_position():
+            self.send(candidate, lambda s: s.on_pre_vote(self.name))
 
-    def backed(self, voter: str) -> None:
-        self.would.add(voter)
-        if len(self.would) >= self.majority and self.leading is None:
-            self.would = set()
+    def on_pre_vote(self, voter: str) -> None:
+        self.pre_votes.add(voter)
+        if len(self.pre_votes) >= self.majority and self.leading is None:
+            self.pre_votes = set()
             self.campaign()
 
-    def up_to_date(self) -> tuple[int, int]:
+    def log_position(self) -> tuple[int, int]:
         return (self.disk.log[-1][0] if self.disk.log else 0, len(self.disk.log))
 
     def campaign(self) -> None:
         """Ask for votes. Voters do not refuse because a leader lives: that is stability, safety may not lean on it."""
         self.leading = None
-        self.granter.step_down()
+        self.grantor.step_down()
         self.disk.term += 1
-        self.disk.voted = self.name
-        self.asked = self.time()
-        self.votes = {self.name: self.time() - self.silence()}
-        term, newest = self.disk.term, self.up_to_date()
+        self.disk.voted_for = self.name
+        self.last_election_activity = self.time()
+        self.votes = {self.name: self.time() - self.time_since_leader()}
+        term, position = self.disk.term, self.log_position()
         for other in self.others:
-            self.post(other, lambda s: s.vote(self.name, term, newest))
-        self.world.say(f"{self.name} campaigns in term {term}")
+            self.send(other, lambda s: s.on_vote_request(self.name, term, position))
+        self.world.log(f"{self.name} campaigns in term {term}")
 
-    def silence(self) -> float:
+    def time_since_leader(self) -> float:
         """How long ago this voter last acknowledged any leader; never more than its uptime."""
         return self.time() - self.last_ack
 
-    def vote(self, candidate: str, term: int, newest: tuple[int, int]) -> None:
+    def on_vote_request(self, candidate: str, term: int, position: tuple[int, int]) -> None:
         if term < self.disk.term:
-            own = self.disk.term
-            self.post(candidate, lambda s: s.follow(own) if own > s.disk.term else None)
+            own_term = self.disk.term
+            self.send(candidate, lambda s: s.become_follower(own_term) if own_term > s.disk.term else None)
             return
         if term > self.disk.term:
-            self.follow(term)
-        if newest < self.up_to_date() or self.disk.voted not in ("", candidate):
+            self.become_follower(term)
+        if position < self.log_position() or self.disk.voted_for not in ("", candidate):
             return
-        self.disk.voted = candidate
-        self.asked = self.time()
-        silence = self.silence()
-        self.post(candidate, lambda s: s.voted(self.name, term, silence))
+        self.disk.voted_for = candidate
+        self.last_election_activity = self.time()
+        silence = self.time_since_leader()
+        self.send(candidate, lambda s: s.on_vote(self.name, term, silence))
 
-    def voted(self, voter: str, term: int, silence: float) -> None:
+    def on_vote(self, voter: str, term: int, silence: float) -> None:
         if term != self.disk.term or not self.votes or self.leading is not None:
             return
         self.votes[voter] = max(self.votes.get(voter, float("-inf")), self.time() - silence)
         if len(self.votes) >= self.majority:
-            self.leading = Leadership(max(self.votes.values()))
+            self.leading = LeaderState(max(self.votes.values()))
             self.votes = {}
-            self.leader_heard = self.time()
+            self.last_leader_contact = self.time()
             self.disk.log = (*self.disk.log, (term, None))
-            self.world.say(f"{self.name} leads term {term}")
+            self.world.log(f"{self.name} leads term {term}")
             self.send_round()
 
-    def follow(self, term: int) -> None:
+    def become_follower(self, term: int) -> None:
         """Higher term seen, or fallen back."""
         self.leading, self.votes = None, {}
         if term > self.disk.term:
-            self.disk.term, self.disk.voted = term, ""
-        self.granter.step_down()
+            self.disk.term, self.disk.voted_for = term, ""
+        self.grantor.step_down()
 
     # ------------------------------------------------------------------ rounds
 
     def send_round(self) -> None:
-        lead = self.leading
-        assert lead is not None
+        leader_state = self.leading
+        assert leader_state is not None
         now = self.time()
-        number, lead.next_round = lead.next_round, lead.next_round + 1
-        lead.rounds[number] = (now, len(self.disk.log), {self.name})
-        lead.rounds.pop(number - 64, None)
+        number, leader_state.next_round = leader_state.next_round, leader_state.next_round + 1
+        leader_state.rounds[number] = (now, len(self.disk.log), {self.name})
+        leader_state.rounds.pop(number - 64, None)
         self.last_ack = now
         term, log, commit = self.disk.term, self.disk.log, self.commit
         for other in self.others:
-            self.post(other, lambda s: s.append(self.name, term, number, log, commit))
+            self.send(other, lambda s: s.on_append(self.name, term, number, log, commit))
 
-    def append(self, leader: str, term: int, number: int, log: Log, commit: int) -> None:
+    def on_append(self, leader: str, term: int, number: int, log: Log, commit: int) -> None:
         if term < self.disk.term:
             newer = self.disk.term
-            self.post(leader, lambda s: s.follow(newer) if newer > s.disk.term else None)
+            self.send(leader, lambda s: s.become_follower(newer) if newer > s.disk.term else None)
             return
         if term > self.disk.term:
-            self.follow(term)
+            self.become_follower(term)
         if self.leading is not None:
             return
         self.votes = {}
-        mine = self.disk.log
-        if not (len(log) <= len(mine) and mine[: len(log)] == log):  # a late round of this term carries a prefix
+        own_log = self.disk.log
+        if not (len(log) <= len(own_log) and own_log[: len(log)] == log):  # a late round of this term carries a prefix
             self.disk.log = log
-        self.leader_heard = self.last_ack = self.time()
-        self.committed(min(commit, len(log)))
-        self.post(leader, lambda s: s.acknowledged(self.name, term, number))
+        self.last_leader_contact = self.last_ack = self.time()
+        self.commit_to(min(commit, len(log)))
+        self.send(leader, lambda s: s.on_ack(self.name, term, number))
 
-    def acknowledged(self, voter: str, term: int, number: int) -> None:
-        lead = self.leading
-        if lead is None or term != self.disk.term or number not in lead.rounds:
+    def on_ack(self, voter: str, term: int, number: int) -> None:
+        leader_state = self.leading
+        if leader_state is None or term != self.disk.term or number not in leader_state.rounds:
             return
-        sent, length, acks = lead.rounds[number]
+        sent, length, acks = leader_state.rounds[number]
         acks.add(voter)
         if len(acks) < self.majority:
             return
-        lead.t_q = max(lead.t_q, sent)
-        self.leader_heard = self.time()
+        leader_state.t_q = max(leader_state.t_q, sent)
+        self.last_leader_contact = self.time()
         if length > self.commit and self.disk.log[length - 1][0] == term:
-            self.committed(length)
+            self.commit_to(length)
 
-    def committed(self, index: int) -> None:
+    def commit_to(self, index: int) -> None:
         if index <= self.commit:
             return
         self.commit = index
         rng = self.world.rng
-        lag = rng.uniform(0.0, 0.3) * self.timing.ttl if rng.random() < self.setup.lag else 0.0
+        lag = rng.uniform(0.0, 0.3) * self.timing.ttl if rng.random() < self.setup.lag_probability else 0.0
         if lag:
-            self.world.at(self.world.now + lag, lambda: self.do(self.apply))
+            self.world.at(self.world.now + lag, lambda: self.execute(self.apply))
         else:
             self.apply()
 
@@ -261,10 +261,10 @@ class Store:
             if command is not None:
                 self.state = self.state.after(command)
         self.applied = self.commit
-        self.setup.chosen(self.disk.log[: self.applied])
+        self.setup.on_applied(self.disk.log[: self.applied])
         if self.state.timing is not None and self.state.timing != self.timing:
             self.timing = self.state.timing
-        self.granter.retime(self.timing, self.state.ttl_max)
+        self.grantor.set_timing(self.timing, self.state.ttl_max)
         if self.leading is not None:
             self.push()
 
@@ -272,66 +272,66 @@ class Store:
         """Only with nothing in flight, so that decisions look at what was decided."""
         if self.leading is not None and self.applied == len(self.disk.log):
             self.disk.log = (*self.disk.log, (self.disk.term, command))
-            self.world.say(f"{self.name} proposes {command}")
+            self.world.log(f"{self.name} proposes {command}")
             self.send_round()
 
     # ------------------------------------------------------------------ grants
 
-    def authority(self) -> Authority | None:
-        lead = self.leading
-        if lead is None or not self.applied or self.disk.log[self.applied - 1][0] != self.disk.term:
+    def leadership_proof(self) -> LeadershipProof | None:
+        leader_state = self.leading
+        if leader_state is None or not self.applied or self.disk.log[self.applied - 1][0] != self.disk.term:
             return None
-        if lead.t_q == float("-inf"):
+        if leader_state.t_q == float("-inf"):
             return None
-        return Authority(self.disk.term, self.applied, lead.t_q, lead.silent_since)
+        return LeadershipProof(self.disk.term, self.applied, leader_state.t_q, leader_state.silent_since)
 
-    def keepalive(self, message: KeepAlive) -> None:
+    def on_keepalive(self, message: KeepAlive) -> None:
         try:
-            grant = self.granter.heard(message, self.time(), self.authority(), self.state.assignments)
+            grant = self.grantor.on_keepalive(message, self.time(), self.leadership_proof(), self.state.assignments)
         except DatagramRefused:
             return
         if grant is not None:
             self.setup.deliver(self.name, grant)
-        if self.leading is not None and self.granter.take_news():
-            self.setup.control(self)
+        if self.leading is not None and self.grantor.take_facts_changed():
+            self.setup.run_controller(self)
             self.push()
-        if freed := self.granter.take_freed():
+        if freed := self.grantor.take_freed():
             self.push_to(freed)
 
     def push_to(self, nodes: Collection[str] | None) -> None:
-        for grant in self.granter.due(self.time(), self.authority(), self.state.assignments, nodes):
+        for grant in self.grantor.due_grants(self.time(), self.leadership_proof(), self.state.assignments, nodes):
             self.setup.deliver(self.name, grant)
 
     def push(self) -> None:
         if not self.alive or self.leading is None:
             return
         self.push_to(None)
-        due = self.granter.next_due(self.time(), self.state.assignments)
+        due = self.grantor.next_due(self.time(), self.state.assignments)
         if due is not None:
-            wait = max(self.clock.lasts(due - self.time()), 0.0) + 1e-6
-            self.world.at(self.world.now + wait, lambda: self.do(self.push))
+            wait = max(self.clock.true_duration(due - self.time()), 0.0) + 1e-6
+            self.world.at(self.world.now + wait, lambda: self.execute(self.push))
 
     def stop(self) -> None:
         self.alive = False
 
 
-class Setup:
+class StoreEnvironment:
     """What stores share: names, settings, the way to the guards, the controller. See history.py."""
 
     timing: Timing
-    initial: State
+    initial: ClusterState
     voters: Sequence[str]
     stores: dict[str, Store]
-    lag: float
+    lag_probability: float
 
-    def make_granter(self, leader: str) -> Granter:
+    def make_grantor(self, leader: str) -> Grantor:
         raise NotImplementedError
 
     def deliver(self, leader: str, grant: Grant) -> None:
         raise NotImplementedError
 
-    def control(self, store: Store) -> None:
+    def run_controller(self, store: Store) -> None:
         raise NotImplementedError
 
-    def chosen(self, log: Log) -> None:
+    def on_applied(self, log: Log) -> None:
         raise NotImplementedError

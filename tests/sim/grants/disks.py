@@ -10,209 +10,215 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from hasys.lease.assignments import Assignments
-from hasys.lease.effects import Effect, Permit, Stale
+from hasys.lease.effects import Effect, Permit, StaleEpoch
 from hasys.lease.wire import Grant, KeepAlive
 from tests.sim.grants.guard import Guard
-from tests.sim.grants.history import Focus, History, Parts
+from tests.sim.grants.history import Components, FaultProfile, LeaseSimulation
 from tests.sim.grants.kernel import Kernel
-from tests.sim.grants.state import Assign, Command, State
+from tests.sim.grants.state import Assign, ClusterState, Command
 from tests.sim.grants.world import Violation, World
 
-UNMOUNT = 0.3
+UNMOUNT_TIMEOUT_SECONDS = 0.3
 """Seconds: ``unmountTimeout``."""
-MARGIN = 0.6
+MARGIN_SECONDS = 0.6
 """Seconds that others wait longer: a guard may be away for half a second."""
-LOOK = 0.05
+UNMOUNT_POLL_SECONDS = 0.05
 """Seconds between looks at a disk that does not go."""
 FOREVER = 1e9
 
-DISK_FOCI: Mapping[str, Focus] = {
-    "isolation": Focus(("isolate",), 2, (0.0,)),
-    "lonely": Focus(("isolate", "isolate", "restart_guard", "force_election", "move"), 5, (0.0,)),
-    "moves": Focus(("move", "move", "force_election", "bad_weather", "restart_guard", "cut", "isolate"), 10, (0.0,)),
-    "everything": Focus(("restart_store", "reboot", "restart_guard", "cut", "force_election", "move"), 10, (0.0,)),
+DISK_PROFILES: Mapping[str, FaultProfile] = {
+    "isolation": FaultProfile(("isolate",), 2, (0.0,)),
+    "lonely": FaultProfile(("isolate", "isolate", "restart_guard", "force_election", "move"), 5, (0.0,)),
+    "moves": FaultProfile(
+        ("move", "move", "force_election", "bad_weather", "restart_guard", "cut", "isolate"), 10, (0.0,)
+    ),
+    "everything": FaultProfile(
+        ("restart_store", "reboot", "restart_guard", "cut", "force_election", "move"), 10, (0.0,)
+    ),
 }
 """Without frozen guards: S1b holds while they run."""
 
 
 @dataclass(frozen=True)
-class DiskState(State):
+class DiskState(ClusterState):
     """Each group has a disk, and the record names all who had it."""
 
     def __post_init__(self) -> None:
-        outlives = self.ttl_max + UNMOUNT + MARGIN
-        groups = {g: replace(a, outlives=outlives) for g, a in self.groups.items()}
+        overrun = self.ttl_max + UNMOUNT_TIMEOUT_SECONDS + MARGIN_SECONDS
+        groups = {g: replace(a, overrun=overrun) for g, a in self.groups.items()}
         object.__setattr__(self, "groups", groups)
         object.__setattr__(self, "assignments", Assignments(groups))
 
-    def after(self, command: Command) -> State:
+    def after(self, command: Command) -> ClusterState:
         state = super().after(command)
         if isinstance(command, Assign) and state is not self and command.group in self.groups:
             old, new = self.groups[command.group], state.groups[command.group]
-            earlier = tuple((n, e) for n, e in old.before if n not in (new.node, new.previous_node))
+            earlier = tuple((n, e) for n, e in old.previous_holders if n not in (new.node, new.previous_node))
             return replace(state, groups={**state.groups, command.group: replace(new, earlier=earlier)})
         return state
 
 
 @dataclass
-class Shared:
+class SharedDisks:
     """The disks, one for each group, and what every kernel does with them."""
 
     world: World
-    sick: bool = True
+    may_hang: bool = True
     """An unmount may hang."""
-    used: dict[tuple[str, str], float] = field(default_factory=dict)
+    mounts: dict[tuple[str, str], float] = field(default_factory=dict)
     """(group, node) -> true time when an unmount that has begun is done; FOREVER: none has."""
 
     def mount(self, group: str, node: str) -> None:
-        for g, other in self.used:
+        for g, other in self.mounts:
             if g == group and other != node:
                 raise Violation(f"S1b: {node} uses the disk of {group} at {self.world.now:.6f}, and so does {other}")
-        self.used[group, node] = FOREVER
+        self.mounts[group, node] = FOREVER
 
-    def unmounted(self, group: str, node: str) -> bool:
+    def try_unmount(self, group: str, node: str) -> bool:
         """Ask for it; it may take long, or hang until the disk is well again."""
-        end = self.used.get((group, node))
+        end = self.mounts.get((group, node))
         if end is None:
             return True
         if end == FOREVER:
             rng = self.world.rng
-            lasts = rng.choice((0.0, 0.02, rng.uniform(0.0, 4.0), FOREVER / 2)) if self.sick else 0.01
-            end = self.used[group, node] = self.world.now + lasts
-            self.world.say(f"{node} unmounts {group}: {lasts:.3f} s")
+            duration = rng.choice((0.0, 0.02, rng.uniform(0.0, 4.0), FOREVER / 2)) if self.may_hang else 0.01
+            end = self.mounts[group, node] = self.world.now + duration
+            self.world.log(f"{node} unmounts {group}: {duration:.3f} s")
         if end > self.world.now:
             return False
-        del self.used[group, node]
+        del self.mounts[group, node]
         return True
 
-    def off(self, node: str) -> None:
-        for group, other in [*self.used]:
+    def on_power_off(self, node: str) -> None:
+        for group, other in [*self.mounts]:
             if other == node:
-                del self.used[group, other]
+                del self.mounts[group, other]
 
     def heal(self) -> None:
-        self.sick = False
-        self.used = {key: end if end == FOREVER else self.world.now for key, end in self.used.items()}
+        self.may_hang = False
+        self.mounts = {key: end if end == FOREVER else self.world.now for key, end in self.mounts.items()}
 
 
 class DiskKernel(Kernel):
-    shared: Shared
+    shared: SharedDisks
 
     def power_off(self) -> None:
         super().power_off()
-        self.shared.off(self.node)
+        self.shared.on_power_off(self.node)
 
 
 class DiskGuard(Guard):
-    """``history`` is set before it is made."""
+    """``simulation`` is set before it is made."""
 
-    history: DiskHistory
+    simulation: SharedDiskSimulation
 
-    def granted(self, grant: Grant) -> Iterator[None]:
-        yield from super().granted(grant)
-        self.history.notes[self.node] = self.keeper.over_at("")
+    def receive_grant(self, grant: Grant) -> Iterator[None]:
+        yield from super().receive_grant(grant)
+        self.simulation.lease_ends[self.node] = self.holder.last_right_end("")
 
-    def carry_out(self, effects: list[Effect]) -> Iterator[None]:
+    def apply_effects(self, effects: list[Effect]) -> Iterator[None]:
         for effect in effects:
             if isinstance(effect, Permit):
-                self.history.permitted[self.node][effect.group] = effect.epoch
-            yield from super().carry_out([effect])
+                self.simulation.permitted[self.node][effect.group] = effect.epoch
+            yield from super().apply_effects([effect])
             if isinstance(effect, Permit):
                 yield from self.mount(effect)
 
     def mount(self, permit: Permit) -> Iterator[None]:
         """The agent, right after it asked."""
         try:
-            state = self.keeper.permitted(permit.group, permit.epoch, self.time())
-        except Stale:
+            state = self.holder.permit_state(permit.group, permit.epoch, self.time())
+        except StaleEpoch:
             return
         if state == "permitted":
             yield
-            self.world.say(f"{self.node} mounts {permit.group}")
-            self.history.shared.mount(permit.group, self.node)
+            self.world.log(f"{self.node} mounts {permit.group}")
+            self.simulation.shared.mount(permit.group, self.node)
 
-    def let_go(self, group: str, epoch: int) -> Iterator[None]:
+    def release(self, group: str, epoch: int) -> Iterator[None]:
         self.kernel.delete(group)
-        if self.history.late(self, group):
-            self.history.end_machine(self.node)
+        if self.simulation.is_unmount_overdue(self, group):
+            self.simulation.reset_machine(self.node)
             return
-        if not self.history.shared.unmounted(group, self.node):
-            self.world.at(self.world.now + LOOK, lambda: self.do(lambda: self.let_go(group, epoch)))
+        if not self.simulation.shared.try_unmount(group, self.node):
+            self.world.at(
+                self.world.now + UNMOUNT_POLL_SECONDS, lambda: self.execute(lambda: self.release(group, epoch))
+            )
             return
-        self.history.permitted[self.node].pop(group, None)
-        yield from super().let_go(group, epoch)
+        self.simulation.permitted[self.node].pop(group, None)
+        yield from super().release(group, epoch)
 
-    def plan(self, group: str, epoch: int, version: int) -> Iterator[None]:
-        known = self.run.plans.get(group)
-        if known is not None and known.epoch < epoch and not self.history.shared.unmounted(group, self.node):
+    def register_plan(self, group: str, epoch: int, version: int) -> Iterator[None]:
+        plan = self.run_dir.plans.get(group)
+        if plan is not None and plan.epoch < epoch and not self.simulation.shared.try_unmount(group, self.node):
             return  # what an older epoch left goes first
-        yield from super().plan(group, epoch, version)
+        yield from super().register_plan(group, epoch, version)
 
 
-class DiskHistory(History):
+class SharedDiskSimulation(LeaseSimulation):
     """See the module."""
 
     guard_class = DiskGuard
-    healed = 14.0
-    shared: Shared
+    recovery_ttls = 14.0
+    shared: SharedDisks
 
-    def __init__(self, seed: int, parts: Parts | None = None, focus: str = "", *, trace: bool = False) -> None:
+    def __init__(self, seed: int, parts: Components | None = None, focus: str = "", *, trace: bool = False) -> None:
         self.permitted: dict[str, dict[str, int]] = {}
-        self.notes: dict[str, float] = {}
+        self.lease_ends: dict[str, float] = {}
         super().__init__(seed, parts, focus, trace=trace)
 
-    def draw(self) -> None:
-        self.focus = [*DISK_FOCI.values()][self.world.seed % len(DISK_FOCI)]
-        super().draw()
-        self.shared = Shared(self.world)
+    def configure(self) -> None:
+        self.fault_profile = [*DISK_PROFILES.values()][self.world.seed % len(DISK_PROFILES)]
+        super().configure()
+        self.shared = SharedDisks(self.world)
 
-    def first_state(self) -> State:
+    def initial_state(self) -> ClusterState:
         return DiskState(timing=self.timing, ttl_max=self.ttl)
 
     def start_guard(self, name: str, *, wiped: bool) -> None:
-        m = self.machines[name]
-        if not isinstance(m.kernel, DiskKernel):
-            m.kernel = DiskKernel(self.world, name, m.clock)
-            m.kernel.shared = self.shared
+        machine = self.machines[name]
+        if not isinstance(machine.kernel, DiskKernel):
+            machine.kernel = DiskKernel(self.world, name, machine.clock)
+            machine.kernel.shared = self.shared
         if wiped:
             self.permitted[name] = {}
-            self.notes.pop(name, None)
-        DiskGuard.history = self
+            self.lease_ends.pop(name, None)
+        DiskGuard.simulation = self
         super().start_guard(name, wiped=wiped)
-        assert m.guard is not None
-        m.guard.keeper.earlier_lease = self.notes.get(name, m.guard.time())
+        assert machine.guard is not None
+        machine.guard.holder.previous_lease_end = self.lease_ends.get(name, machine.guard.time())
 
-    def ask(self, node: str, store: str, message: KeepAlive) -> None:
+    def send_keepalive(self, node: str, store: str, message: KeepAlive) -> None:
         guard = self.machines[node].guard
-        fencing = guard.keeper.epochs.fencing if guard is not None else {}
-        still = tuple((g, e, g in fencing) for g, e in self.permitted[node].items())
-        super().ask(node, store, replace(message, still=still))
+        fencing = guard.holder.epochs.fencing if guard is not None else {}
+        lingering = tuple((g, e, g in fencing) for g, e in self.permitted[node].items())
+        super().send_keepalive(node, store, replace(message, lingering=lingering))
 
-    def late(self, guard: DiskGuard, group: str) -> bool:
-        used = (group, guard.node) in self.shared.used
-        return used and guard.time() >= guard.keeper.over_at(group) + UNMOUNT
+    def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
+        is_mounted = (group, guard.node) in self.shared.mounts
+        return is_mounted and guard.time() >= guard.holder.last_right_end(group) + UNMOUNT_TIMEOUT_SECONDS
 
     def isolate(self, name: str) -> None:
         """Off from everybody, both ways, for long."""
         world, others = self.world, [n for n in self.machines if n != name]
-        world.say(f"FAULT {name} is alone")
+        world.log(f"FAULT {name} is alone")
         pairs = {(name, o) for o in others} | {(o, name) for o in others}
         world.cuts |= pairs
         world.at(world.now + world.rng.uniform(1.0, 4.0) * self.ttl, lambda: world.cuts.difference_update(pairs))
 
-    def end_machine(self, name: str) -> None:
+    def reset_machine(self, name: str) -> None:
         """The last resort: nothing of it is written back."""
-        self.world.say(f"{name} ENDS ITSELF")
-        m = self.machines[name]
-        off = self.world.rng.uniform(0.3, 2.5) * self.ttl
-        if m.store is not None and m.store.alive:
-            m.store.stop()
-            self.world.at(self.world.now + off, lambda: self.start_store(name))
-        assert m.guard is not None
-        assert m.kernel is not None
-        m.guard.stop()
-        m.kernel.power_off()
-        self.world.at(self.world.now + off, lambda: self.start_guard(name, wiped=True))
+        self.world.log(f"{name} ENDS ITSELF")
+        machine = self.machines[name]
+        downtime = self.world.rng.uniform(0.3, 2.5) * self.ttl
+        if machine.store is not None and machine.store.alive:
+            machine.store.stop()
+            self.world.at(self.world.now + downtime, lambda: self.start_store(name))
+        assert machine.guard is not None
+        assert machine.kernel is not None
+        machine.guard.stop()
+        machine.kernel.power_off()
+        self.world.at(self.world.now + downtime, lambda: self.start_guard(name, wiped=True))
 
     def heal(self) -> None:
         super().heal()

@@ -4,261 +4,289 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from hasys.lease.buckets import Buckets
-from hasys.lease.effects import Share
-from hasys.lease.facts import Authority
-from hasys.lease.farms import Farms
-from hasys.lease.granting import Granter
-from hasys.lease.keeping import Keeper
-from hasys.lease.seats import Seats
+from hasys.lease.buckets import BucketTracker
+from hasys.lease.effects import SetBuckets
+from hasys.lease.facts import LeadershipProof
+from hasys.lease.farms import FarmGrantor
+from hasys.lease.granting import Grantor
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.seats import FarmInstances
 from hasys.lease.wire import Grant, KeepAlive
-from hasys.model.buckets import ALL
-from hasys.model.farms import is_seat, seat
-from hasys.placement.shares import shared
-from tests.sim.grants.arbiter import ArbiterNodes
+from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farms import instance_name, is_instance
+from hasys.placement.shares import distribute_buckets
+from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import Guard
-from tests.sim.grants.history import History, Parts
-from tests.sim.grants.state import Assign, Command, ShareOut
-from tests.sim.grants.tokens import TwoNodes
+from tests.sim.grants.history import Components, LeaseSimulation
+from tests.sim.grants.state import Assign, Command, SetShares
+from tests.sim.grants.tokens import TwoNodeSimulation
 from tests.sim.grants.world import Violation
 
 FARM = "web"
 
 
-class FarmHistory(History):
+class FarmSimulation(LeaseSimulation):
     """Everything of one seed."""
 
     mirrors: tuple[str, ...] = ("db",)
 
-    def draw(self) -> None:
-        super().draw()
+    def configure(self) -> None:
+        super().configure()
         self.weights = dict.fromkeys(self.nodes, 1)
-        self.groups = (*self.mirrors, *(seat(FARM, node) for node in self.nodes))
+        self.groups = (*self.mirrors, *(instance_name(FARM, node) for node in self.nodes))
 
     @property
-    def movable(self) -> tuple[str, ...]:
+    def movable_groups(self) -> tuple[str, ...]:
         return self.mirrors
 
     # ------------------------------------------------------------------ the controller on a leader
 
-    def wanted(self, store: Store, group: str) -> Command | None:
-        if not is_seat(group):
-            return super().wanted(store, group)
-        a, node = store.state.groups.get(group), group.removeprefix(f"{FARM}@")
-        if a is None:
+    def next_command(self, store: Store, group: str) -> Command | None:
+        if not is_instance(group):
+            return super().next_command(store, group)
+        assignment, node = store.state.groups.get(group), group.removeprefix(f"{FARM}@")
+        if assignment is None:
             return Assign(group, 0, node, True)
-        if store.granter.facts(store.time())[node].released.get(group, -1) >= a.epoch:
-            return Assign(group, a.epoch, node, True)
-        return self.shares(store) if node == self.nodes[-1] else None
+        if store.grantor.facts(store.time())[node].released.get(group, -1) >= assignment.epoch:
+            return Assign(group, assignment.epoch, node, True)
+        return self.plan_shares(store) if node == self.nodes[-1] else None
 
-    def shares(self, store: Store) -> Command | None:
+    def plan_shares(self, store: Store) -> Command | None:
         """By weight, for nodes that are well; the next change begins when the last is complete, or a node is lost."""
-        facts = store.granter.facts(store.time())
-        now = {n: store.state.groups[seat(FARM, n)].share for n in self.nodes if seat(FARM, n) in store.state.groups}
-        good = {n: self.weights[n] for n in self.nodes if facts[n].confirming and seat(FARM, n) in facts[n].serving}
-        complete = all(not facts[n].open.get(seat(FARM, n), 0) & ~share for n, share in now.items())
-        lost = any(share and n not in good for n, share in now.items())
-        wanted = {**dict.fromkeys(now, 0), **shared(now, good)}
-        return ShareOut(FARM, tuple(wanted.items())) if good and (complete or lost) and wanted != now else None
+        facts = store.grantor.facts(store.time())
+        current = {
+            n: store.state.groups[instance_name(FARM, n)].share
+            for n in self.nodes
+            if instance_name(FARM, n) in store.state.groups
+        }
+        healthy_weights = {
+            n: self.weights[n] for n in self.nodes if facts[n].confirming and instance_name(FARM, n) in facts[n].serving
+        }
+        complete = all(
+            not facts[n].open_buckets.get(instance_name(FARM, n), 0) & ~share for n, share in current.items()
+        )
+        lost = any(share and n not in healthy_weights for n, share in current.items())
+        desired = {**dict.fromkeys(current, 0), **distribute_buckets(current, healthy_weights)}
+        return (
+            SetShares(FARM, tuple(desired.items()))
+            if healthy_weights and (complete or lost) and desired != current
+            else None
+        )
 
     # ------------------------------------------------------------------ faults
 
-    def inject(self) -> None:
+    def inject_fault(self) -> None:
         """Half of them concern the farm."""
         rng = self.world.rng
         if rng.random() < 0.5:
-            super().inject()
+            super().inject_fault()
         elif rng.random() < 0.6:
             self.weights = {node: rng.choice((0, 1, 1, 3)) for node in self.nodes}
-            self.world.say(f"FAULT weights {self.weights}")
+            self.world.log(f"FAULT weights {self.weights}")
         else:
-            self.application(rng.choice(self.nodes), works=False)
-            later = self.world.now + rng.uniform(0.01, 1.5) * self.ttl
-            self.world.at(later, lambda: [self.application(node, works=True) for node in self.nodes])
+            self.set_application_health(rng.choice(self.nodes), healthy=False)
+            recovery_time = self.world.now + rng.uniform(0.01, 1.5) * self.ttl
+            self.world.at(
+                recovery_time, lambda: [self.set_application_health(node, healthy=True) for node in self.nodes]
+            )
 
-    def application(self, node: str, *, works: bool) -> None:
+    def set_application_health(self, node: str, *, healthy: bool) -> None:
         """Its monitor says so, and the agent tells the guard."""
         guard = self.machines[node].guard
-        if guard is not None and guard.works != works:
-            self.world.say(f"FAULT the application of {node} {'works' if works else 'fails'}")
-            guard.works = works
-            guard.do(guard.tell_serving)
+        if guard is not None and guard.application_healthy != healthy:
+            self.world.log(f"FAULT the application of {node} {'works' if healthy else 'fails'}")
+            guard.application_healthy = healthy
+            guard.execute(guard.report_readiness)
 
     def heal(self) -> None:
         super().heal()
         for node in self.nodes:
-            self.application(node, works=True)
+            self.set_application_health(node, healthy=True)
 
     # ------------------------------------------------------------------ the end
 
     def check_settled(self) -> None:
         """Every bucket is open where it should be."""
         super().check_settled()
-        served = self.world.served(FARM)
-        wanted = {group: a.share for group, a in self.final.groups.items() if is_seat(group)}
-        if served != wanted or sum(served.values()) != ALL:
-            counts = {group: (served.get(group, 0).bit_count(), share.bit_count()) for group, share in wanted.items()}
-            raise Violation(f"E2: open and wanted buckets differ {self.healed} TTL after the last fault: {counts}")
+        served = self.world.served_buckets(FARM)
+        expected = {group: assignment.share for group, assignment in self.final.groups.items() if is_instance(group)}
+        if served != expected or sum(served.values()) != ALL_BUCKETS:
+            counts = {group: (served.get(group, 0).bit_count(), share.bit_count()) for group, share in expected.items()}
+            raise Violation(
+                f"E2: open and wanted buckets differ {self.recovery_ttls} TTL after the last fault: {counts}"
+            )
 
 
-class TwoNodeFarm(FarmHistory, TwoNodes):
+class TwoNodeFarmSimulation(FarmSimulation, TwoNodeSimulation):
     """No witness, policy safe: who is alone keeps its buckets, and gets no others."""
 
 
-class ArbiterFarm(FarmHistory, ArbiterNodes):
+class ArbiterFarmSimulation(FarmSimulation, ArbiterSimulation):
     """A disk decides: who has the lock of the other's seat has its clients too."""
 
-    def standbys(self, node: str) -> Mapping[str, float]:
-        return {group: seconds for group, seconds in super().standbys(node).items() if not is_seat(group)}
+    def standby_groups(self, node: str) -> Mapping[str, float]:
+        return {group: seconds for group, seconds in super().standby_groups(node).items() if not is_instance(group)}
 
 
-class Darkness:
+class OutageMeter:
     """How long each bucket was open nowhere: asked all the time."""
 
-    def __init__(self, history: FarmHistory) -> None:
-        self.world = history.world
-        self.since = dict[int, float]()
+    def __init__(self, simulation: FarmSimulation) -> None:
+        self.world = simulation.world
+        self.closed_since = dict[int, float]()
         self.longest = 0.0
 
-    def watch(self, seconds: float, step: float = 0.002) -> float:
+    def measure(self, seconds: float, step: float = 0.002) -> float:
         """The longest time, in true seconds."""
-        end, self.longest = self.world.now + seconds, 0.0
-        while self.world.now < end:
+        deadline, self.longest = self.world.now + seconds, 0.0
+        while self.world.now < deadline:
             self.world.run(self.world.now + step)
-            dark = ALL & ~sum(self.world.served(FARM).values())
-            self.since = {b: self.since.get(b, self.world.now - step) for b in range(ALL.bit_length()) if dark >> b & 1}
-            self.longest = max([self.longest, *(self.world.now - since for since in self.since.values())])
+            closed = ALL_BUCKETS & ~sum(self.world.served_buckets(FARM).values())
+            self.closed_since = {
+                b: self.closed_since.get(b, self.world.now - step)
+                for b in range(ALL_BUCKETS.bit_length())
+                if closed >> b & 1
+            }
+            self.longest = max([self.longest, *(self.world.now - since for since in self.closed_since.values())])
         return self.longest
 
 
 # ---------------------------------------------------------------------- rules taken out
 
 
-def granter(farms: type[Farms] = Farms, buckets: type[Buckets] = Buckets) -> Callable[..., Granter]:
+def grantor_factory(
+    farms: type[FarmGrantor] = FarmGrantor, buckets: type[BucketTracker] = BucketTracker
+) -> Callable[..., Grantor]:
     """A leader with another idea of farms."""
 
-    class Other(farms):  # type: ignore[misc, valid-type]
+    class CustomFarmGrantor(farms):  # type: ignore[misc, valid-type]
         make = buckets
 
-    def made(*args: object, **more: object) -> Granter:
-        found = Granter(*args, **more)  # type: ignore[arg-type]
-        found._farms = Other(lambda: found._earlier_over(0.0), found._off, by_time=True)
-        return found
+    def make_grantor(*args: object, **kwargs: object) -> Grantor:
+        grantor = Grantor(*args, **kwargs)  # type: ignore[arg-type]
+        grantor._farms = CustomFarmGrantor(lambda: grantor._earlier_expiry(0.0), grantor._fenced_boots, by_time=True)
+        return grantor
 
-    return made
+    return make_grantor
 
 
-def keeper(seats: type[Seats]) -> Callable[..., Keeper]:
+def holder_factory(instances_class: type[FarmInstances]) -> Callable[..., LeaseHolder]:
     """A guard with another idea of seats."""
 
-    def made(*args: object, **more: object) -> Keeper:
-        found = Keeper(*args, **more)  # type: ignore[arg-type]
-        found.seats = seats()
-        return found
+    def make_holder(*args: object, **kwargs: object) -> LeaseHolder:
+        holder = LeaseHolder(*args, **kwargs)  # type: ignore[arg-type]
+        holder.instances = instances_class()
+        return holder
 
-    return made
+    return make_holder
 
 
-class ForgetsGrants(Buckets):
+class ForgetsGrants(BucketTracker):
     """The newest word tells everything: grants on their way do not count."""
 
-    def grant(self, node: str, number: int, share: int, now: float, ends: float) -> int:
-        named = super().grant(node, number, share, now, ends)
-        self._nodes[node].granted.clear()
-        self._count(node)
-        return named
+    def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
+        granted = super().grant(node, seq, share, now, expires_at)
+        self._nodes[node].unconfirmed.clear()
+        self._update_totals(node)
+        return granted
 
 
-class ForgetsEarlierLeaders(Buckets):
+class ForgetsEarlierLeaders(BucketTracker):
     """Who was not heard in this term has nothing."""
 
-    def expect(self, nodes: Iterable[str]) -> None:
-        super().expect(nodes)
+    def add_nodes(self, nodes: Iterable[str]) -> None:
+        super().add_nodes(nodes)
         for node in nodes:
-            self._know(node, self._nodes[node])
+            self._mark_reported(node, self._nodes[node])
 
 
-class TrustsReports(Buckets):
+class TrustsReports(BucketTracker):
     """Who says that a bucket is open may keep it, though another one was granted it."""
 
-    def may_open(self, node: str, share: int, now: float) -> int:
-        known = self._nodes.get(node)
-        return super().may_open(node, share, now) | (share & known.said if known else 0)
+    def grantable(self, node: str, share: int, now: float) -> int:
+        state = self._nodes.get(node)
+        return super().grantable(node, share, now) | (share & state.reported if state else 0)
 
 
-class CountsTooShort(Buckets):
+class ExpiresGrantsEarly(BucketTracker):
     """A grant counts as over when four fifths of it have passed."""
 
-    def grant(self, node: str, number: int, share: int, now: float, ends: float) -> int:
-        return super().grant(node, number, share, now, ends - 0.25)
+    def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
+        return super().grant(node, seq, share, now, expires_at - 0.25)
 
 
-class BelievesOldWords(Granter):
+class TrustsStaleKeepAlives(Grantor):
     """A keep-alive that confirms no grant of this term counts too."""
 
-    def heard(self, keepalive: KeepAlive, now: float, authority: Authority | None, assignments: object) -> Grant | None:
-        if authority is not None and self._authority is not None and keepalive.seats:
-            self._farms.heard(keepalive, self._guards)
-        return super().heard(keepalive, now, authority, assignments)  # type: ignore[arg-type]
+    def on_keepalive(
+        self, keepalive: KeepAlive, now: float, proof: LeadershipProof | None, assignments: object
+    ) -> Grant | None:
+        if proof is not None and self._proof is not None and keepalive.instances:
+            self._farms.on_keepalive(keepalive, self._guards)
+        return super().on_keepalive(keepalive, now, proof, assignments)  # type: ignore[arg-type]
 
 
-class NeverCloses(Seats):
+class NeverCloses(FarmInstances):
     """A grant only adds."""
 
-    def granted(self, grant: Grant) -> tuple[list[Share], list[Share]]:
-        before = dict(self._named)
-        closing, opening = super().granted(grant)
-        for group, (mine, whole) in before.items():
-            now = self._named.get(group, (0, 0))
-            self._named[group] = mine | now[0], whole | now[1]
-        return [], [Share(group, *self._named[group]) for group in {s.group for s in closing + opening}]
+    def on_grant(self, grant: Grant) -> tuple[list[SetBuckets], list[SetBuckets]]:
+        before = dict(self._granted)
+        closing, opening = super().on_grant(grant)
+        for group, (owned, whole) in before.items():
+            current = self._granted.get(group, (0, 0))
+            self._granted[group] = owned | current[0], whole | current[1]
+        return [], [SetBuckets(group, *self._granted[group]) for group in {s.group for s in closing + opening}]
 
 
-class TakesAnyNumber(Seats):
+class AcceptsStaleGrants(FarmInstances):
     """A grant that was overtaken opens its buckets again."""
 
-    def granted(self, grant: Grant) -> tuple[list[Share], list[Share]]:
-        self.taken = 0 if grant.number else self.taken
-        return super().granted(grant)
+    def on_grant(self, grant: Grant) -> tuple[list[SetBuckets], list[SetBuckets]]:
+        self.share_seq = 0 if grant.share_seq else self.share_seq
+        return super().on_grant(grant)
 
 
-class OpensAgain(Seats):
+class ReopensBuckets(FarmInstances):
     """When the application works again, so do the buckets that it had."""
 
-    def serving(self, seat: str, *, ready: bool) -> list[Share]:
-        named = self._named.get(seat, (0, 0))
-        self._kept = {**getattr(self, "_kept", {}), **({seat: named} if named[0] else {})}
-        shares = super().serving(seat, ready=ready)
-        if ready and seat in self._kept:
-            self._named[seat] = self._kept.pop(seat)
-            return [Share(seat, *self._named[seat])]
+    def set_ready(self, instance: str, *, ready: bool) -> list[SetBuckets]:
+        granted = self._granted.get(instance, (0, 0))
+        self._kept = {**getattr(self, "_kept", {}), **({instance: granted} if granted[0] else {})}
+        shares = super().set_ready(instance, ready=ready)
+        if ready and instance in self._kept:
+            self._granted[instance] = self._kept.pop(instance)
+            return [SetBuckets(instance, *self._granted[instance])]
         return shares
 
 
-class LeavesOpen(Guard):
+class IgnoresOpenBuckets(Guard):
     """A guard that starts does not look at what the one before it left open."""
 
-    def find_open(self) -> None:
+    def adopt_open_buckets(self) -> None:
         pass
 
 
-class LeftOpen(FarmHistory):
-    guard_class = LeavesOpen
+class OpenBucketsSimulation(FarmSimulation):
+    guard_class = IgnoresOpenBuckets
 
 
-FAULTS: Mapping[str, Callable[[int], FarmHistory]] = {
-    "forgets-grants": lambda seed: FarmHistory(seed, Parts(granter=granter(buckets=ForgetsGrants))),
-    "forgets-earlier-leaders": lambda seed: FarmHistory(seed, Parts(granter=granter(buckets=ForgetsEarlierLeaders))),
-    "counts-too-short": lambda seed: FarmHistory(seed, Parts(granter=granter(buckets=CountsTooShort))),
-    "never-closes": lambda seed: FarmHistory(seed, Parts(keeper=keeper(NeverCloses))),
-    "opens-again": lambda seed: FarmHistory(seed, Parts(keeper=keeper(OpensAgain))),
-    "leaves-open": LeftOpen,
+MUTATIONS: Mapping[str, Callable[[int], FarmSimulation]] = {
+    "forgets-grants": lambda seed: FarmSimulation(seed, Components(granter=grantor_factory(buckets=ForgetsGrants))),
+    "forgets-earlier-leaders": lambda seed: FarmSimulation(
+        seed, Components(granter=grantor_factory(buckets=ForgetsEarlierLeaders))
+    ),
+    "counts-too-short": lambda seed: FarmSimulation(
+        seed, Components(granter=grantor_factory(buckets=ExpiresGrantsEarly))
+    ),
+    "never-closes": lambda seed: FarmSimulation(seed, Components(keeper=holder_factory(NeverCloses))),
+    "opens-again": lambda seed: FarmSimulation(seed, Components(keeper=holder_factory(ReopensBuckets))),
+    "leaves-open": OpenBucketsSimulation,
 }
 """Each breaks one part of the rule, and chance finds it soon."""
 
 
-def play(seed: int, make: Callable[[int], FarmHistory] = FarmHistory) -> FarmHistory:
-    history = make(seed)
-    history.run()
-    return history
+def run_simulation(seed: int, make_simulation: Callable[[int], FarmSimulation] = FarmSimulation) -> FarmSimulation:
+    simulation = make_simulation(seed)
+    simulation.run()
+    return simulation

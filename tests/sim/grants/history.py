@@ -7,21 +7,21 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
 
-from hasys.lease.granting import Granter
-from hasys.lease.held import KeeperState
-from hasys.lease.keeping import Keeper
-from hasys.lease.locks import Locks
+from hasys.lease.granting import Grantor
+from hasys.lease.held import HolderState
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.locks import ArbiterLocks
 from hasys.lease.wire import Grant, KeepAlive, decode, encode
 from hasys.model.timing import PROFILES, Timing
-from tests.sim.grants.consensus import Disk, Log, Setup, Store
-from tests.sim.grants.guard import Guard, GuardSetup, RunDir, TokenDisk
-from tests.sim.grants.kernel import Gate, Kernel
-from tests.sim.grants.state import Assign, Command, LowerTtlMax, Retime, RevokePrevious, State
-from tests.sim.grants.world import Clock, Violation, Weather, World
+from tests.sim.grants.consensus import DurableState, Log, Store, StoreEnvironment
+from tests.sim.grants.guard import Guard, GuardEnvironment, RunDir, TokenDisk
+from tests.sim.grants.kernel import FilterModel, Kernel
+from tests.sim.grants.state import Assign, ClusterState, Command, LowerTtlMax, RevokePrevious, SetTiming
+from tests.sim.grants.world import Clock, NetworkConditions, Violation, World
 
 CLUSTER = "sim"
 KEY = bytes(32)
-M = TypeVar("M", KeepAlive, Grant)
+MessageT = TypeVar("MessageT", KeepAlive, Grant)
 TIMINGS: Mapping[str, Timing] = {
     "default": replace(PROFILES["default"], ttl=1.0, heartbeat=0.09, keepalive=0.14, leader_fallback=0.35,
                        election_min=0.37, election_max=0.49).check(),
@@ -31,41 +31,41 @@ TIMINGS: Mapping[str, Timing] = {
 
 
 @dataclass(frozen=True)
-class Focus:
+class FaultProfile:
     """Which faults a history draws from, how many, and how shaky its processes are."""
 
     kinds: tuple[str, ...]
-    most: int = 7
-    freezes: tuple[float, ...] = (0.0, 0.0, 0.002, 0.01)
+    max_faults: int = 7
+    freeze_probabilities: tuple[float, ...] = (0.0, 0.0, 0.002, 0.01)
     """Probability of a freeze at each step of a guard that may be interrupted; one is drawn."""
     longest_freeze: float = 2.0
     """TTLs."""
 
 
-FOCI: Mapping[str, Focus] = {
-    "everything": Focus((
+FAULT_PROFILES: Mapping[str, FaultProfile] = {
+    "everything": FaultProfile((
         "restart_store", "reboot", "restart_guard", "freeze", "cut", "cut", "bad_weather", "force_election",
         "force_election", "move", "move", "retime",
     )),
-    "elections": Focus(("force_election", "force_election", "cut", "cut", "move", "reboot"), 12, (0.0,)),
-    "forgetting": Focus(("restart_store", "restart_store", "force_election", "cut", "freeze", "reboot"), 14, (0.0,)),
-    "moves": Focus(("move", "move", "move", "force_election", "bad_weather", "restart_guard", "cut"), 14),
-    "freezes": Focus(("freeze", "move", "restart_guard"), 4, (0.003, 0.01), 1.2),
-    "timings": Focus(("retime", "force_election", "cut", "move", "reboot"), 10, (0.0,)),
-    "weather": Focus(("bad_weather", "bad_weather", "cut", "move", "force_election"), 10),
+    "elections": FaultProfile(("force_election", "force_election", "cut", "cut", "move", "reboot"), 12, (0.0,)),
+    "forgetting": FaultProfile(("restart_store", "restart_store", "force_election", "cut", "freeze", "reboot"), 14, (0.0,)),
+    "moves": FaultProfile(("move", "move", "move", "force_election", "bad_weather", "restart_guard", "cut"), 14),
+    "freezes": FaultProfile(("freeze", "move", "restart_guard"), 4, (0.003, 0.01), 1.2),
+    "timings": FaultProfile(("retime", "force_election", "cut", "move", "reboot"), 10, (0.0,)),
+    "weather": FaultProfile(("bad_weather", "bad_weather", "cut", "move", "force_election"), 10),
 }  # fmt: skip
-FAULTY, HEALED = 4.0, 4.2
+FAULT_PHASE_TTLS, RECOVERY_TTLS = 4.0, 4.2
 """TTLs of the first profile: with faults, then without."""
 
 
 @dataclass
-class Parts:
+class Components:
     """The code under test, and what a seeded fault replaces of it."""
 
-    granter: Callable[..., Granter] = Granter
-    keeper: Callable[..., Keeper] = Keeper
-    locks: Callable[..., Locks] = Locks
-    gate: Callable[[Kernel], Gate] = Gate
+    granter: Callable[..., Grantor] = Grantor
+    keeper: Callable[..., LeaseHolder] = LeaseHolder
+    locks: Callable[..., ArbiterLocks] = ArbiterLocks
+    gate: Callable[[Kernel], FilterModel] = FilterModel
     store: type[Store] = Store
 
 
@@ -75,123 +75,129 @@ class Machine:
 
     name: str
     clock: Clock
-    disk: Disk
+    disk: DurableState
     store: Store | None = None
     kernel: Kernel | None = None
-    run: RunDir | None = None
+    run_dir: RunDir | None = None
     guard: Guard | None = None
-    boots: int = 0
+    boot_count: int = 0
 
 
-class History(Setup):
+class LeaseSimulation(StoreEnvironment):
     """Everything of one seed."""
 
     token_disk: TokenDisk | None = None
     """Of the guard that is being started, where tokens decide."""
     guard_class: type[Guard] = Guard
     policy = ""
-    healed = HEALED
+    recovery_ttls = RECOVERY_TTLS
     """TTLs after the last fault within which every group must be served."""
 
-    def __init__(self, seed: int, parts: Parts | None = None, focus: str = "", *, trace: bool = False) -> None:
-        self.parts = parts or Parts()
-        self.focus = FOCI[focus or [*FOCI][seed % len(FOCI)]]
+    def __init__(
+        self, seed: int, components: Components | None = None, profile: str = "", *, trace: bool = False
+    ) -> None:
+        self.components = components or Components()
+        self.fault_profile = FAULT_PROFILES[profile or [*FAULT_PROFILES][seed % len(FAULT_PROFILES)]]
         self.world = world = World(seed)
         world.tracing = trace
-        self.draw()
+        self.configure()
         self.ttl = self.timing.ttl
         self.log: Log = ()
-        self.truth: dict[tuple[str, int], str] = {}
-        self.initial = self.final = self.first_state()
+        self.assigned_nodes: dict[tuple[str, int], str] = {}
+        self.initial = self.final = self.initial_state()
         self.stores: dict[str, Store] = {}
         self.retimed = False
-        self.machines = {n: Machine(n, self.clock(), Disk()) for n in dict.fromkeys(self.voters + self.nodes)}
-        for name, m in self.machines.items():
+        self.machines = {
+            n: Machine(n, self.make_clock(), DurableState()) for n in dict.fromkeys(self.voters + self.nodes)
+        }
+        for name, machine in self.machines.items():
             if name in self.voters:
                 self.start_store(name)
             if name in self.nodes:
-                m.kernel = Kernel(world, name, m.clock)
+                machine.kernel = Kernel(world, name, machine.clock)
                 self.start_guard(name, wiped=True)
 
-    def draw(self) -> None:
+    def configure(self) -> None:
         """What the seed decides before the first event."""
         rng = self.world.rng
         self.timing = TIMINGS[rng.choice(("default", "default", "slow"))]
         self.nodes: tuple[str, ...] = ("n1", "n2") if rng.random() < 0.6 else ("n1", "n2", "n3")
         self.voters: tuple[str, ...] = (*self.nodes, "w")[:3]
         self.groups: tuple[str, ...] = ("web", "db")[: rng.choice((1, 1, 2))]
-        self.lag = rng.choice((0.0, 0.0, 0.2))
-        self.freezes = rng.choice(self.focus.freezes)
+        self.lag_probability = rng.choice((0.0, 0.0, 0.2))
+        self.freeze_probability = rng.choice(self.fault_profile.freeze_probabilities)
 
-    def first_state(self) -> State:
-        return State(timing=self.timing, ttl_max=self.ttl)
+    def initial_state(self) -> ClusterState:
+        return ClusterState(timing=self.timing, ttl_max=self.ttl)
 
-    def clock(self) -> Clock:
+    def make_clock(self) -> Clock:
         return self.world.drifting_clock()
 
-    def stop_takes(self) -> float:
+    def stop_seconds(self) -> float:
         """How long an orderly stop takes, on the node's clock."""
         return self.world.rng.uniform(0.0, 2.0 if self.world.rng.random() < 0.3 else 0.2)
 
     # ------------------------------------------------------------------ processes
 
     def start_store(self, name: str) -> None:
-        m = self.machines[name]
-        m.store = self.stores[name] = self.parts.store(self.world, name, m.clock, m.disk, self)
+        machine = self.machines[name]
+        machine.store = self.stores[name] = self.components.store(self.world, name, machine.clock, machine.disk, self)
 
     def start_guard(self, name: str, *, wiped: bool) -> None:
-        m = self.machines[name]
-        assert m.kernel is not None
-        if wiped or m.run is None:
-            m.kernel.power_off()
-            m.run = RunDir()
-        m.boots += 1
-        setup = GuardSetup(
-            self.voters, lambda store, message: self.ask(name, store, message), lambda: self.read(name),
-            self.make_keeper, self.parts.gate, lambda g, e: self.truth.get((g, e)), self.stop_takes, self.freezes,
-            self.focus.longest_freeze * self.ttl, self.token_disk,
+        machine = self.machines[name]
+        assert machine.kernel is not None
+        if wiped or machine.run_dir is None:
+            machine.kernel.power_off()
+            machine.run_dir = RunDir()
+        machine.boot_count += 1
+        setup = GuardEnvironment(
+            self.voters, lambda store, message: self.send_keepalive(name, store, message), lambda: self.read_state(name),
+            self.make_holder, self.components.gate, lambda g, e: self.assigned_nodes.get((g, e)), self.stop_seconds, self.freeze_probability,
+            self.fault_profile.longest_freeze * self.ttl, self.token_disk,
         )  # fmt: skip
-        m.guard = self.guard_class(self.world, name, m.kernel, m.run, f"{name}-{m.boots}", setup)
+        machine.guard = self.guard_class(
+            self.world, name, machine.kernel, machine.run_dir, f"{name}-{machine.boot_count}", setup
+        )
 
-    def make_keeper(self, node: str, boot: str, restored: KeeperState, remaining: dict[str, float]) -> Keeper:
+    def make_holder(self, node: str, boot: str, restored: HolderState, remaining: dict[str, float]) -> LeaseHolder:
         nonces = self.world.rng
-        return self.parts.keeper(
+        return self.components.keeper(
             CLUSTER, node, self.voters, self.timing, boot, lambda: nonces.getrandbits(64), restored, remaining
         )
 
-    def make_granter(self, leader: str) -> Granter:
-        return self.parts.granter(CLUSTER, leader, self.nodes, self.timing, policy=self.policy)
+    def make_grantor(self, leader: str) -> Grantor:
+        return self.components.granter(CLUSTER, leader, self.nodes, self.timing, policy=self.policy)
 
     # ------------------------------------------------------------------ messages
 
-    def ask(self, node: str, store: str, message: KeepAlive) -> None:
-        sent = self.wired(message)
-        self.world.send(node, store, lambda: self.stores[store].do(lambda: self.stores[store].keepalive(sent)))
+    def send_keepalive(self, node: str, store: str, message: KeepAlive) -> None:
+        sent = self.round_trip(message)
+        self.world.send(node, store, lambda: self.stores[store].execute(lambda: self.stores[store].on_keepalive(sent)))
 
-    def wired(self, message: M) -> M:
+    def round_trip(self, message: MessageT) -> MessageT:
         """Every fifth history sends real datagrams, with their rounding."""
         if self.world.seed % 5:
             return message
-        got = decode(encode(message, KEY), CLUSTER, lambda node: KEY)
-        assert isinstance(got, type(message))
-        return got
+        decoded = decode(encode(message, KEY), CLUSTER, lambda node: KEY)
+        assert isinstance(decoded, type(message))
+        return decoded
 
     def deliver(self, leader: str, grant: Grant) -> None:
-        sent = self.wired(grant)
+        sent = self.round_trip(grant)
 
         def arrive() -> None:
             guard = self.machines[grant.node].guard
             if guard is not None:
-                guard.do(lambda: guard.granted(sent))
+                guard.execute(lambda: guard.receive_grant(sent))
 
         self.world.send(leader, grant.node, arrive)
 
-    def read(self, node: str) -> State | None:
+    def read_state(self, node: str) -> ClusterState | None:
         """The agent's view: of a store it reaches, as old as that store's state."""
         reachable = [s for s in self.stores.values() if s.alive and (s.name, node) not in self.world.cuts]
         return self.world.rng.choice(reachable).state if reachable else None
 
-    def chosen(self, log: Log) -> None:
+    def on_applied(self, log: Log) -> None:
         """A store applied this prefix: state-machine safety of the model itself, and the truth about epochs."""
         shorter = min(len(log), len(self.log))
         if log[:shorter] != self.log[:shorter]:
@@ -199,92 +205,106 @@ class History(Setup):
         for _, command in log[len(self.log) :]:
             if command is not None:
                 self.final = self.final.after(command)
-                for group, a in self.final.groups.items():
-                    self.truth.setdefault((group, a.epoch), a.node)
+                for group, assignment in self.final.groups.items():
+                    self.assigned_nodes.setdefault((group, assignment.epoch), assignment.node)
         if len(log) > len(self.log):
             self.log = log
 
     # ------------------------------------------------------------------ the controller on a leader
 
-    def control(self, store: Store) -> None:
-        if store.authority() is None:
+    def run_controller(self, store: Store) -> None:
+        if store.leadership_proof() is None:
             return
         for group in self.groups:
-            command = self.wanted(store, group)
+            command = self.next_command(store, group)
             if command is not None:
                 store.propose(command)
                 return
-        s = store.state
-        if s.timing is not None and s.ttl_max > s.timing.ttl and store.granter.settled(store.time()):
-            store.propose(LowerTtlMax(s.timing))
+        state = store.state
+        if (
+            state.timing is not None
+            and state.ttl_max > state.timing.ttl
+            and store.grantor.is_timing_settled(store.time())
+        ):
+            store.propose(LowerTtlMax(state.timing))
 
-    def wanted(self, store: Store, group: str) -> Command | None:
+    def next_command(self, store: Store, group: str) -> Command | None:
         now = store.time()
-        facts = store.granter.facts(now)
-        good = [n for n in self.nodes if facts[n].confirming and facts[n].silent_for < store.timing.suspicion]
-        a = store.state.groups.get(group)
-        if a is None:
-            return Assign(group, 0, self.world.rng.choice(good), True) if good else None
-        sworn = [n for n in self.nodes if facts[n].claims.get(group, -1) >= (a.epoch if n == a.node else 0)]
-        if sworn:
-            return Assign(group, a.epoch, sworn[0], True, above=facts[sworn[0]].claims[group])
-        lost = facts[a.node].silent_for > store.timing.suspicion
-        if lost or facts[a.node].released.get(group, -1) >= a.epoch:
-            others = [n for n in good if n != a.node] or good
-            return Assign(group, a.epoch, self.world.rng.choice(others), True) if others else None
-        if not a.revoked and a.previous_node:
-            previous = facts[a.previous_node]
-            if previous.silent_for > store.timing.suspicion or self.world.rng.random() < 0.02:
-                return RevokePrevious(group, a.epoch)
+        facts = store.grantor.facts(now)
+        healthy = [
+            n for n in self.nodes if facts[n].confirming and facts[n].since_contact < store.timing.suspicion_timeout
+        ]
+        assignment = store.state.groups.get(group)
+        if assignment is None:
+            return Assign(group, 0, self.world.rng.choice(healthy), True) if healthy else None
+        overriding = [
+            n
+            for n in self.nodes
+            if facts[n].adopted_overrides.get(group, -1) >= (assignment.epoch if n == assignment.node else 0)
+        ]
+        if overriding:
+            return Assign(
+                group, assignment.epoch, overriding[0], True, above=facts[overriding[0]].adopted_overrides[group]
+            )
+        lost = facts[assignment.node].since_contact > store.timing.suspicion_timeout
+        if lost or facts[assignment.node].released.get(group, -1) >= assignment.epoch:
+            others = [n for n in healthy if n != assignment.node] or healthy
+            return Assign(group, assignment.epoch, self.world.rng.choice(others), True) if others else None
+        if not assignment.revoked and assignment.previous_node:
+            previous = facts[assignment.previous_node]
+            if previous.since_contact > store.timing.suspicion_timeout or self.world.rng.random() < 0.02:
+                return RevokePrevious(group, assignment.epoch)
         return None
 
     # ------------------------------------------------------------------ faults
 
-    def inject(self) -> None:
+    def inject_fault(self) -> None:
         """Draw one fault now."""
         rng = self.world.rng
         name = rng.choice([*self.machines])
-        getattr(self, rng.choice(self.focus.kinds))(name)
+        getattr(self, rng.choice(self.fault_profile.kinds))(name)
 
     def restart_store(self, name: str) -> None:
         store = self.machines[name].store
         if store is not None and store.alive:
-            self.world.say(f"FAULT store {name} restarts")
+            self.world.log(f"FAULT store {name} restarts")
             store.stop()
             self.world.at(self.world.now + self.world.rng.uniform(0.0, 0.6), lambda: self.start_store(name))
 
     def restart_guard(self, name: str) -> None:
         guard = self.machines[name].guard
         if guard is not None and guard.alive:
-            self.world.say(f"FAULT guard {name} restarts")
+            self.world.log(f"FAULT guard {name} restarts")
             guard.stop()
             self.world.at(
                 self.world.now + self.world.rng.uniform(0.0, 0.5), lambda: self.start_guard(name, wiped=False)
             )
 
     def reboot(self, name: str) -> None:
-        m = self.machines[name]
-        if (m.store is not None and not m.store.alive) or (m.guard is not None and not m.guard.alive):
+        machine = self.machines[name]
+        if (machine.store is not None and not machine.store.alive) or (
+            machine.guard is not None and not machine.guard.alive
+        ):
             return
-        self.world.say(f"FAULT {name} loses power")
-        off = self.world.rng.uniform(0.3, 2.5) * self.ttl
-        if m.store is not None:
-            m.store.stop()
-            self.world.at(self.world.now + off, lambda: self.start_store(name))
-        if m.guard is not None and m.kernel is not None:
-            m.guard.stop()
-            m.kernel.power_off()
-            self.world.at(self.world.now + off, lambda: self.start_guard(name, wiped=True))
+        self.world.log(f"FAULT {name} loses power")
+        downtime = self.world.rng.uniform(0.3, 2.5) * self.ttl
+        if machine.store is not None:
+            machine.store.stop()
+            self.world.at(self.world.now + downtime, lambda: self.start_store(name))
+        if machine.guard is not None and machine.kernel is not None:
+            machine.guard.stop()
+            machine.kernel.power_off()
+            self.world.at(self.world.now + downtime, lambda: self.start_guard(name, wiped=True))
 
     def freeze(self, name: str) -> None:
-        m, rng = self.machines[name], self.world.rng
+        machine, rng = self.machines[name], self.world.rng
         seconds = rng.uniform(0.05, 2.5) * self.ttl
         which = rng.choice(("store", "guard", "both"))
-        self.world.say(f"FAULT {name} {which} frozen for {seconds:.3f}")
-        if m.store is not None and which != "guard":
-            m.store.freeze(seconds)
-        if m.guard is not None and which != "store":
-            m.guard.freeze(seconds)
+        self.world.log(f"FAULT {name} {which} frozen for {seconds:.3f}")
+        if machine.store is not None and which != "guard":
+            machine.store.freeze(seconds)
+        if machine.guard is not None and which != "store":
+            machine.guard.freeze(seconds)
 
     def cut(self, name: str) -> None:
         """One-way, two-way, or off from everybody, for a while."""
@@ -294,78 +314,80 @@ class History(Setup):
             others = [rng.choice(others)]
         directions = rng.choice(((0,), (1,), (0, 1)))
         pairs = {(name, o) for o in others if 0 in directions} | {(o, name) for o in others if 1 in directions}
-        self.world.say(f"FAULT cut {sorted(pairs)}")
+        self.world.log(f"FAULT cut {sorted(pairs)}")
         cuts |= pairs
         self.world.at(self.world.now + rng.uniform(0.2, 3.0) * self.ttl, lambda: cuts.difference_update(pairs))
 
     def bad_weather(self, name: str) -> None:
         rng, world = self.world.rng, self.world
-        world.weather = Weather(
+        world.network = NetworkConditions(
             rng.choice((0.0, 0.1, 0.5)), rng.choice((0.0, 0.3)), rng.choice((0.0, 0.1, 0.5)), rng.uniform(0.1, 2.5)
         )  # fmt: skip
-        world.say(f"FAULT {world.weather}")
+        world.log(f"FAULT {world.network}")
 
-        def calm() -> None:
-            world.weather = Weather()
+        def restore() -> None:
+            world.network = NetworkConditions()
 
-        world.at(world.now + rng.uniform(0.3, 2.0) * self.ttl, calm)
+        world.at(world.now + rng.uniform(0.3, 2.0) * self.ttl, restore)
 
     def force_election(self, name: str) -> None:
         store = self.stores[self.world.rng.choice(self.voters)]
         if store.leading is None:
-            store.do(lambda: store.campaign() if store.alive else None)
+            store.execute(lambda: store.campaign() if store.alive else None)
 
     def leaders(self) -> list[Store]:
         """All that believe so."""
         return [s for s in self.stores.values() if s.alive and s.leading is not None]
 
     @property
-    def movable(self) -> tuple[str, ...]:
+    def movable_groups(self) -> tuple[str, ...]:
         return self.groups
 
     def move(self, name: str) -> None:
         """A planned move; sometimes before the last one ended."""
         rng = self.world.rng
-        group = rng.choice(self.movable)
+        group = rng.choice(self.movable_groups)
         for store in self.leaders():
-            a = store.state.groups.get(group)
-            if a is not None:
-                target = rng.choice([n for n in self.nodes if n != a.node])
+            assignment = store.state.groups.get(group)
+            if assignment is not None:
+                target = rng.choice([n for n in self.nodes if n != assignment.node])
                 revoke = rng.random() < 0.2
-                store.do(partial(store.propose, Assign(group, a.epoch, target, revoke)))
+                store.execute(partial(store.propose, Assign(group, assignment.epoch, target, revoke)))
 
     def retime(self, name: str) -> None:
         timing = TIMINGS[self.world.rng.choice([*TIMINGS])]
         for store in self.leaders():
             if store.timing != timing and not self.retimed:
                 self.retimed = True
-                store.do(partial(store.propose, Retime(timing)))
+                store.execute(partial(store.propose, SetTiming(timing)))
 
     # ------------------------------------------------------------------ running
 
     def run(self) -> None:
         """Play the history. Raises :class:`Violation`."""
         world, rng = self.world, self.world.rng
-        settle = rng.uniform(1.2, 2.2) * self.ttl
-        end = settle + FAULTY * self.ttl
-        for _ in range(rng.randint(1, self.focus.most)):
-            world.at(settle + rng.uniform(0.0, FAULTY * 0.8) * self.ttl, self.inject)
+        warmup = rng.uniform(1.2, 2.2) * self.ttl
+        end = warmup + FAULT_PHASE_TTLS * self.ttl
+        for _ in range(rng.randint(1, self.fault_profile.max_faults)):
+            world.at(warmup + rng.uniform(0.0, FAULT_PHASE_TTLS * 0.8) * self.ttl, self.inject_fault)
         world.run(end)
         self.heal()
-        world.run(end + self.healed * max(t.ttl for t in (self.timing, *(TIMINGS.values() if self.retimed else ()))))
+        world.run(
+            end + self.recovery_ttls * max(t.ttl for t in (self.timing, *(TIMINGS.values() if self.retimed else ())))
+        )
         self.check_settled()
 
     def heal(self) -> None:
         """No fault is left but drift; processes that were down come back by themselves."""
         world = self.world
-        world.say("HEALED")
-        world.weather = Weather()
+        world.log("HEALED")
+        world.network = NetworkConditions()
         world.cuts.clear()
-        self.freezes = 0.0
-        for m in self.machines.values():
-            if m.guard is not None:
-                m.guard.setup.freezes = 0.0
-            for process in (m.store, m.guard):
+        self.freeze_probability = 0.0
+        for machine in self.machines.values():
+            if machine.guard is not None:
+                machine.guard.setup.freeze_probability = 0.0
+            for process in (machine.store, machine.guard):
                 if process is not None:
                     process.frozen_until = min(process.frozen_until, world.now)
                     process.thaw()
@@ -373,14 +395,16 @@ class History(Setup):
     def check_settled(self) -> None:
         """Liveness: each group speaks, on the node that the committed state names."""
         for group in self.groups:
-            holder = self.world.holder(group)
-            a = self.final.groups.get(group)
-            if holder is None or a is None or holder != a.node:
-                raise Violation(f"L1: {group} speaks on {holder}, assigned {a}, {self.healed} TTL after the last fault")
+            holder = self.world.active_node(group)
+            assignment = self.final.groups.get(group)
+            if holder is None or assignment is None or holder != assignment.node:
+                raise Violation(
+                    f"L1: {group} speaks on {holder}, assigned {assignment}, {self.recovery_ttls} TTL after the last fault"
+                )
 
 
-def play(seed: int, parts: Parts | None = None, focus: str = "") -> History:
+def run_simulation(seed: int, components: Components | None = None, profile: str = "") -> LeaseSimulation:
     """Run one seed; its focus is drawn from the seed unless named."""
-    history = History(seed, parts, focus)
-    history.run()
-    return history
+    simulation = LeaseSimulation(seed, components, profile)
+    simulation.run()
+    return simulation

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 
 from tests.sim.grants.world import Clock, World
 
-FUSE = 0.02
+FUSE_SECONDS = 0.02
 """Seconds: a transaction is done this long after the clock was read, or not at all."""
-MARGIN = FUSE
+MARGIN_SECONDS = FUSE_SECONDS
 """Seconds: a timeout is this much shorter than the grant."""
-ATTEMPTS = 5
+MAX_ATTEMPTS = 5
 
 
-class LeaseOver(Exception):
+class LeaseExpired(Exception):
     """The element had expired, or there was not enough time left."""
 
 
@@ -35,52 +35,52 @@ class Kernel:
 
     def __init__(self, world: World, node: str, clock: Clock) -> None:
         self.world, self.node, self.clock = world, node, clock
-        self.live: dict[str, _Element] = {}
-        self.open: dict[str, int] = {}
+        self.elements: dict[str, _Element] = {}
+        self.open_buckets: dict[str, int] = {}
         """Seat of a farm -> its buckets, which have no time of their own."""
-        self.fuse = 0.0
+        self.fuse_expires = 0.0
         """True time when it has burnt down."""
 
-    def alive(self, group: str) -> bool:
-        element = self.live.get(group)
+    def is_active(self, group: str) -> bool:
+        element = self.elements.get(group)
         return element is not None and element.expires > self.world.now
 
     def remaining(self) -> dict[str, float]:
         """What a new guard reads: group -> until when, on the machine's clock."""
-        return {g: self.clock.at(e.expires) for g, e in self.live.items() if e.expires > self.world.now}
+        return {g: self.clock.to_local(e.expires) for g, e in self.elements.items() if e.expires > self.world.now}
 
-    def light(self, seconds: float) -> None:
-        self.fuse = self.world.now + self.clock.lasts(seconds)
+    def arm_fuse(self, seconds: float) -> None:
+        self.fuse_expires = self.world.now + self.clock.true_duration(seconds)
 
     def put(self, group: str, epoch: int, timeout: float) -> None:
         """Timeouts are relative: they begin when the transaction runs, not when it was computed."""
-        expires = self.world.now + self.clock.lasts(timeout)
-        self.live[group] = _Element(expires, epoch)
-        self.world.speaks(group, self.node, expires, epoch)
+        expires = self.world.now + self.clock.true_duration(timeout)
+        self.elements[group] = _Element(expires, epoch)
+        self.world.activate(group, self.node, expires, epoch)
 
     def delete(self, group: str) -> None:
-        self.live.pop(group, None)
-        self.world.muted(group, self.node)
+        self.elements.pop(group, None)
+        self.world.deactivate(group, self.node)
 
-    def share(self, seat: str, buckets: int) -> None:
-        self.open[seat] = buckets
-        self.world.serves(seat, buckets)
+    def set_buckets(self, instance: str, buckets: int) -> None:
+        self.open_buckets[instance] = buckets
+        self.world.set_open_buckets(instance, buckets)
 
     def power_off(self) -> None:
-        for group in [*self.live]:
+        for group in [*self.elements]:
             self.delete(group)
-        for seat in self.open:
-            self.share(seat, 0)
+        for instance in self.open_buckets:
+            self.set_buckets(instance, 0)
 
 
-class Gate:
+class FilterModel:
     """What the guard does to its kernel. Overridden by the seeded faults."""
 
     def __init__(self, kernel: Kernel) -> None:
         self.kernel = kernel
 
     def now(self) -> float:
-        return self.kernel.clock.at(self.kernel.world.now)
+        return self.kernel.clock.to_local(self.kernel.world.now)
 
     def hold(self, group: str, epoch: int, until: float) -> Iterator[None]:
         """First un-mute."""
@@ -91,18 +91,18 @@ class Gate:
         yield from self.put(group, epoch, until, create=False)
 
     def put(self, group: str, epoch: int, until: float, *, create: bool) -> Iterator[None]:
-        k = self.kernel
-        for _ in range(ATTEMPTS):
-            k.light(FUSE)
+        kernel = self.kernel
+        for _ in range(MAX_ATTEMPTS):
+            kernel.arm_fuse(FUSE_SECONDS)
             yield
-            left = until - self.now() - MARGIN
-            if left <= 0:
+            remaining = until - self.now() - MARGIN_SECONDS
+            if remaining <= 0:
                 break
             yield
-            if k.fuse > k.world.now:
-                if not create and not k.alive(group):
+            if kernel.fuse_expires > kernel.world.now:
+                if not create and not kernel.is_active(group):
                     break
-                k.put(group, epoch, left)
+                kernel.put(group, epoch, remaining)
                 return
-        k.delete(group)
-        raise LeaseOver
+        kernel.delete(group)
+        raise LeaseExpired

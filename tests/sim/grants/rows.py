@@ -4,37 +4,37 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.sim.grants.arbiter import ArbiterNodes
+from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.state import Assign
-from tests.sim.grants.tokens import TwoNodes
+from tests.sim.grants.tokens import TwoNodeSimulation
 
 
-class Row(TwoNodes):
+class TwoNodeScenario(TwoNodeSimulation):
     """Policy safe: n1 serves ``web`` when the script begins."""
 
-    def draw(self) -> None:
-        super().draw()
-        self.groups, self.lag, self.freezes, self.slow_disks = ("web",), 0.0, 0.0, False
+    def configure(self) -> None:
+        super().configure()
+        self.groups, self.lag_probability, self.freeze_probability, self.slow_disks = ("web",), 0.0, 0.0, False
 
-    def wanted(self, store: Any, group: str) -> Any:
-        return Assign(group, 0, "n1", True) if group not in store.state.groups else super().wanted(store, group)
+    def next_command(self, store: Any, group: str) -> Any:
+        return Assign(group, 0, "n1", True) if group not in store.state.groups else super().next_command(store, group)
 
-    def begin(self) -> None:
+    def start(self) -> None:
         self.world.run(3.0)
-        assert self.world.holder("web") == "n1"
+        assert self.world.active_node("web") == "n1"
 
-    def always(self, node: str | None, seconds: float) -> None:
+    def assert_stays_active(self, node: str | None, seconds: float) -> None:
         """Who speaks, asked all the time."""
-        end = self.world.now + seconds
-        while self.world.now < end:
+        deadline = self.world.now + seconds
+        while self.world.now < deadline:
             self.world.run(self.world.now + 0.02)
-            assert self.world.holder("web") == node
+            assert self.world.active_node("web") == node
 
-    def wait(self, seconds: float) -> str | None:
+    def active_after(self, seconds: float) -> str | None:
         """Who speaks then."""
         self.world.run(self.world.now + seconds)
-        return self.world.holder("web")
+        return self.world.active_node("web")
 
 
-class ArbiterRow(Row, ArbiterNodes):
+class ArbiterScenario(TwoNodeScenario, ArbiterSimulation):
     """Policy arbiter."""

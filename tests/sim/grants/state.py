@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.model.farms import farm_of, is_seat, seat
+from hasys.model.farms import farm_of, instance_name, is_instance
 from hasys.model.timing import Timing
 
-EVERYBODY = frozenset({"n1", "n2", "n3"})
+ALL_NODES = frozenset({"n1", "n2", "n3"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +17,7 @@ class Assign:
     """Next epoch, on ``node``; the present holder becomes the previous one."""
 
     group: str
-    expect: int
+    expected_epoch: int
     """Refused unless this is the present epoch."""
     node: str
     revoke: bool
@@ -28,11 +28,11 @@ class Assign:
 @dataclass(frozen=True, slots=True)
 class RevokePrevious:
     group: str
-    expect: int
+    expected_epoch: int
 
 
 @dataclass(frozen=True, slots=True)
-class Retime:
+class SetTiming:
     """First write of a change of timings: the larger TTL counts."""
 
     timing: Timing
@@ -42,22 +42,22 @@ class Retime:
 class LowerTtlMax:
     """Second write: grants of the old TTL are over."""
 
-    expect: Timing
+    expected_timing: Timing
 
 
 @dataclass(frozen=True, slots=True)
-class ShareOut:
+class SetShares:
     """Who should serve which buckets of a farm."""
 
     farm: str
     shares: tuple[tuple[str, int], ...]
 
 
-Command = Assign | RevokePrevious | Retime | LowerTtlMax | ShareOut
+Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares
 
 
 @dataclass(frozen=True)
-class State:
+class ClusterState:
     groups: Mapping[str, GroupAssignment] = field(default_factory=dict)
     timing: Timing | None = None
     ttl_max: float = 0.0
@@ -67,30 +67,30 @@ class State:
 
     assignments: Assignments = field(init=False, compare=False)
 
-    def after(self, command: Command) -> State:
+    def after(self, command: Command) -> ClusterState:
         match command:
-            case Assign(group, expect, node, revoke, above):
+            case Assign(group, expected, node, revoke, above):
                 a = self.groups.get(group)
-                if (a.epoch if a else 0) != expect:
+                if (a.epoch if a else 0) != expected:
                     return self
                 previous = (a.node, a.epoch) if a else ("", 0)
                 new = GroupAssignment(
-                    node, max(expect, above) + 1, *previous, revoke or not previous[0], version=1, candidates=EVERYBODY,
-                    farm=farm_of(group) if is_seat(group) else "", share=a.share if a else 0,
+                    node, max(expected, above) + 1, *previous, revoke or not previous[0], version=1, candidates=ALL_NODES,
+                    farm=farm_of(group) if is_instance(group) else "", share=a.share if a else 0,
                 )  # fmt: skip
                 return replace(self, groups={**self.groups, group: new})
-            case RevokePrevious(group, expect):
+            case RevokePrevious(group, expected):
                 a = self.groups[group]
-                if a.epoch != expect:
+                if a.epoch != expected:
                     return self
                 return replace(self, groups={**self.groups, group: replace(a, revoked=True)})
-            case ShareOut(farm, shares):
-                seats = {seat(farm, node): share for node, share in shares}
+            case SetShares(farm, shares):
+                instance_shares = {instance_name(farm, node): share for node, share in shares}
                 return replace(
-                    self, groups={g: replace(a, share=seats.get(g, a.share)) for g, a in self.groups.items()}
+                    self, groups={g: replace(a, share=instance_shares.get(g, a.share)) for g, a in self.groups.items()}
                 )
-            case Retime(timing):
-                old = self.timing.ttl if self.timing else 0.0
-                return replace(self, timing=timing, ttl_max=max(timing.ttl, old, self.ttl_max))
-            case LowerTtlMax(expect):
-                return replace(self, ttl_max=expect.ttl) if self.timing == expect else self
+            case SetTiming(timing):
+                old_ttl = self.timing.ttl if self.timing else 0.0
+                return replace(self, timing=timing, ttl_max=max(timing.ttl, old_ttl, self.ttl_max))
+            case LowerTtlMax(expected):
+                return replace(self, ttl_max=expected.ttl) if self.timing == expected else self

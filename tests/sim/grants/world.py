@@ -23,26 +23,26 @@ class Clock:
     rate: float
     offset: float
 
-    def at(self, true: float) -> float:
-        return self.offset + true * self.rate
+    def to_local(self, true_time: float) -> float:
+        return self.offset + true_time * self.rate
 
-    def true(self, own: float) -> float:
-        return (own - self.offset) / self.rate
+    def to_true(self, local_time: float) -> float:
+        return (local_time - self.offset) / self.rate
 
-    def lasts(self, seconds: float) -> float:
+    def true_duration(self, seconds: float) -> float:
         """True duration of ``seconds`` of this clock."""
         return seconds / self.rate
 
 
 @dataclass(slots=True)
-class Weather:
+class NetworkConditions:
     """What the network does to one datagram."""
 
     loss: float = 0.0
     duplicate: float = 0.0
-    late: float = 0.0
-    """Probability of a delay up to ``latest`` true seconds instead of a millisecond."""
-    latest: float = 0.0
+    delay: float = 0.0
+    """Probability of a delay up to ``max_delay`` true seconds instead of a millisecond."""
+    max_delay: float = 0.0
 
 
 @dataclass
@@ -51,7 +51,7 @@ class World:
 
     seed: int
     now: float = 0.0
-    weather: Weather = field(default_factory=Weather)
+    network: NetworkConditions = field(default_factory=NetworkConditions)
     cuts: set[tuple[str, str]] = field(default_factory=set)
     """(from, to) machines between which nothing arrives."""
 
@@ -61,9 +61,9 @@ class World:
         self.tracing = False
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
-        self.live: dict[str, dict[str, tuple[float, int]]] = {}
+        self.active: dict[str, dict[str, tuple[float, int]]] = {}
         """Group -> node -> (true time until which its kernel lets the address speak, epoch)."""
-        self.open: dict[str, int] = {}
+        self.open_buckets: dict[str, int] = {}
         """Seat of a farm -> the buckets that its node's kernel lets pass while the address speaks."""
 
     # ------------------------------------------------------------------ time
@@ -82,7 +82,7 @@ class World:
         rate = self.rng.choice((1 - RHO, 1 + RHO, 1.0, 1 + self.rng.uniform(-RHO, RHO)))
         return Clock(rate, self.rng.uniform(0.0, 1000.0))
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         if self.tracing:
             self.trace.append(f"{self.now:8.4f} {text}")
 
@@ -90,22 +90,22 @@ class World:
 
     def send(self, source: str, target: str, deliver: Callable[[], None]) -> None:
         """One datagram: may be lost, doubled, late, out of order. Within a machine it only takes a moment."""
-        rng, w = self.rng, self.weather
+        rng, network = self.rng, self.network
         if source == target:
             self.at(self.now + 0.0001, deliver)
             return
-        if (source, target) in self.cuts or rng.random() < w.loss:
+        if (source, target) in self.cuts or rng.random() < network.loss:
             return
-        copies = 2 if rng.random() < w.duplicate else 1
+        copies = 2 if rng.random() < network.duplicate else 1
         for _ in range(copies):
-            delay = rng.uniform(0.0, w.latest) if rng.random() < w.late else rng.uniform(0.0002, 0.002)
+            delay = rng.uniform(0.0, network.max_delay) if rng.random() < network.delay else rng.uniform(0.0002, 0.002)
             self.at(self.now + delay, deliver)
 
     # ------------------------------------------------------------------ S1a
 
-    def speaks(self, group: str, node: str, until: float, epoch: int) -> None:
+    def activate(self, group: str, node: str, until: float, epoch: int) -> None:
         """From now until ``until`` (true) the kernel of ``node`` lets the address of ``group`` speak."""
-        holders = self.live.setdefault(group, {})
+        holders = self.active.setdefault(group, {})
         for other, (end, other_epoch) in holders.items():
             if other != node and end > self.now and until > self.now:
                 raise Violation(
@@ -113,33 +113,33 @@ class World:
                     f"(epoch {other_epoch}) until {end:.6f}"
                 )
         holders[node] = (until, epoch)
-        if group in self.open:
-            self._look_for_doubles(farm_of(group))
+        if group in self.open_buckets:
+            self._check_buckets_disjoint(farm_of(group))
 
-    def muted(self, group: str, node: str) -> None:
-        self.live.setdefault(group, {}).pop(node, None)
+    def deactivate(self, group: str, node: str) -> None:
+        self.active.setdefault(group, {}).pop(node, None)
 
-    def holder(self, group: str) -> str | None:
+    def active_node(self, group: str) -> str | None:
         """Who speaks now."""
-        return next((node for node, (end, _) in self.live.get(group, {}).items() if end > self.now), None)
+        return next((node for node, (end, _) in self.active.get(group, {}).items() if end > self.now), None)
 
     # ------------------------------------------------------------------ farms
 
-    def serves(self, seat: str, buckets: int) -> None:
+    def set_open_buckets(self, instance: str, buckets: int) -> None:
         """From now on the kernel of this seat's node lets these buckets pass."""
-        self.open[seat] = buckets
-        self._look_for_doubles(farm_of(seat))
+        self.open_buckets[instance] = buckets
+        self._check_buckets_disjoint(farm_of(instance))
 
-    def served(self, farm: str) -> dict[str, int]:
+    def served_buckets(self, farm: str) -> dict[str, int]:
         """Seat -> buckets whose clients it answers now."""
-        seats = {seat: buckets for seat, buckets in self.open.items() if farm_of(seat) == farm}
-        return {seat: buckets if self.holder(seat) else 0 for seat, buckets in seats.items()}
+        instances = {instance: buckets for instance, buckets in self.open_buckets.items() if farm_of(instance) == farm}
+        return {instance: buckets if self.active_node(instance) else 0 for instance, buckets in instances.items()}
 
-    def _look_for_doubles(self, farm: str) -> None:
+    def _check_buckets_disjoint(self, farm: str) -> None:
         taken = 0
-        for seat, buckets in self.served(farm).items():
+        for instance, buckets in self.served_buckets(farm).items():
             if both := taken & buckets:
                 raise Violation(
-                    f"E1: {both.bit_count()} buckets are open on {seat} and on another node at {self.now:.6f}"
+                    f"E1: {both.bit_count()} buckets are open on {instance} and on another node at {self.now:.6f}"
                 )
             taken |= buckets

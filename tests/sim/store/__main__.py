@@ -13,84 +13,87 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, wait
 
-from tests.sim.store.faults import FAULTS
-from tests.sim.store.history import Counted, Failed, fails, play, shrink
-from tests.sim.store.schedule import Plan, draw
-from tests.sim.store.world import Parts
+from tests.sim.store.faults import MUTATIONS
+from tests.sim.store.history import HistoryFailed, HistoryStats, find_failure, run_plan, shrink
+from tests.sim.store.schedule import Plan, generate_plan
+from tests.sim.store.world import Components
 
 Job = tuple[int, float, str]
 """(seed, virtual seconds, seeded fault)"""
-Outcome = tuple[int, Counted, str]
+Outcome = tuple[int, HistoryStats, str]
 """(seed, what happened, why it failed)"""
 
 
-def one(job: Job) -> Outcome:
+def run_job(job: Job) -> Outcome:
     """Play one seed, in any process."""
     seed, seconds, fault = job
     try:
-        return seed, play(plan_of(seed, seconds, fault), parts_of(fault)), ""
-    except Failed as e:
-        return seed, Counted(), str(e)
+        return seed, run_plan(plan_for(seed, seconds, fault), components_for(fault)), ""
+    except HistoryFailed as e:
+        return seed, HistoryStats(), str(e)
 
 
-def parts_of(fault: str) -> Parts:
-    return FAULTS[fault].parts if fault else Parts()
+def components_for(fault: str) -> Components:
+    return MUTATIONS[fault].components if fault else Components()
 
 
-def plan_of(seed: int, seconds: float, fault: str) -> Plan:
-    return draw(seed, seconds, FAULTS[fault].focus if fault else ())
+def plan_for(seed: int, seconds: float, fault: str) -> Plan:
+    return generate_plan(seed, seconds, MUTATIONS[fault].step_kinds if fault else ())
 
 
-def seeds(args: argparse.Namespace, end: float) -> Iterator[Job]:
+def generate_jobs(args: argparse.Namespace, deadline: float) -> Iterator[Job]:
     """One after the other, until there were enough or the time is over."""
     for seed in itertools.count(args.seed):
-        enough = seed - args.seed >= args.histories if args.histories else time.monotonic() >= end
+        enough = seed - args.seed >= args.histories if args.histories else time.monotonic() >= deadline
         if enough:
             return
         yield seed, args.seconds, args.fault
 
 
-def _outcomes(pool: ProcessPoolExecutor, jobs: Iterator[Job], most: int) -> Iterator[Outcome]:
+def _outcomes(pool: ProcessPoolExecutor, jobs: Iterator[Job], workers: int) -> Iterator[Outcome]:
     """As they come, with few under way: the time decides when it ends."""
-    running = {pool.submit(one, job) for job in itertools.islice(jobs, 2 * most)}
+    running = {pool.submit(run_job, job) for job in itertools.islice(jobs, 2 * workers)}
     while running:
         done, running = wait(running, return_when=FIRST_COMPLETED)
-        running |= {pool.submit(one, job) for job in itertools.islice(jobs, len(done))}
+        running |= {pool.submit(run_job, job) for job in itertools.islice(jobs, len(done))}
         for future in done:
             yield future.result()
 
 
 def run(args: argparse.Namespace) -> int:
     start = time.monotonic()
-    jobs = seeds(args, start + args.minutes * 60)
-    total, played, failed = Counted(), 0, 0
+    jobs = generate_jobs(args, start + args.minutes * 60)
+    total, completed, failed = HistoryStats(), 0, 0
     with ProcessPoolExecutor(args.jobs) as pool:
-        for seed, counted, why in _outcomes(pool, jobs, args.jobs):
-            played += 1
-            total += counted
-            if why:
+        for seed, stats, error in _outcomes(pool, jobs, args.jobs):
+            completed += 1
+            total += stats
+            if error:
                 failed += 1
                 fault = f' --fault "{args.fault}"' if args.fault else ""
-                print(f"{why}\n  replay: python -m tests.sim.store --seconds {args.seconds:g} --replay {seed}{fault}")
-            if played % 50 == 0:
-                print(f"{played} histories, {failed} failed, {played / (time.monotonic() - start):.2f}/s", flush=True)
-    took = time.monotonic() - start
-    print(f"{played} histories of {args.seconds:g} virtual seconds, {failed} failed")
-    print(f"{took:.0f} s, {played / took:.2f} histories per second")
-    print(f"last seed {args.seed + played - 1}; {total}")
+                print(f"{error}\n  replay: python -m tests.sim.store --seconds {args.seconds:g} --replay {seed}{fault}")
+            if completed % 50 == 0:
+                print(
+                    f"{completed} histories, {failed} failed, {completed / (time.monotonic() - start):.2f}/s",
+                    flush=True,
+                )
+    elapsed = time.monotonic() - start
+    print(f"{completed} histories of {args.seconds:g} virtual seconds, {failed} failed")
+    print(f"{elapsed:.0f} s, {completed / elapsed:.2f} histories per second")
+    print(f"last seed {args.seed + completed - 1}; {total}")
     return 1 if failed else 0
 
 
 def replay(args: argparse.Namespace) -> int:
-    parts = parts_of(args.fault)
-    found = fails(plan_of(args.replay, args.seconds, args.fault), parts, trace=True)
-    if found is None:
+    components = components_for(args.fault)
+    failure = find_failure(plan_for(args.replay, args.seconds, args.fault), components, trace=True)
+    if failure is None:
         print(f"seed {args.replay}: nothing was broken")
         return 0
-    print(f"{found}\nmaking it smaller ...", file=sys.stderr)
-    small = shrink(found, parts)
-    print("steps that are left:", *small.plan.steps, sep="\n  ")
-    print("what happened:", *small.world.trace, small, sep="\n  ")
+    print(f"{failure}\nmaking it smaller ...", file=sys.stderr)
+    minimal = shrink(failure, components)
+    print("steps that are left:", *minimal.plan.steps, sep="\n  ")
+    print("what happened:", *minimal.world.trace, minimal, sep="\n  ")
     return 1
 
 
@@ -101,7 +104,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=60.0, help="virtual seconds of each history")
     parser.add_argument("--seed", type=int, default=0, help="first seed")
     parser.add_argument("--jobs", type=int, default=2, help="processes")
-    parser.add_argument("--fault", choices=FAULTS, default="", help="break a rule on purpose")
+    parser.add_argument("--fault", choices=MUTATIONS, default="", help="break a rule on purpose")
     parser.add_argument("--replay", type=int, metavar="SEED", help="play one seed, shrink it, tell its story")
     args = parser.parse_args()
     return replay(args) if args.replay is not None else run(args)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Ref, copy, inner
-from hasys.store.port import Applied
-from hasys.store.raft.log import Failure
+from hasys.api.schema.kinds import Ref, copy_object, unwrap
+from hasys.store.port import ApplyResult
+from hasys.store.raft.log import ProposalFailure
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation
 
@@ -15,14 +15,16 @@ if TYPE_CHECKING:
     from tests.sim.store.world import Member, StoreWorld
 
 GROUP = "web"
-OBJECTS = 6
+OBJECT_COUNT = 6
 
 
-def read_confirmed(world: StoreWorld, member: Member, done: Callable[[int | None], None]) -> None:
+def read_confirmed(world: StoreWorld, member: Member, on_done: Callable[[int | None], None]) -> None:
     """As the API does it: look at the state, then have a majority confirm that this member still leads."""
     revision = member.state.revision
     if member.core is not None:
-        member.core.confirm(member.local(world.now), lambda led: done(revision if led else None))
+        member.core.confirm_leadership(
+            member.to_local(world.now), lambda is_leader: on_done(revision if is_leader else None)
+        )
         world._pump(member)
 
 
@@ -33,32 +35,32 @@ class Clients:
         self.world = world
         self.rate = 4.0
         self.count = 0
-        self.reads = self.done = 0
+        self.reads = self.acknowledged = 0
         self._running = False
 
-    def begin(self) -> None:
+    def start(self) -> None:
         group = pb.Object()
         group.group.metadata.name = GROUP
-        for name in self.world.seeded[:3]:
+        for name in self.world.initial_members[:3]:
             group.group.spec.nodes.add(name=name)
         leader = self.world.machines[self.world.leader() or "n1"]
         self.send(leader, Mutation(put_spec=group))
-        self.world.run_until(lambda: self.done > 0, 5.0)
+        self.world.run_until(lambda: self.acknowledged > 0, 5.0)
         self._running = True
-        self._next()
+        self._schedule_next()
 
     def stop(self) -> None:
         self._running = False
 
-    def _next(self) -> None:
+    def _schedule_next(self) -> None:
         if self._running:
             self.act()
-            self.world.at(self.world.clients.expovariate(max(self.rate, 0.2)), self._next)
+            self.world.at(self.world.client_rng.expovariate(max(self.rate, 0.2)), self._schedule_next)
 
     def act(self) -> None:
         """One request, or a burst."""
-        rng = self.world.clients
-        member = self.somebody()
+        rng = self.world.client_rng
+        member = self.random_member()
         chance = rng.random()
         if chance < 0.12:
             leader = self.world.leader()
@@ -67,75 +69,75 @@ class Clients:
             self.move(member)
         else:
             for _ in range(rng.choice((1, 1, 1, 1, 1, 1, 1, 12)) if self.rate > 1 else 1):
-                self.send(member, self.mutation(member))
+                self.send(member, self.random_mutation(member))
 
-    def somebody(self) -> Member:
-        return self.world.machines[self.world.clients.choice(sorted(self.world.present))]
+    def random_member(self) -> Member:
+        return self.world.machines[self.world.client_rng.choice(sorted(self.world.present))]
 
-    def mutation(self, member: Member) -> Mutation:
+    def random_mutation(self, member: Member) -> Mutation:
         """A write to one of a few objects, conditional on what this member shows, or not."""
-        rng = self.world.clients
-        ref = Ref("Delay", GROUP, f"d{rng.randrange(OBJECTS)}")
-        found = member.state.machine.get(ref) if member.core is not None else None
-        version = inner(found).metadata.resource_version if found is not None and rng.random() < 0.5 else 0
-        if found is not None and rng.random() < 0.15:
+        rng = self.world.client_rng
+        ref = Ref("Delay", GROUP, f"d{rng.randrange(OBJECT_COUNT)}")
+        current = member.state.machine.get(ref) if member.core is not None else None
+        version = unwrap(current).metadata.resource_version if current is not None and rng.random() < 0.5 else 0
+        if current is not None and rng.random() < 0.15:
             return Mutation(delete=ref.key(), purge=True, expect_version=version)
         obj = pb.Object()
         obj.delay.metadata.name, obj.delay.metadata.group = ref.name, ref.group
         obj.delay.metadata.labels["filler"] = "x" * rng.choice((1, 20, 200))
         obj.delay.spec.duration.seconds = rng.randrange(1, 1000)
-        return Mutation(put_spec=obj, expect_version=version, expect_absent=found is None and rng.random() < 0.5)
+        return Mutation(put_spec=obj, expect_version=version, expect_absent=current is None and rng.random() < 0.5)
 
     def send(self, member: Member, mutation: Mutation) -> None:
         self.count += 1
         command = Command(id=f"c{self.count}", mutations=[mutation]).SerializeToString()
-        self._try(member, command, tries=2)
+        self._propose(member, command, retries=2)
 
-    def _try(self, member: Member, command: bytes, tries: int) -> None:
+    def _propose(self, member: Member, command: bytes, retries: int) -> None:
         """An unknown outcome is asked for again, with the same id, maybe elsewhere."""
 
-        def done(result: Applied | Failure) -> None:
-            if isinstance(result, Applied):
-                self.done += 1
-            elif result is Failure.UNKNOWN and tries:
-                other = self.somebody()
-                self.world.at(0.1, lambda: self._try(other, command, tries - 1))
+        def on_result(result: ApplyResult | ProposalFailure) -> None:
+            if isinstance(result, ApplyResult):
+                self.acknowledged += 1
+            elif result is ProposalFailure.UNKNOWN and retries:
+                other = self.random_member()
+                self.world.at(0.1, lambda: self._propose(other, command, retries - 1))
 
-        self.world.propose(member, command, done)
+        self.world.propose(member, command, on_result)
 
     def read(self, member: Member) -> None:
         acknowledged = self.world.checker.acknowledged
 
-        def done(revision: int | None) -> None:
+        def on_read(revision: int | None) -> None:
             if revision is not None:
                 self.reads += 1
-                self.world.checker.read(revision, acknowledged, member.name)
+                self.world.checker.check_read(revision, acknowledged, member.name)
 
         if member.core is not None and not self.world.is_frozen(member):
-            self.world.parts.read(self.world, member, done)
+            self.world.components.read(self.world, member, on_read)
 
     @staticmethod
     def _group(member: Member) -> pb.Object | None:
         return member.state.machine.get(Ref("Group", "", GROUP)) if member.core is not None else None
 
-    def holder(self, member: Member) -> str:
+    def assigned_node(self, member: Member) -> str:
         """The node that the group is assigned to, as this member knows it."""
-        found = self._group(member)
-        return found.group.status.assignment.node if found is not None else ""
+        group = self._group(member)
+        return group.group.status.assignment.node if group is not None else ""
 
     def move(self, member: Member) -> None:
         """Assign the group elsewhere, as a controller would: conditional, with the next epoch."""
-        found = self._group(member)
-        if found is None:
+        group = self._group(member)
+        if group is None:
             return
-        rng = self.world.clients
-        new = copy(found)
-        a = new.group.status.assignment
-        if a.previous_node and not a.revoked and rng.random() < 0.5:
-            a.revoked = True
+        rng = self.world.client_rng
+        new = copy_object(group)
+        assignment = new.group.status.assignment
+        if assignment.previous_node and not assignment.revoked and rng.random() < 0.5:
+            assignment.revoked = True
         else:
-            a.previous_node, a.previous_epoch = a.node, a.epoch
-            a.node = rng.choice(self.world.seeded[:3])
-            a.epoch += 1
-            a.revoked = not a.previous_node or rng.random() < 0.5
-        self.send(member, Mutation(put_status=new, expect_version=inner(found).metadata.resource_version))
+            assignment.previous_node, assignment.previous_epoch = assignment.node, assignment.epoch
+            assignment.node = rng.choice(self.world.initial_members[:3])
+            assignment.epoch += 1
+            assignment.revoked = not assignment.previous_node or rng.random() < 0.5
+        self.send(member, Mutation(put_status=new, expect_version=unwrap(group).metadata.resource_version))

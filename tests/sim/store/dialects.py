@@ -10,22 +10,22 @@ UNKNOWN_FIELDS = b"\x82\x3f\x05later" + b"\xf8\x3f\x01"
 """Fields 1008 (bytes) and 1023 (a number), of a version to come."""
 
 
-class Dialect(Enum):
+class WireVersion(Enum):
     """How a member writes its messages."""
 
-    PRESENT = "present"
+    CURRENT = "present"
     NEWER = "newer"
     OLDER = "older"
 
     def encode(self, message: pb.Message) -> bytes:
-        if self is Dialect.NEWER:
+        if self is WireVersion.NEWER:
             return bytes(message.SerializeToString()) + UNKNOWN_FIELDS
-        if self is Dialect.OLDER:
-            return _without_news(message)
+        if self is WireVersion.OLDER:
+            return _encode_as_older(message)
         return bytes(message.SerializeToString())
 
 
-def _without_news(message: pb.Message) -> bytes:
+def _encode_as_older(message: pb.Message) -> bytes:
     """Leave out what the first version lacked: its absence must only cost time."""
     body = message.WhichOneof("body")
     if body not in ("heartbeat", "heartbeat_answer", "vote_request", "vote"):

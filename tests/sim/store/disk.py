@@ -14,12 +14,12 @@ class FailingDisk(SimulatedDisk):
     sync_fails = 0
 
     def append(self, name: str, data: bytes) -> None:
-        super().append(name, self._fitting(data))
-        self._say_full()
+        super().append(name, self._truncate_to_fit(data))
+        self._raise_if_full()
 
     def create(self, name: str, data: bytes) -> None:
-        super().create(name, self._fitting(data))
-        self._say_full()
+        super().create(name, self._truncate_to_fit(data))
+        self._raise_if_full()
 
     def sync(self, name: str) -> None:
         """What was written before a failed sync stays readable, but is on no disk: only new files are safe again."""
@@ -28,18 +28,18 @@ class FailingDisk(SimulatedDisk):
             raise OSError(errno.EIO, "Input/output error")
         super().sync(name)
 
-    def repaired(self) -> None:
+    def repair(self) -> None:
         """Space was made, the cable was changed."""
         self.full_after, self.sync_fails = None, 0
 
-    def _fitting(self, data: bytes) -> bytes:
+    def _truncate_to_fit(self, data: bytes) -> bytes:
         if self.full_after is None:
             return data
         fitting = data[: self.full_after]
         self.full_after -= len(data)
         return fitting
 
-    def _say_full(self) -> None:
+    def _raise_if_full(self) -> None:
         if self.full_after is not None and self.full_after < 0:
             self.full_after = 0
             raise OSError(errno.ENOSPC, "No space left on device")

@@ -5,12 +5,12 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, replace
 
-from tests.sim.store.schedule import KINDS, Plan, Step, smaller, target
-from tests.sim.store.world import Parts, StoreWorld, small_messages
+from tests.sim.store.schedule import STEP_KINDS, Plan, Step, resolve_target, shrink_candidates
+from tests.sim.store.world import Components, StoreWorld, small_messages
 
 
 @dataclass(frozen=True, slots=True)
-class Counted:
+class HistoryStats:
     """What happened in a history: silence of the checker means little when nothing does."""
 
     acknowledged: int = 0
@@ -23,84 +23,84 @@ class Counted:
     resumed: int = 0
     members: int = 0
 
-    def __add__(self, other: Counted) -> Counted:
-        return Counted(*(getattr(self, f) + getattr(other, f) for f in self.__slots__))
+    def __add__(self, other: HistoryStats) -> HistoryStats:
+        return HistoryStats(*(getattr(self, f) + getattr(other, f) for f in self.__slots__))
 
 
-class Failed(Exception):
+class HistoryFailed(Exception):
     """A history broke a promise, or did not recover, or a member raised. ``world`` has the trace."""
 
     def __init__(self, plan: Plan, world: StoreWorld, cause: BaseException) -> None:
         super().__init__(f"seed {plan.seed}: {type(cause).__name__}: {cause}")
         self.plan, self.world, self.cause = plan, world, cause
 
-    def sort(self) -> str:
+    def signature(self) -> str:
         """Failures of one sort begin alike."""
         return f"{type(self.cause).__name__}: {str(self.cause).partition(':')[0][:40]}"
 
 
-def play(plan: Plan, parts: Parts | None = None, *, trace: bool = False) -> Counted:
-    """Let a history happen. Raises :class:`Failed`."""
-    world = StoreWorld(plan.count, plan.seed, parts, trace=trace)
+def run_plan(plan: Plan, components: Components | None = None, *, trace: bool = False) -> HistoryStats:
+    """Let a history happen. Raises :class:`HistoryFailed`."""
+    world = StoreWorld(plan.member_count, plan.seed, components, trace=trace)
     with small_messages(random.Random(f"messages of {plan.seed}")):
         try:
-            world.begin()
+            world.bootstrap()
             start = world.now
             for step in plan.steps:
                 world.run(max(0.0, start + step.at - world.now))
-                happen(world, step)
+                run_step(world, step)
             world.run(max(0.0, start + plan.seconds - world.now))
             world.settle()
         except Exception as e:
-            raise Failed(plan, world, e) from e
-    return counted(world)
+            raise HistoryFailed(plan, world, e) from e
+    return collect_stats(world)
 
 
-def happen(world: StoreWorld, step: Step) -> None:
-    member = target(world, step)
-    world.say(f"- {step.kind} {member.name}")
-    KINDS[step.kind][0](world, member, step.numbers)
+def run_step(world: StoreWorld, step: Step) -> None:
+    member = resolve_target(world, step)
+    world.log(f"- {step.kind} {member.name}")
+    STEP_KINDS[step.kind][0](world, member, step.numbers)
     if member.core is not None:
         world._pump(member)
 
 
-def counted(world: StoreWorld) -> Counted:
+def collect_stats(world: StoreWorld) -> HistoryStats:
     compactions = sum(m.core.journal.snapshot is not None for m in world.members() if m.core is not None)
-    return Counted(
-        acknowledged=world.load.done,
-        reads=world.load.reads,
+    return HistoryStats(
+        acknowledged=world.workload.acknowledged,
+        reads=world.workload.reads,
         elections=world.elections,
         crashes=world.crashes,
         compactions=compactions + world.snapshots,
         handovers=world.leases.handovers,
         relists=sum(w.relists for w in world.watchers),
         resumed=sum(w.resumed for w in world.watchers),
-        members=world.changes,
+        members=world.membership_changes,
     )
 
 
-def shrink(failed: Failed, parts: Parts | None = None, *, tries: int = 200) -> Failed:
+def shrink(failed: HistoryFailed, components: Components | None = None, *, tries: int = 200) -> HistoryFailed:
     """Leave out steps as long as it fails in the same way; the last one is traced."""
-    sort, best = failed.sort(), failed
+    signature, best = failed.signature(), failed
     end = max(0.0, failed.world.now)
     plan = replace(failed.plan, steps=tuple(s for s in failed.plan.steps if s.at <= end))
-    again = True
-    while again and tries > 0:
-        again = False
-        for steps in smaller(plan.steps):
+    improved = True
+    while improved and tries > 0:
+        improved = False
+        for steps in shrink_candidates(plan.steps):
             tries -= 1
             if tries <= 0:
                 break
-            found = fails(replace(plan, steps=steps), parts)
-            if found is not None and found.sort() == sort:
-                plan, best, again = found.plan, found, True
+            failure = find_failure(replace(plan, steps=steps), components)
+            if failure is not None and failure.signature() == signature:
+                plan, best, improved = failure.plan, failure, True
                 break
-    return fails(plan, parts, trace=True) or best
+    return find_failure(plan, components, trace=True) or best
 
 
-def fails(plan: Plan, parts: Parts | None = None, *, trace: bool = False) -> Failed | None:
+def find_failure(plan: Plan, components: Components | None = None, *, trace: bool = False) -> HistoryFailed | None:
     try:
-        play(plan, parts, trace=trace)
-    except Failed as e:
+        run_plan(plan, components, trace=trace)
+    except HistoryFailed as e:
         return e
     return None

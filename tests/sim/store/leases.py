@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hasys.lease.effects import Effect, Extend, Permit, Revoke, Stale
-from hasys.lease.held import KeeperState, Planned
+from hasys.lease.effects import Effect, Extend, Permit, Revoke, StaleEpoch
+from hasys.lease.held import HolderState, PlannedGroup
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive
 
 if TYPE_CHECKING:
@@ -20,18 +20,18 @@ class Guard:
     def __init__(self, world: StoreWorld, member: Member, boots: int) -> None:
         self.world, self.member = world, member
         self.alive = True
-        self._plans: dict[str, Planned] = {}
-        self.keeper = world.parts.keeper(
+        self._plans: dict[str, PlannedGroup] = {}
+        self.holder = world.components.holder(
             CLUSTER, member.name, tuple(world.machines), world.timing, f"{member.name}-{boots}",
-            lambda: world.clients.getrandbits(64), KeeperState({}, {}), {},
+            lambda: world.client_rng.getrandbits(64), HolderState({}, {}), {},
         )  # fmt: skip
         self._wake_at = 0.0
-        self._at(0.0)
+        self._schedule_wakeup(0.0)
 
     def _now(self) -> float:
-        return self.member.local(self.world.now)
+        return self.member.to_local(self.world.now)
 
-    def _at(self, delay: float) -> None:
+    def _schedule_wakeup(self, delay: float) -> None:
         self._wake_at = at = self.world.now + delay
         self.world.at(delay, lambda: self._wake(at))
 
@@ -39,107 +39,115 @@ class Guard:
         if not self.alive or at != self._wake_at:
             return
         if self.world.is_frozen(self.member):
-            self._at(self.member.frozen_until - self.world.now)
+            self._schedule_wakeup(self.member.frozen_until - self.world.now)
             return
-        self._do(self.keeper.expire(self._now()))
-        if self.keeper.asking.due(self._now()):
-            self._agent()
-            message, targets = self.keeper.keepalive(self._now())
+        self._apply_effects(self.holder.expire(self._now()))
+        if self.holder.schedule.is_due(self._now()):
+            self._run_agent()
+            message, targets = self.holder.make_keepalive(self._now())
             for store in targets:
-                self.world.datagram(self.member.name, store, lambda m: m.keepalive(message))
-        self._at(max(0.0, self.keeper.next_wakeup(self._now()) - self._now()) / self.member.rate + 1e-6)
+                self.world.send_datagram(self.member.name, store, lambda m: m.on_keepalive(message))
+        self._schedule_wakeup(max(0.0, self.holder.next_wakeup(self._now()) - self._now()) / self.member.rate + 1e-6)
 
-    def granted(self, grant: Grant) -> None:
+    def receive_grant(self, grant: Grant) -> None:
         if self.alive:
-            self._do(self.keeper.received(grant, self._now()))
-            self._at(max(0.0, self.keeper.next_wakeup(self._now()) - self._now()) / self.member.rate + 1e-6)
+            self._apply_effects(self.holder.on_grant(grant, self._now()))
+            self._schedule_wakeup(
+                max(0.0, self.holder.next_wakeup(self._now()) - self._now()) / self.member.rate + 1e-6
+            )
 
-    def off(self) -> None:
+    def power_off(self) -> None:
         self.alive = False
-        self.world.leases.off(self.member.name)
+        self.world.leases.on_power_off(self.member.name)
 
-    def _do(self, effects: list[Effect]) -> None:
+    def _apply_effects(self, effects: list[Effect]) -> None:
         for effect in effects:
             match effect:
                 case Permit(group, epoch, _, until):
-                    self._holds(group, epoch, until)
+                    self._record_held(group, epoch, until)
                 case Extend(untils):
                     for group, until in untils.items():
-                        holding = self.keeper.holdings().get(group)
+                        holding = self.holder.holdings().get(group)
                         if holding is not None:
-                            self._holds(group, holding.epoch, until)
+                            self._record_held(group, holding.epoch, until)
                 case Revoke(group, epoch, _):
-                    self._let_go(group, epoch)
+                    self._release(group, epoch)
 
-    def _holds(self, group: str, epoch: int, until: float) -> None:
-        self.world.leases.holds(group, self.member.name, self.world.now, self.member.true(until), epoch)
-        self.world.say(f"{self.member.name} may act for {group} at epoch {epoch}")
+    def _record_held(self, group: str, epoch: int, until: float) -> None:
+        self.world.leases.on_held(group, self.member.name, self.world.now, self.member.to_true(until), epoch)
+        self.world.log(f"{self.member.name} may act for {group} at epoch {epoch}")
 
-    def _let_go(self, group: str, epoch: int) -> None:
-        self.world.leases.lets_go(group, self.member.name)
+    def _release(self, group: str, epoch: int) -> None:
+        self.world.leases.on_released(group, self.member.name)
         plan = self._plans.get(group)
         if plan is not None and plan.epoch <= epoch:
             del self._plans[group]
-        self._do(self.keeper.released(group, epoch, self._now()))
+        self._apply_effects(self.holder.on_released(group, epoch, self._now()))
 
-    def _agent(self) -> None:
+    def _run_agent(self) -> None:
         """Plan what some store in reach says, which may be old; stop in order what went elsewhere."""
-        name, cut = self.member.name, self.world.cut
-        reached = [m for m in self.world.members() if not cut & {(name, m.name), (m.name, name)}]
-        stores = [m for m in reached if m.core is not None and m.assigned is not None]
+        name, cuts = self.member.name, self.world.cuts
+        reachable = [m for m in self.world.members() if not cuts & {(name, m.name), (m.name, name)}]
+        stores = [m for m in reachable if m.core is not None and m.assignments is not None]
         if not stores:
             return
-        assigned = self.world.clients.choice(stores).assigned
+        assigned = self.world.client_rng.choice(stores).assignments
         assert assigned is not None
-        for group, a in assigned().groups.items():
-            known = self._plans.get(group)
-            if a.node == self.member.name:
-                self._plan(group, Planned(a.epoch, a.version), known)
-            elif a.previous_node == self.member.name and known is not None and known.epoch <= a.previous_epoch:
-                self._let_go(group, a.previous_epoch)
+        for group, assignment in assigned().groups.items():
+            current = self._plans.get(group)
+            if assignment.node == self.member.name:
+                self._register_plan(group, PlannedGroup(assignment.epoch, assignment.version), current)
+            elif (
+                assignment.previous_node == self.member.name
+                and current is not None
+                and current.epoch <= assignment.previous_epoch
+            ):
+                self._release(group, assignment.previous_epoch)
 
-    def _plan(self, group: str, wanted: Planned, known: Planned | None) -> None:
-        if known == wanted or (known is not None and known.epoch > wanted.epoch):
+    def _register_plan(self, group: str, desired: PlannedGroup, current: PlannedGroup | None) -> None:
+        if current == desired or (current is not None and current.epoch > desired.epoch):
             return
         try:
-            _, effects = self.keeper.plan(group, wanted.epoch, wanted.version, self._now())
-        except Stale:
+            _, effects = self.holder.register_plan(group, desired.epoch, desired.version, self._now())
+        except StaleEpoch:
             return
-        self._plans[group] = wanted
-        self._do(effects)
+        self._plans[group] = desired
+        self._apply_effects(effects)
 
 
-def answer(member: Member, message: KeepAlive) -> None:
+def handle_keepalive(member: Member, message: KeepAlive) -> None:
     """A store hears a guard."""
-    if member.core is None or member.granter is None or member.assigned is None:
+    if member.core is None or member.grantor is None or member.assignments is None:
         return
-    now = member.local(member.world.now)
+    now = member.to_local(member.world.now)
     try:
-        grant = member.granter.heard(message, now, member.core.authority(), member.assigned())
+        grant = member.grantor.on_keepalive(message, now, member.core.leadership_proof(), member.assignments())
     except DatagramRefused:
         return
     if grant is not None:
-        send(member, grant)
-    push(member)
+        send_grant(member, grant)
+    push_grants(member)
 
 
-def push(member: Member) -> None:
+def push_grants(member: Member) -> None:
     """What the assignments now allow or revoke."""
-    if member.core is None or member.granter is None or member.assigned is None:
+    if member.core is None or member.grantor is None or member.assignments is None:
         return
-    now = member.local(member.world.now)
-    authority = member.core.authority()
-    for grant in member.granter.due(now, authority, member.assigned()):
-        send(member, grant)
-    due = member.granter.next_due(now, member.assigned())
+    now = member.to_local(member.world.now)
+    proof = member.core.leadership_proof()
+    for grant in member.grantor.due_grants(now, proof, member.assignments()):
+        send_grant(member, grant)
+    due = member.grantor.next_due(now, member.assignments())
     if due is not None and due > now and due != member.push_at:
-        member.push_at, life = due, member.life
-        member.world.at((due - now) / member.rate + 1e-6, lambda: push(member) if member.life == life else None)
+        member.push_at, incarnation = due, member.incarnation
+        member.world.at(
+            (due - now) / member.rate + 1e-6, lambda: push_grants(member) if member.incarnation == incarnation else None
+        )
 
 
-def send(member: Member, grant: Grant) -> None:
-    def arrive(at: Member) -> None:
-        if at.guard is not None:
-            at.guard.granted(grant)
+def send_grant(member: Member, grant: Grant) -> None:
+    def arrive(target: Member) -> None:
+        if target.guard is not None:
+            target.guard.receive_grant(grant)
 
-    member.world.datagram(member.name, grant.node, arrive)
+    member.world.send_datagram(member.name, grant.node, arrive)

@@ -8,16 +8,16 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.errors import Relist
-from hasys.api.schema.kinds import Ref, inner, ref_of
+from hasys.api.schema.kinds import Ref, ref_of, unwrap
 from hasys.model.errors import Unavailable
 from hasys.store.watch import WatchHub
 from hasys.v1.api_pb2 import Change, WatchResponse
-from tests.sim.store.checks import Violation, matching
+from tests.sim.store.checks import Violation, filter_by_kinds
 
 if TYPE_CHECKING:
     from tests.sim.store.world import Member, StoreWorld
 
-_SIGNS = (WatchResponse.SYNCED, WatchResponse.PROGRESS)
+_MARKER_TYPES = (WatchResponse.SYNCED, WatchResponse.PROGRESS)
 
 
 class _Future(asyncio.Future[Any]):
@@ -87,33 +87,33 @@ class Watcher:
         """Everything up to here was seen."""
         self.position = 0
         """In the reference's changes: the next one that may come."""
-        self.answers = self.relists = self.resumed = 0
+        self.responses = self.relists = self.resumed = 0
         self._listing: dict[Ref, int] | None = None
         self._stream: AsyncIterator[WatchResponse] | None = None
         self._step: Any = None
         self._member: Member | None = None
-        self._life = -1
-        self._slow = world.clients.choice((0.0, 0.02, 0.5))
+        self._incarnation = -1
+        self._max_delay = world.client_rng.choice((0.0, 0.02, 0.5))
         self.retry()
 
     # ------------------------------------------------------------ the stream
     def retry(self) -> None:
         self._stream = self._step = None
-        self.world.at(self.world.clients.uniform(0.005, 0.2), self.connect)
+        self.world.at(self.world.client_rng.uniform(0.005, 0.2), self.connect)
 
     def connect(self) -> None:
         running = [m for m in self.world.members() if m.core is not None]
         if not running:
             self.retry()
             return
-        self._member = member = self.world.clients.choice(running)
-        self._life = member.life
+        self._member = member = self.world.client_rng.choice(running)
+        self._incarnation = member.incarnation
         assert member.hub is not None
         hub: WatchHub = member.hub
         try:
             self._stream = hub.watch(self.kinds, start=self.version)
         except Relist:
-            self._start_again()
+            self._relist()
             return
         if self.version:
             self.resumed += 1
@@ -121,10 +121,10 @@ class Watcher:
             self._listing = {}
         self.advance()
 
-    def _start_again(self) -> None:
+    def _relist(self) -> None:
         reachable = self._member is not None and self._member.hub is not None
-        behind = reachable and self.version > self._member.state.revision  # type: ignore[union-attr]
-        if not behind:  # a member that lags cannot serve this version: another can
+        is_lagging = reachable and self.version > self._member.state.revision  # type: ignore[union-attr]
+        if not is_lagging:  # a member that lags cannot serve this version: another can
             self.version = 0
             self.relists += 1
         self.retry()
@@ -132,7 +132,7 @@ class Watcher:
     def advance(self) -> None:
         """Take the next answer, or wait for it."""
         member = self._member
-        if member is None or member.life != self._life or member.core is None or self._stream is None:
+        if member is None or member.incarnation != self._incarnation or member.core is None or self._stream is None:
             self.retry()
             return
         if self.world.is_frozen(member):
@@ -141,34 +141,34 @@ class Watcher:
         if self._step is None:
             self._step = self._stream.__anext__()
         try:
-            waits = member.loop.run(self._step)
+            future = member.loop.run(self._step)
         except StopIteration as done:
             self._step = None
-            self._answer(done.value)
-            self.world.at(self.world.clients.uniform(0.0, self._slow), self.advance)
+            self._check_response(done.value)
+            self.world.at(self.world.client_rng.uniform(0.0, self._max_delay), self.advance)
         except Relist:
-            self._start_again()
+            self._relist()
         except (Unavailable, StopAsyncIteration):
             self.retry()
         else:
-            waits.add_done_callback(lambda _: self.advance())
+            future.add_done_callback(lambda _: self.advance())
 
     # ------------------------------------------------------------ the check
-    def _answer(self, answer: WatchResponse) -> None:
-        self.answers += 1
-        for change in answer.changes:
+    def _check_response(self, response: WatchResponse) -> None:
+        self.responses += 1
+        for change in response.changes:
             if self._listing is not None:
-                self._list(change, answer.resource_version)
-            elif change.type not in _SIGNS:
-                self._next(change)
+                self._check_listed(change, response.resource_version)
+            elif change.type not in _MARKER_TYPES:
+                self._check_next_change(change)
         if self._listing is None:
-            self.version = answer.resource_version
-            self._complete()
+            self.version = response.resource_version
+            self._check_nothing_skipped()
 
-    def _list(self, change: Change, version: int) -> None:
+    def _check_listed(self, change: Change, version: int) -> None:
         assert self._listing is not None
         if change.type == WatchResponse.ADDED:
-            self._listing[ref_of(change.object)] = inner(change.object).metadata.resource_version
+            self._listing[ref_of(change.object)] = unwrap(change.object).metadata.resource_version
             return
         reference = self.world.checker.reference
         state = {r: v for r, v in reference.state_at(version).items() if not self.kinds or r.kind in self.kinds}
@@ -177,28 +177,28 @@ class Watcher:
         self.position = reference.position_after(version)
         self._listing = None
 
-    def _next(self, change: Change) -> None:
+    def _check_next_change(self, change: Change) -> None:
         """In order, without a gap."""
         changes = self.world.checker.reference.changes
         while self.position < len(changes):
             index, expected = changes[self.position]
             self.position += 1
-            if not matching([(index, expected)], self.kinds):
+            if not filter_by_kinds([(index, expected)], self.kinds):
                 continue
-            got = (change.type, ref_of(change.object), inner(change.object).metadata.resource_version)
-            if got != (expected.type, expected.ref, index):
-                raise Violation(f"watch: {expected.ref} of entry {index} was to come, {got[1]} of {got[2]} came")
+            actual = (change.type, ref_of(change.object), unwrap(change.object).metadata.resource_version)
+            if actual != (expected.type, expected.ref, index):
+                raise Violation(f"watch: {expected.ref} of entry {index} was to come, {actual[1]} of {actual[2]} came")
             return
         raise Violation("watch: a change came that no member has applied")
 
-    def _complete(self) -> None:
+    def _check_nothing_skipped(self) -> None:
         reference = self.world.checker.reference
         end = reference.position_after(self.version)
-        missing = matching(reference.changes[self.position : end], self.kinds)
+        missing = filter_by_kinds(reference.changes[self.position : end], self.kinds)
         if missing:
             raise Violation(f"watch: {missing[0][1].ref} of entry {missing[0][0]} was skipped at {self.version}")
 
     def has_seen_all(self) -> bool:
         """Nothing is left to come."""
         reference = self.world.checker.reference
-        return self._listing is None and not matching(reference.changes[self.position :], self.kinds)
+        return self._listing is None and not filter_by_kinds(reference.changes[self.position :], self.kinds)

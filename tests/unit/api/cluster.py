@@ -10,23 +10,23 @@ from functools import partial
 from pathlib import Path
 
 from hasys.api.client import Client, Context
-from hasys.api.schema.kinds import Ref, copy
+from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.server import ApiServer
 from hasys.config import Member
 from hasys.config.members import spec_of
 from hasys.model.level import LEVEL
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.memory import MemoryEngine
 from tests.ports import free_port
-from tests.unit.api.pki import Authority, Files, node_config
+from tests.unit.api.pki import CertificateAuthority, TlsFiles, node_config
 
 NAMES = ("n1", "n2", "n3")
 
 
-def second_network(address: str) -> str:
+def second_address(address: str) -> str:
     """The other address of a member."""
     return address.replace("127.0.0.", "127.0.1.")
 
@@ -55,14 +55,14 @@ class TestMember:
 class Cluster:
     """Several members around one machine, as if replication were instant."""
 
-    authority: Authority
-    machine: Machine
+    authority: CertificateAuthority
+    machine: ClusterStateMachine
     hub: WatchHub
     members: dict[str, TestMember]
     specs: tuple[Member, ...]
     stack: AsyncExitStack = field(default_factory=AsyncExitStack)
 
-    def context(self, files: Files, *names: str, follow_leader: bool = True) -> Context:
+    def context(self, files: TlsFiles, *names: str, follow_leader: bool = True) -> Context:
         by_name = {member.name: member for member in self.specs}
         chosen = [by_name[name] for name in names or by_name]
         servers = tuple(f"{member.addresses[0]}:{member.api_port}" for member in chosen)
@@ -74,13 +74,13 @@ class Cluster:
         files = self.authority.issue(name, role)
         return await self.stack.enter_async_context(Client(self.context(files, *servers, follow_leader=follow_leader)))
 
-    def understand(self, level: int) -> None:
+    def set_feature_level(self, level: int) -> None:
         """What every member of the cluster is said to understand."""
         stored = self.machine.get(Ref("Cluster", "", "demo"))
         assert stored is not None
-        wanted = copy(stored)
-        wanted.cluster.status.level = level
-        command = store_pb2.Command(mutations=[store_pb2.Mutation(put_status=wanted)])
+        updated = copy_object(stored)
+        updated.cluster.status.level = level
+        command = store_pb2.Command(mutations=[store_pb2.Mutation(put_status=updated)])
         next(iter(self.members.values())).engine.apply_now(command.SerializeToString())
 
     def elect(self, leader: str | None) -> None:
@@ -89,24 +89,24 @@ class Cluster:
 
 
 @asynccontextmanager
-async def running(folder: Path, names: tuple[str, ...] = NAMES) -> AsyncIterator[Cluster]:
+async def running_cluster(directory: Path, names: tuple[str, ...] = NAMES) -> AsyncIterator[Cluster]:
     """Members that serve; the first leads."""
-    authority = Authority(folder)
+    authority = CertificateAuthority(directory)
     addresses = [f"127.0.0.{number + 1}" for number in range(len(names))]
     specs = tuple(
-        Member(name, "Voter", (address, second_network(address)), api_port=free_port())
+        Member(name, "Voter", (address, second_address(address)), api_port=free_port())
         for name, address in zip(names, addresses, strict=True)
     )
-    machine = Machine()
+    machine = ClusterStateMachine()
     hub = WatchHub(machine)
     members = {}
     shared = MemoryEngine(machine, name=names[0])
     for spec in specs:
         engine = shared if spec.name == names[0] else MemoryEngine(machine, name=spec.name)
-        engine.join(shared)
+        engine.share_log(shared)
         engine.elect(names[0])
-        config = node_config(folder, spec.name, specs, authority.issue(spec.name, "node"))
-        members[spec.name] = TestMember(ApiServer(config, engine, machine, hub, partial(_status, engine)), engine)
+        config = node_config(directory, spec.name, specs, authority.issue(spec.name, "node"))
+        members[spec.name] = TestMember(ApiServer(config, engine, machine, hub, partial(_fill_status, engine)), engine)
     cluster = Cluster(authority, machine, hub, members, specs)
     seed(shared, machine, tuple(replace(m, addresses=(*m.addresses, f"10.77.0.{i}")) for i, m in enumerate(specs, 1)))
     async with cluster.stack:
@@ -118,7 +118,7 @@ async def running(folder: Path, names: tuple[str, ...] = NAMES) -> AsyncIterator
             await asyncio.gather(*(member.stop() for member in members.values()))
 
 
-def seed(engine: MemoryEngine, machine: Machine, members: tuple[Member, ...]) -> None:
+def seed(engine: MemoryEngine, machine: ClusterStateMachine, members: tuple[Member, ...]) -> None:
     """Node and Cluster objects, as the first leader writes them."""
     mutations = []
     for member in members:
@@ -134,8 +134,8 @@ def seed(engine: MemoryEngine, machine: Machine, members: tuple[Member, ...]) ->
     engine.apply_now(store_pb2.Command(id="seed", actor="test", mutations=mutations).SerializeToString())
 
 
-def _status(engine: MemoryEngine, answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-    answer.cluster.name, answer.cluster.leader = "demo", engine.status().leader or ""
-    if engine.authority() is not None:
-        answer.cluster.commits.SetInParent()
+def _fill_status(engine: MemoryEngine, response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+    response.cluster.name, response.cluster.leader = "demo", engine.status().leader or ""
+    if engine.leadership_proof() is not None:
+        response.cluster.commits.SetInParent()
     yield

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.api.cluster import Cluster, running
+from tests.unit.api.cluster import Cluster, running_cluster
 
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with running(tmp_path) as one:
-        yield one
+    async with running_cluster(tmp_path) as started:
+        yield started

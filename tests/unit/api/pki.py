@@ -19,28 +19,28 @@ DAY = datetime.timedelta(days=1)
 
 
 @dataclass(frozen=True)
-class Files:
+class TlsFiles:
     ca: Path
     certificate: Path
     key: Path
 
 
-class Authority:
+class CertificateAuthority:
     """Signs certificates into a folder."""
 
-    def __init__(self, folder: Path, *, cluster_id: str = CLUSTER_ID) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        self._folder = folder
+    def __init__(self, directory: Path, *, cluster_id: str = CLUSTER_ID) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        self._directory = directory
         self._cluster_id = cluster_id
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "test authority")])
         builder = self._builder(self._name, self._key.public_key(), DAY)
         certificate = builder.add_extension(x509.BasicConstraints(True, None), True).sign(self._key, hashes.SHA256())
-        self.ca = folder / "ca.crt"
+        self.ca = directory / "ca.crt"
         self.ca.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
     def _builder(
-        self, subject: x509.Name, key: ec.EllipticCurvePublicKey, life: datetime.timedelta
+        self, subject: x509.Name, key: ec.EllipticCurvePublicKey, lifetime: datetime.timedelta
     ) -> x509.CertificateBuilder:
         now = datetime.datetime.now(datetime.UTC)
         return (
@@ -50,12 +50,12 @@ class Authority:
             .public_key(key)
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - 2 * DAY)
-            .not_valid_after(now + life)
+            .not_valid_after(now + lifetime)
         )
 
     def issue(
-        self, name: str, role: str, *, life: datetime.timedelta = DAY, cluster_id: str = "", common_name: str = ""
-    ) -> Files:
+        self, name: str, role: str, *, lifetime: datetime.timedelta = DAY, cluster_id: str = "", common_name: str = ""
+    ) -> TlsFiles:
         """A certificate for ``name``; negative life: expired. ``common_name``: where it is none for a file."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name(
@@ -65,13 +65,17 @@ class Authority:
                 x509.NameAttribute(NameOID.COMMON_NAME, common_name or name),
             ]
         )
-        addresses = [x509.IPAddress(ipaddress.ip_address(one)) for one in ("127.0.0.1", "127.0.0.2", "127.0.0.3")]
+        addresses = [
+            x509.IPAddress(ipaddress.ip_address(address)) for address in ("127.0.0.1", "127.0.0.2", "127.0.0.3")
+        ]
         names = x509.SubjectAlternativeName([x509.DNSName(name), *addresses])
         certificate = (
-            self._builder(subject, key.public_key(), life).add_extension(names, False).sign(self._key, hashes.SHA256())
+            self._builder(subject, key.public_key(), lifetime)
+            .add_extension(names, False)
+            .sign(self._key, hashes.SHA256())
         )
-        stem = f"{name}-{role}-{len(list(self._folder.iterdir()))}"
-        files = Files(self.ca, self._folder / f"{stem}.crt", self._folder / f"{stem}.key")
+        stem = f"{name}-{role}-{len(list(self._directory.iterdir()))}"
+        files = TlsFiles(self.ca, self._directory / f"{stem}.crt", self._directory / f"{stem}.key")
         files.certificate.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
         files.key.write_bytes(
             key.private_bytes(
@@ -81,10 +85,10 @@ class Authority:
         return files
 
 
-def node_config(folder: Path, name: str, members: tuple[Member, ...], files: Files) -> NodeConfig:
+def node_config(directory: Path, name: str, members: tuple[Member, ...], files: TlsFiles) -> NodeConfig:
     """The configuration of one member."""
     return NodeConfig(
-        path=folder / name / "node.yaml",
+        path=directory / name / "node.yaml",
         cluster="demo",
         cluster_id=CLUSTER_ID,
         name=name,
@@ -93,8 +97,8 @@ def node_config(folder: Path, name: str, members: tuple[Member, ...], files: Fil
         ca=files.ca,
         certificate=files.certificate,
         key=files.key,
-        lease_secret=folder / "lease.secret",
-        node_secret=folder / "node.secret",
-        data_dir=folder / "data",
-        run_dir=folder / "run",
+        lease_secret=directory / "lease.secret",
+        node_secret=directory / "node.secret",
+        data_dir=directory / "data",
+        run_dir=directory / "run",
     )

@@ -11,7 +11,7 @@ class Relay:
     """Listens on loopback and forwards to one server while ``flowing`` is set."""
 
     def __init__(self, host: str, port: int) -> None:
-        self._there = host, port
+        self._upstream = host, port
         self._writers: list[asyncio.StreamWriter] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.flowing = asyncio.Event()
@@ -20,9 +20,9 @@ class Relay:
 
     async def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """One connection."""
-        far_reader, far_writer = await asyncio.open_connection(*self._there)
-        self._writers += [writer, far_writer]
-        for source, sink in ((reader, far_writer), (far_reader, writer)):
+        upstream_reader, upstream_writer = await asyncio.open_connection(*self._upstream)
+        self._writers += [writer, upstream_writer]
+        for source, sink in ((reader, upstream_writer), (upstream_reader, writer)):
             task = asyncio.create_task(self._pump(source, sink))
             self._tasks.add(task)
 
@@ -42,15 +42,15 @@ class Relay:
 
 
 @asynccontextmanager
-async def relay(target: str) -> AsyncIterator[Relay]:
+async def running_relay(target: str) -> AsyncIterator[Relay]:
     """A running relay in front of ``IP:PORT``."""
     host, _, port = target.rpartition(":")
-    one = Relay(host, int(port))
-    server = await asyncio.start_server(one.accept, "127.0.0.1", 0)
-    one.target = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    relay = Relay(host, int(port))
+    server = await asyncio.start_server(relay.accept, "127.0.0.1", 0)
+    relay.target = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
     try:
-        yield one
+        yield relay
     finally:
         server.close()
-        await one.close()
+        await relay.close()
         await server.wait_closed()

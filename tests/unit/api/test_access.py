@@ -14,58 +14,58 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hasys.api.client import Client
-from hasys.api.client.auth import CERTIFICATE, FORWARDED, MANAGER, PERSON, Caller
-from hasys.api.client.behalf import ON_BEHALF, Person
+from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
+from hasys.api.client.behalf import ON_BEHALF_KEY, UserIdentity
 from hasys.api.schema.access import Role
 from hasys.api.schema.errors import Denied, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.calls import Call, Method, methods
-from hasys.api.server.gate import Gate
-from hasys.api.server.rights import DRILL, FORCED, GIVEN, TABLE, Node
+from hasys.api.server.calls import CallContext, RpcMethod, service_methods
+from hasys.api.server.gate import Authorizer
+from hasys.api.server.rights import DRILL, FORCED, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
 from hasys.model import level
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
-from tests.unit.store.build import Log, group, vip
+from tests.unit.store.build import CommandLog, group, vip
 
 pytestmark = pytest.mark.anyio
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "access.md"
+ACCESS_PAGE = Path(__file__).parents[3] / "docs" / "reference" / "access.md"
 ROLES = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMINISTRATOR)
 
 
-class Everything:
+class AnyService:
     """Serves every call with an empty answer."""
 
     def __getattr__(self, name: str) -> Any:
         return name
 
 
-SERVICES = {name: tuple(methods(Everything(), name)) for name in api.DESCRIPTOR.services_by_name}
-CALLS = {method.path.removeprefix("/hasys.v1."): method for many in SERVICES.values() for method in many}
+SERVICES = {name: tuple(service_methods(AnyService(), name)) for name in api.DESCRIPTOR.services_by_name}
+METHODS = {method.path.removeprefix("/hasys.v1."): method for many in SERVICES.values() for method in many}
 
 
-def access(person: str, role: Role, *groups: str, name: str = "", **labels: str) -> pb.Object:
+def access(user: str, role: Role, *groups: str, name: str = "", **labels: str) -> pb.Object:
     obj = pb.Object()
-    obj.access.metadata.name = name or f"{person}-{role.name.lower()}"
-    obj.access.spec.person, obj.access.spec.role = person, role.value
+    obj.access.metadata.name = name or f"{user}-{role.name.lower()}"
+    obj.access.spec.person, obj.access.spec.role = user, role.value
     obj.access.spec.groups.extend(groups)
     obj.access.spec.labels.update(labels)
     return obj
 
 
-def cells() -> list[tuple[str, str, list[str]]]:
+def documented_permissions() -> list[tuple[str, str, list[str]]]:
     """The rows of the page: call, subject, and what stands in each column."""
-    rows = [line.strip("| ").split(" | ") for line in PAGE.read_text().splitlines() if line.startswith("| `")]
+    rows = [line.strip("| ").split(" | ") for line in ACCESS_PAGE.read_text().splitlines() if line.startswith("| `")]
     return [(call.strip("`"), "" if subject == "every other" else subject, rest) for call, subject, *rest in rows]
 
 
 def request_for(call: str, subject: str) -> Any:
     """One of that call about group ``web``, or node n1."""
-    request = CALLS[call].request()
+    request = METHODS[call].request()
     if call in ("Resources/Apply", "Resources/Delete"):
         kind = KINDS[subject or "Delay"]
         key = Ref(kind.name, "web" if kind.grouped else "", "x")
@@ -78,49 +78,49 @@ def request_for(call: str, subject: str) -> Any:
         request.node = "n1"
     if call == "Nodes/TryMonitor":
         request.group = "web"
-        if subject == GIVEN:
+        if subject == UNSTORED_MONITOR:
             request.spec.tcp.port = 80
     if call == "Operations/Create":
         kinds = {FORCED: pb.OperationSpec.Switchover, DRILL: pb.OperationSpec.Run}
         kind = kinds[subject] if subject in kinds else pb.OperationSpec.Type.Value(subject)
-        of = "" if subject in ("Drain", "Undrain", "Run", "RestartProcess", "FenceConfirm", DRILL) else "web"
-        request.spec.CopyFrom(pb.OperationSpec(type=kind, group=of, node="n1", force=subject == FORCED))
+        group_name = "" if subject in ("Drain", "Undrain", "Run", "RestartProcess", "FenceConfirm", DRILL) else "web"
+        request.spec.CopyFrom(pb.OperationSpec(type=kind, group=group_name, node="n1", force=subject == FORCED))
         request.spec.command.extend(["hasys", "drill", "web"] if subject == DRILL else [])
     return request
 
 
-def gate(log: Log) -> Gate:
+def make_authorizer(log: CommandLog) -> Authorizer:
     cluster = pb.Object()
     cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", level.LEVEL
-    log.must(cluster)
-    return Gate(log.machine, Any, lambda: False)  # type: ignore[arg-type]
+    log.must_put(cluster)
+    return Authorizer(log.machine, Any, lambda: False)  # type: ignore[arg-type]
 
 
-def stub(method: Method) -> Method:
-    async def serve(request: Any, call: Call) -> Any:
-        answer = method.response()
-        if isinstance(answer, pb.Object):
-            answer.node.SetInParent()
-        return answer
+def stub_method(method: RpcMethod) -> RpcMethod:
+    async def serve(request: Any, call: CallContext) -> Any:
+        response = method.response()
+        if isinstance(response, pb.Object):
+            response.node.SetInParent()
+        return response
 
-    async def stream(request: Any, call: Call) -> AsyncIterator[Any]:
+    async def stream(request: Any, call: CallContext) -> AsyncIterator[Any]:
         yield method.response()
 
-    whole = Method(method.path, method.request, method.response)
-    return Method(*_of(whole), serve=serve) if method.serve else Method(*_of(whole), stream=stream)
+    bare = RpcMethod(method.path, method.request, method.response)
+    return RpcMethod(*_signature(bare), serve=serve) if method.serve else RpcMethod(*_signature(bare), stream=stream)
 
 
-def _of(method: Method) -> tuple[str, Any, Any]:
+def _signature(method: RpcMethod) -> tuple[str, Any, Any]:
     return method.path, method.request, method.response
 
 
-async def allowed(of: Gate, caller: Caller, call: str, subject: str) -> bool:
-    method = of.guarded(stub(CALLS[call]))
+async def is_allowed(authorizer: Authorizer, caller: Caller, call: str, subject: str) -> bool:
+    method = authorizer.wrap(stub_method(METHODS[call]))
     try:
         if method.serve is not None:
-            await method.serve(request_for(call, subject), Call(caller, None))
+            await method.serve(request_for(call, subject), CallContext(caller, None))
         elif method.stream is not None:
-            async for _ in method.stream(request_for(call, subject), Call(caller, None)):
+            async for _ in method.stream(request_for(call, subject), CallContext(caller, None)):
                 pass
     except Denied:
         return False
@@ -129,50 +129,52 @@ async def allowed(of: Gate, caller: Caller, call: str, subject: str) -> bool:
     return True
 
 
-def test_every_call_and_every_type_of_operation_has_a_row() -> None:
-    assert {call for call, _ in TABLE} == set(CALLS)
+def test_permission_table_covers_every_rpc_and_operation_type() -> None:
+    assert {call for call, _ in PERMISSION_TABLE} == set(METHODS)
     types = set(pb.OperationSpec.Type.keys()) - {"Unspecified", "Fence"}  # asked for by the leader alone
-    assert {subject for call, subject in TABLE if call == "Operations/Create"} == {*types, FORCED, DRILL}
+    assert {subject for call, subject in PERMISSION_TABLE if call == "Operations/Create"} == {*types, FORCED, DRILL}
 
 
 @pytest.mark.parametrize("role", ROLES, ids=str)
-async def test_every_cell_of_the_page_is_what_the_servers_do(role: Role) -> None:
-    log = Log()
-    of = gate(log)
-    log.must(
+async def test_authorizer_matches_documented_permission_table(role: Role) -> None:
+    log = CommandLog()
+    authorizer = make_authorizer(log)
+    log.must_put(
         group("web", "n1"), group("db", "n2"), access("kim", role, *(["web"] if role < Role.ADMINISTRATOR else []))
     )
-    rows, caller = cells(), Caller(PERSON, "kim", person=Person("kim"))
-    assert [(call, subject) for call, subject, _ in rows] == list(TABLE)
+    rows, caller = documented_permissions(), Caller(USER, "kim", user=UserIdentity("kim"))
+    assert [(call, subject) for call, subject, _ in rows] == list(PERMISSION_TABLE)
     for call, subject, columns in rows:
-        may = await allowed(of, caller, call, subject)
-        assert may == (columns[ROLES.index(role)] != "-"), (call, subject)
+        allowed = await is_allowed(authorizer, caller, call, subject)
+        assert allowed == (columns[ROLES.index(role)] != "-"), (call, subject)
 
 
-async def test_a_node_may_what_its_column_says(cluster: Cluster) -> None:
+async def test_node_permissions_match_permission_table(cluster: Cluster) -> None:
     client = await cluster.client("node", "n3", "n1")
-    for (call, subject), rule in TABLE.items():
-        method = CALLS[call]
-        if call.startswith(("Maintenance", "WhatIf")) or (method.stream is not None and rule.node is Node.YES):
+    for (call, subject), rule in PERMISSION_TABLE.items():
+        method = METHODS[call]
+        if call.startswith(("Maintenance", "WhatIf")) or (method.stream is not None and rule.node is NodeAccess.YES):
             continue  # not served here; or they last for ever
-        for about in ("n1", "n3"):
+        for subject_node in ("n1", "n3"):
             request = request_for(call, subject)
             if call == "Operations/Create":
-                request.spec.node = about
-            elif rule.node is Node.ITSELF:
-                request.node = about
+                request.spec.node = subject_node
+            elif rule.node is NodeAccess.ITSELF:
+                request.node = subject_node
             try:
                 if method.stream is not None:
                     async for _ in client.stream(method.path, request, method.response):
                         pass
                 else:
                     await client.call(method.path, request, method.response, 5.0)
-                may = True
+                allowed = True
             except Denied:
-                may = False
+                allowed = False
             except HasysError:
-                may = True
-            assert may == (rule.node is Node.YES or (rule.node is Node.ITSELF and about == "n3")), (call, subject)
+                allowed = True
+            assert allowed == (
+                rule.node is NodeAccess.YES or (rule.node is NodeAccess.ITSELF and subject_node == "n3")
+            ), (call, subject)
 
 
 # ---------------------------------------------------------------- through real servers
@@ -182,7 +184,7 @@ def fingerprint(pem: bytes) -> str:
     return sha256(x509.load_pem_x509_certificate(pem).public_bytes(Encoding.DER)).hexdigest()
 
 
-async def manager(cluster: Cluster, ceiling: Role, *servers: str, name: str = "office") -> Client:
+async def enroll_manager(cluster: Cluster, ceiling: Role, *servers: str, name: str = "office") -> Client:
     """A web manager that was let in."""
     files = cluster.authority.issue(name, MANAGER)
     obj = pb.Object()
@@ -193,12 +195,12 @@ async def manager(cluster: Cluster, ceiling: Role, *servers: str, name: str = "o
     return await cluster.stack.enter_async_context(Client(cluster.context(files, *servers)))
 
 
-def switchover(of: str = "web") -> pb.OperationSpec:
-    return pb.OperationSpec(type=pb.OperationSpec.Switchover, group=of, reason="x")
+def switchover(group_name: str = "web") -> pb.OperationSpec:
+    return pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group_name, reason="x")
 
 
 @pytest.fixture
-async def two(cluster: Cluster) -> Cluster:
+async def two_groups(cluster: Cluster) -> Cluster:
     """Groups ``web`` and ``db``; Kim has one of them."""
     admin = await cluster.client()
     web = group("web")
@@ -208,25 +210,25 @@ async def two(cluster: Cluster) -> Cluster:
 
 
 @pytest.mark.parametrize("server", ["n1", "n2"])
-async def test_the_history_names_the_person_and_the_manager(two: Cluster, server: str) -> None:
-    admin = await two.client()
+async def test_operation_actor_names_user_and_manager(two_groups: Cluster, server: str) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("김철수", Role.OPERATOR, name="kim", team="a")])
-    office = await manager(two, Role.OPERATOR, server)
+    office = await enroll_manager(two_groups, Role.OPERATOR, server)
     for name in ("김철수", normalize("NFD", "김철수")):  # as macOS writes it
-        done = await office.on_behalf(name).create_operation(switchover())
-        assert done.spec.actor == f"{name} via office"
+        operation = await office.on_behalf(name).create_operation(switchover())
+        assert operation.spec.actor == f"{name} via office"
     with pytest.raises(Denied, match=r"^manager/office may not move groups: it takes the role Operator in group web$"):
         await office.create_operation(switchover())
     with pytest.raises(Denied, match=r"^park via office has no access here"):
         await office.on_behalf("park").list("Group")
 
 
-async def test_a_group_of_a_directory_gives_its_members_rights(two: Cluster) -> None:
-    admin = await two.client()
-    everybody = access("", Role.OPERATOR, "web", name="ops")
-    everybody.access.spec.directory_group = "CN=ops,OU=it"
-    await admin.apply([everybody])
-    office = await manager(two, Role.EDITOR)
+async def test_directory_group_grants_permissions_to_its_members(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
+    group_access = access("", Role.OPERATOR, "web", name="ops")
+    group_access.access.spec.directory_group = "CN=ops,OU=it"
+    await admin.apply([group_access])
+    office = await enroll_manager(two_groups, Role.EDITOR)
     await office.on_behalf("kim", ["CN=ops,OU=it"]).create_operation(switchover())
     with pytest.raises(Denied):
         await office.on_behalf("kim", ["CN=ops"]).create_operation(switchover())
@@ -234,12 +236,12 @@ async def test_a_group_of_a_directory_gives_its_members_rights(two: Cluster) -> 
 
 @proves("T70")
 @pytest.mark.parametrize("server", ["n1", "n2"])
-async def test_nothing_of_other_groups_shows(two: Cluster, server: str) -> None:
-    admin = await two.client()
+async def test_other_groups_are_hidden_from_user(two_groups: Cluster, server: str) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.EDITOR, "web")])
-    kim = (await manager(two, Role.EDITOR, server)).on_behalf("kim")
-    whole = await kim.list()
-    assert {obj.WhichOneof("kind") for obj in whole.objects} == {
+    kim = (await enroll_manager(two_groups, Role.EDITOR, server)).on_behalf("kim")
+    listed = await kim.list()
+    assert {obj.WhichOneof("kind") for obj in listed.objects} == {
         "group",
         "virtual_ip",
         "node",
@@ -247,34 +249,34 @@ async def test_nothing_of_other_groups_shows(two: Cluster, server: str) -> None:
         "event",
         "access",
     }
-    assert '"db' not in str(whole)
-    for asked in ("db", "nowhere"):
+    assert '"db' not in str(listed)
+    for group_name in ("db", "nowhere"):
         for call in (
-            kim.get("Group", asked),
-            kim.get("VirtualIP", "dbip", asked),
-            kim.list("", asked),
-            kim.status(asked),
+            kim.get("Group", group_name),
+            kim.get("VirtualIP", "dbip", group_name),
+            kim.list("", group_name),
+            kim.status(group_name),
         ):
-            with pytest.raises(NotFound, match=rf"^Group '{asked}' does not exist, or is not yours to see$"):
+            with pytest.raises(NotFound, match=rf"^Group '{group_name}' does not exist, or is not yours to see$"):
                 await call
         with pytest.raises(
-            Denied, match=f"^kim via office may not move groups: it takes the role Operator in group {asked}$"
+            Denied, match=f"^kim via office may not move groups: it takes the role Operator in group {group_name}$"
         ):
-            await kim.create_operation(switchover(asked))
-    with pytest.raises(Invalid) as refused:
+            await kim.create_operation(switchover(group_name))
+    with pytest.raises(Invalid) as raised:
         await kim.apply([vip("mine", "web", "10.77.0.200/24")])
-    assert "belongs to VirtualIP/(hidden) of group '(hidden)' already" in str(refused.value)
-    assert "db" not in str(refused.value.faults)
+    assert "belongs to VirtualIP/(hidden) of group '(hidden)' already" in str(raised.value)
+    assert "db" not in str(raised.value.faults)
 
 
 @proves("T71")
-async def test_an_editor_changes_settings_and_nothing_that_a_node_runs(two: Cluster) -> None:
-    admin = await two.client()
+async def test_editor_can_change_settings_but_not_what_nodes_execute(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
     program = pb.Object()
     program.application.metadata.CopyFrom(pb.Metadata(name="shop", group="web"))
     program.application.spec.run.command.append("/usr/bin/shop")
     await admin.apply([program, access("kim", Role.EDITOR, "web", "new", team="a")])
-    kim = (await manager(two, Role.EDITOR)).on_behalf("kim")
+    kim = (await enroll_manager(two_groups, Role.EDITOR)).on_behalf("kim")
     stored = await kim.get("Application", "shop", "web")
     stored.application.spec.restart.retries = 7
     await kim.apply([stored])
@@ -283,113 +285,112 @@ async def test_an_editor_changes_settings_and_nothing_that_a_node_runs(two: Clus
         (lambda spec: setattr(spec.run, "user", "nobody"), "spec.run.user"),
         (lambda spec: spec.run.env.update({"LD_PRELOAD": "/tmp/x"}), "spec.run.env.LD_PRELOAD"),
     ):
-        wanted = pb.Object()
-        wanted.CopyFrom(await kim.get("Application", "shop", "web"))
-        change(wanted.application.spec)
-        with pytest.raises(Invalid) as refused:
-            await kim.apply([wanted])
-        assert (
-            str(refused.value) == f"Application/shop: {field}: decides what the nodes run: an administrator writes it"
-        )
+        desired = pb.Object()
+        desired.CopyFrom(await kim.get("Application", "shop", "web"))
+        change(desired.application.spec)
+        with pytest.raises(Invalid) as raised:
+            await kim.apply([desired])
+        assert str(raised.value) == f"Application/shop: {field}: decides what the nodes run: an administrator writes it"
     web = await kim.get("Group", "web")
     web.group.metadata.labels["team"] = "b"
     with pytest.raises(Invalid, match=r"metadata\.labels\.team: decides who has rights here"):
         await kim.apply([web])
-    watching = pb.Object()
-    watching.monitor.metadata.CopyFrom(pb.Metadata(name="look", group="web"))
-    watching.monitor.spec.group.name = "db"
+    monitor = pb.Object()
+    monitor.monitor.metadata.CopyFrom(pb.Metadata(name="look", group="web"))
+    monitor.monitor.spec.group.name = "db"
     with pytest.raises(Invalid, match="group 'db' does not exist, or is not yours to see"):
-        await kim.apply([watching])
+        await kim.apply([monitor])
     await kim.apply([group("new")])
     await kim.delete(Ref("Application", "web", "shop"))
 
 
 @proves("T71")
-async def test_an_editor_learns_of_a_machine_what_he_chooses_from_and_tries_no_command(two: Cluster) -> None:
+async def test_editor_gets_filtered_inventory_and_cannot_try_script_monitor(two_groups: Cluster) -> None:
     """Users, services and disks are of all who use the machine."""
-    log = Log()
-    of = gate(log)
-    log.must(group("web", "n1"), group("db", "n2"), access("kim", Role.EDITOR, "web"))
-    found = api.InventoryResponse(node="n1", users=["root"], settings="cluster: demo", drbd=["r0"])
-    found.interfaces.add(name="eth0", link=True, mac="52:54:00:00:00:01", addresses=["10.77.0.200/24"])
-    found.units.add(name="mail.service")
-    found.file_systems.add(point="/srv/mail")
+    log = CommandLog()
+    authorizer = make_authorizer(log)
+    log.must_put(group("web", "n1"), group("db", "n2"), access("kim", Role.EDITOR, "web"))
+    inventory = api.InventoryResponse(node="n1", users=["root"], settings="cluster: demo", drbd=["r0"])
+    inventory.interfaces.add(name="eth0", link=True, mac="52:54:00:00:00:01", addresses=["10.77.0.200/24"])
+    inventory.units.add(name="mail.service")
+    inventory.file_systems.add(point="/srv/mail")
 
-    async def serve(request: Any, call: Call) -> Any:
-        return found if isinstance(request, api.InventoryRequest) else api.TryMonitorResponse(node="n1")
+    async def serve(request: Any, call: CallContext) -> Any:
+        return inventory if isinstance(request, api.InventoryRequest) else api.TryMonitorResponse(node="n1")
 
-    kim = Call(Caller(PERSON, "kim", person=Person("kim")), None)
-    look, attempt = (
-        of.guarded(Method(*_of(CALLS[f"Nodes/{call}"]), serve=serve)).serve for call in ("Inventory", "TryMonitor")
+    kim = CallContext(Caller(USER, "kim", user=UserIdentity("kim")), None)
+    get_inventory, try_monitor = (
+        authorizer.wrap(RpcMethod(*_signature(METHODS[f"Nodes/{call}"]), serve=serve)).serve
+        for call in ("Inventory", "TryMonitor")
     )
-    assert look is not None
-    assert attempt is not None
+    assert get_inventory is not None
+    assert try_monitor is not None
     expected = api.InventoryResponse(node="n1", interfaces=[api.InterfaceFacts(name="eth0", link=True)])
-    assert await look(api.InventoryRequest(node="n1"), kim) == expected
+    assert await get_inventory(api.InventoryRequest(node="n1"), kim) == expected
     with pytest.raises(Denied, match=r"the role Editor in a group that can run there$"):
-        await look(api.InventoryRequest(node="n2"), kim)
-    wanted = api.TryMonitorRequest(node="n1", group="web", name="x")
-    wanted.spec.tcp.port = 80
-    await attempt(wanted, kim)
-    wanted.spec.script.command.append("/bin/id")
+        await get_inventory(api.InventoryRequest(node="n2"), kim)
+    try_request = api.TryMonitorRequest(node="n1", group="web", name="x")
+    try_request.spec.tcp.port = 80
+    await try_monitor(try_request, kim)
+    try_request.spec.script.command.append("/bin/id")
     with pytest.raises(Invalid, match="decides what the nodes run"):
-        await attempt(wanted, kim)
+        await try_monitor(try_request, kim)
 
 
 @pytest.mark.parametrize(
-    ("then", "why"),
+    ("later_access", "reason"),
     [
         ([], "kim via office has no access here"),
         ([access("kim", Role.VIEWER, "web")], "may not move groups: it takes the role Operator in group web"),
         ([access("kim", Role.EDITOR, "web")], ""),
     ],
 )
-async def test_what_was_planned_needs_the_rights_again_when_it_begins(
-    two: Cluster, then: list[pb.Object], why: str
+async def test_scheduled_operation_is_authorized_again_when_it_starts(
+    two_groups: Cluster, later_access: list[pb.Object], reason: str
 ) -> None:
-    admin, office = await two.client(), await manager(two, Role.OPERATOR)
+    admin, office = await two_groups.client(), await enroll_manager(two_groups, Role.OPERATOR)
     await admin.apply([access("kim", Role.OPERATOR, "web", name="first")])
     spec = switchover()
     spec.at.GetCurrentTime()
     spec.at.seconds += 3600
     spec.author.person = "somebody else"
-    planned = await office.on_behalf("kim").create_operation(spec)
-    server = two.members["n1"].server
-    assert server.denied(planned) == ""
-    await admin.apply(then) if then else None
+    scheduled = await office.on_behalf("kim").create_operation(spec)
+    server = two_groups.members["n1"].server
+    assert server.denial_reason(scheduled) == ""
+    await admin.apply(later_access) if later_access else None
     await admin.delete(Ref("Access", "", "first"))
-    assert why in server.denied(planned)
-    assert bool(why) == bool(server.denied(planned))
+    assert reason in server.denial_reason(scheduled)
+    assert bool(reason) == bool(server.denial_reason(scheduled))
     await admin.delete(Ref("Manager", "", "office"))
-    assert "manager 'office' is not let in here" in server.denied(planned)
+    assert "manager 'office' is not let in here" in server.denial_reason(scheduled)
     spec.ClearField("author")
     assert not (await admin.create_operation(spec)).spec.HasField("author"), "a certificate alone gives these rights"
 
 
 @proves("T71")
-async def test_what_only_a_later_version_knows_is_not_stored_for_an_editor(two: Cluster) -> None:
+async def test_unknown_fields_from_editor_are_not_stored(two_groups: Cluster) -> None:
     """Else he could write today what somebody's upgrade runs."""
-    await (await two.client()).apply([access("kim", Role.EDITOR, "web")])
-    kim = (await manager(two, Role.EDITOR)).on_behalf("kim")
-    later = vip("other", "web", "10.77.0.101/24")
-    plain = later.virtual_ip.spec.SerializeToString()
-    later.virtual_ip.spec.ParseFromString(plain + b"\xfa\x7f\x02id")
-    assert later.virtual_ip.spec.SerializeToString() != plain
-    await kim.apply([later])
-    stored = two.machine.get(Ref("VirtualIP", "web", "other"))
+    await (await two_groups.client()).apply([access("kim", Role.EDITOR, "web")])
+    kim = (await enroll_manager(two_groups, Role.EDITOR)).on_behalf("kim")
+    newer = vip("other", "web", "10.77.0.101/24")
+    plain = newer.virtual_ip.spec.SerializeToString()
+    newer.virtual_ip.spec.ParseFromString(plain + b"\xfa\x7f\x02id")
+    assert newer.virtual_ip.spec.SerializeToString() != plain
+    await kim.apply([newer])
+    stored = two_groups.machine.get(Ref("VirtualIP", "web", "other"))
     assert stored is not None
     assert b"\xfa\x7f\x02id" not in stored.SerializeToString()
 
 
 @proves("T69")
-async def test_no_manager_may_more_than_its_ceiling_nor_ever_what_is_an_administrators(two: Cluster) -> None:
-    admin = await two.client()
+async def test_manager_is_limited_by_its_ceiling_and_is_never_administrator(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.ADMINISTRATOR)])
-    kim = (await manager(two, Role.OPERATOR)).on_behalf("kim")
+    kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
     await kim.create_operation(switchover())
     with pytest.raises(Denied, match="may not delete objects: it takes the role Editor in group web"):
         await kim.delete(Ref("VirtualIP", "web", "ip"))
-    editor = (await manager(two, Role.EDITOR, name="lab")).on_behalf("kim")
+    editor = (await enroll_manager(two_groups, Role.EDITOR, name="lab")).on_behalf("kim")
     for spec in (
         pb.OperationSpec(type=pb.OperationSpec.Run, node="n1", command=["id"]),
         pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node="n1", role="guard"),
@@ -403,15 +404,15 @@ async def test_no_manager_may_more_than_its_ceiling_nor_ever_what_is_an_administ
     with pytest.raises(Denied):
         await editor.delete(Ref("Manager", "", "office"))
     with pytest.raises(Invalid, match=r"spec\.ceiling: a manager may be an Editor at most"):
-        await manager(two, Role.ADMINISTRATOR, name="root")
+        await enroll_manager(two_groups, Role.ADMINISTRATOR, name="root")
 
 
 @proves("T69")
 @pytest.mark.parametrize("server", ["n1", "n2"])
-async def test_a_manager_that_is_revoked_hears_nothing_more_on_an_open_watch(two: Cluster, server: str) -> None:
-    admin = await two.client()
+async def test_open_watch_ends_when_manager_is_revoked(two_groups: Cluster, server: str) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.VIEWER)])
-    office = await manager(two, Role.OPERATOR, server)
+    office = await enroll_manager(two_groups, Role.OPERATOR, server)
     synced = [asyncio.Event(), asyncio.Event()]
 
     async def follow(client: Client, ready: asyncio.Event) -> None:
@@ -419,11 +420,12 @@ async def test_a_manager_that_is_revoked_hears_nothing_more_on_an_open_watch(two
             ready.set()
 
     watches = [
-        asyncio.create_task(follow(who, at)) for who, at in zip((office, office.on_behalf("kim")), synced, strict=True)
+        asyncio.create_task(follow(watcher, watcher_synced))
+        for watcher, watcher_synced in zip((office, office.on_behalf("kim")), synced, strict=True)
     ]
     async with asyncio.timeout(10):
-        for one in synced:
-            await one.wait()
+        for event in synced:
+            await event.wait()
         await admin.delete(Ref("Manager", "", "office"))
         for watch in watches:
             with pytest.raises(
@@ -435,25 +437,25 @@ async def test_a_manager_that_is_revoked_hears_nothing_more_on_an_open_watch(two
 
 
 @proves("T68")
-async def test_another_certificate_of_the_same_name_is_not_let_in(two: Cluster) -> None:
-    await manager(two, Role.OPERATOR)
-    files = two.authority.issue("office", MANAGER)
+async def test_other_certificate_with_manager_name_is_denied(two_groups: Cluster) -> None:
+    await enroll_manager(two_groups, Role.OPERATOR)
+    files = two_groups.authority.issue("office", MANAGER)
     for server in ("n1", "n2"):
-        async with Client(two.context(files, server)) as other:
+        async with Client(two_groups.context(files, server)) as other:
             with pytest.raises(Denied, match="not let in"):
                 await other.status()
 
 
-async def test_a_watch_follows_its_rights(two: Cluster) -> None:
+async def test_watch_follows_permission_changes(two_groups: Cluster) -> None:
     """What comes to be seen is ADDED, what goes out of sight is DELETED."""
-    admin = await two.client()
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.VIEWER, "web", name="kim")])
-    kim = (await manager(two, Role.OPERATOR)).on_behalf("kim")
+    kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
     watch = kim.watch(["Group"])
 
     async def next_change() -> tuple[str, str]:
-        async for answer in watch:
-            for change in answer.changes:
+        async for response in watch:
+            for change in response.changes:
                 if change.HasField("object"):
                     return api.WatchResponse.Type.Name(change.type), change.object.group.metadata.name
         raise AssertionError
@@ -467,32 +469,34 @@ async def test_a_watch_follows_its_rights(two: Cluster) -> None:
 
 
 @proves("T68")
-@pytest.mark.parametrize("role", ["node", PERSON])
-async def test_only_a_manager_asks_for_others(two: Cluster, role: str) -> None:
-    await (await two.client()).apply([access("kim", Role.ADMINISTRATOR)])
-    own = await two.client(role, "n3")
+@pytest.mark.parametrize("role", ["node", USER])
+async def test_only_manager_can_impersonate_users(two_groups: Cluster, role: str) -> None:
+    await (await two_groups.client()).apply([access("kim", Role.ADMINISTRATOR)])
+    client = await two_groups.client(role, "n3")
     for server in ("n1", "n2"):
-        own.set_servers([f"{m.addresses[0]}:{m.api_port}" for m in two.specs if m.name == server])
+        client.set_servers([f"{m.addresses[0]}:{m.api_port}" for m in two_groups.specs if m.name == server])
         with pytest.raises(Denied, match="may not ask for others: that takes the certificate of a manager"):
-            await own.on_behalf("kim").list("Group")
+            await client.on_behalf("kim").list("Group")
 
 
 @pytest.mark.parametrize("name", ["kim", "김철수", 'Kim, "Chul" <x>;+\\', "a/b%20c"])
 @pytest.mark.parametrize("server", ["n1", "n2"])
-async def test_a_person_with_a_certificate_has_the_rights_of_his_access(two: Cluster, server: str, name: str) -> None:
-    await (await two.client()).apply([access(name, Role.OPERATOR, "web", name="one")])
-    own = two.authority.issue("x", PERSON, common_name=name)
-    async with Client(two.context(own, server)) as person:
-        assert (await person.create_operation(switchover())).spec.actor == name
+async def test_user_certificate_gets_permissions_of_its_access_object(
+    two_groups: Cluster, server: str, name: str
+) -> None:
+    await (await two_groups.client()).apply([access(name, Role.OPERATOR, "web", name="one")])
+    files = two_groups.authority.issue("x", USER, common_name=name)
+    async with Client(two_groups.context(files, server)) as user:
+        assert (await user.create_operation(switchover())).spec.actor == name
         with pytest.raises(Denied):
-            await person.delete(Ref("VirtualIP", "web", "ip"))
+            await user.delete(Ref("VirtualIP", "web", "ip"))
 
 
-async def test_a_cluster_that_is_being_upgraded_shows_a_manager_everything_and_says_how_to_go_on(two: Cluster) -> None:
-    files = two.authority.issue("office", MANAGER)
-    two.understand(level.of_kind("Access") - 1)
+async def test_manager_has_read_only_access_to_everything_during_upgrade(two_groups: Cluster) -> None:
+    files = two_groups.authority.issue("office", MANAGER)
+    two_groups.set_feature_level(level.kind_level("Access") - 1)
     for server in ("n1", "n2"):
-        async with Client(two.context(files, server)) as office:
+        async with Client(two_groups.context(files, server)) as office:
             assert len((await office.on_behalf("kim").list("Group")).objects) == 2
             with pytest.raises(Denied, match=r"needs every member to run a version that knows it \(level 7\)"):
                 await office.on_behalf("kim").create_operation(switchover())
@@ -500,95 +504,99 @@ async def test_a_cluster_that_is_being_upgraded_shows_a_manager_everything_and_s
 
 @proves("T68")
 @pytest.mark.parametrize("server", ["n1", "n2"])
-@pytest.mark.parametrize("role", [PERSON, MANAGER])
-async def test_nobody_but_a_member_says_who_somebody_else_is(two: Cluster, role: str, server: str) -> None:
-    await (await two.client()).apply([access("office", Role.VIEWER)])
-    own = await manager(two, Role.VIEWER, server) if role == MANAGER else await two.client(role, "office", server)
-    assert (await own.list("Group")).objects
-    for said in ("admin/admin", "node/n1", "person/kim", "manager/office"):
-        own.metadata = ((FORWARDED, said), (CERTIFICATE, "0" * 64))
+@pytest.mark.parametrize("role", [USER, MANAGER])
+async def test_only_members_can_forward_caller_identity(two_groups: Cluster, role: str, server: str) -> None:
+    await (await two_groups.client()).apply([access("office", Role.VIEWER)])
+    client = (
+        await enroll_manager(two_groups, Role.VIEWER, server)
+        if role == MANAGER
+        else await two_groups.client(role, "office", server)
+    )
+    assert (await client.list("Group")).objects
+    for claimed in ("admin/admin", "node/n1", "person/kim", "manager/office"):
+        client.metadata = ((FORWARDED_KEY, claimed), (CERTIFICATE_KEY, "0" * 64))
         with pytest.raises(Denied, match="'office' may not pass on requests of others"):
-            await own.list("Group")
-    own.metadata = ((CERTIFICATE, "0" * 64),)
-    assert (await own.list("Group")).objects
-    for said in ("kim", '{"person": "kim\\nadmin"}', '{"person": ["kim"]}'):
-        own.metadata = ((ON_BEHALF, said),)
+            await client.list("Group")
+    client.metadata = ((CERTIFICATE_KEY, "0" * 64),)
+    assert (await client.list("Group")).objects
+    for claimed in ("kim", '{"person": "kim\\nadmin"}', '{"person": ["kim"]}'):
+        client.metadata = ((ON_BEHALF_KEY, claimed),)
         with pytest.raises((Invalid, Denied)):
-            await own.list("Group")
+            await client.list("Group")
 
 
-async def test_a_manager_by_itself_misses_no_event(two: Cluster) -> None:
+async def test_manager_without_impersonation_sees_every_event(two_groups: Cluster) -> None:
     """It keeps them, and a missing number would be a hole."""
-    await (await two.client()).apply([access("kim", Role.VIEWER, "web")])
-    office = await manager(two, Role.VIEWER)
+    await (await two_groups.client()).apply([access("kim", Role.VIEWER, "web")])
+    office = await enroll_manager(two_groups, Role.VIEWER)
     numbers = [int(obj.event.metadata.name[1:]) for obj in (await office.list("Event")).objects]
     assert numbers == list(range(1, len(numbers) + 1))
     assert len(numbers) > 5
 
 
 @proves("T70")
-async def test_a_node_is_drained_by_who_has_all_groups_there_and_others_learn_no_names(two: Cluster) -> None:
-    admin = await two.client()
+async def test_drain_needs_role_in_every_group_of_node_and_denial_hides_group_names(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.OPERATOR, "web", "db"), access("park", Role.OPERATOR, "web")])
-    office = await manager(two, Role.OPERATOR)
+    office = await enroll_manager(two_groups, Role.OPERATOR)
     drain = pb.OperationSpec(type=pb.OperationSpec.Drain, node="n1")
-    done = await office.on_behalf("kim").create_operation(drain)
+    operation = await office.on_behalf("kim").create_operation(drain)
     listed = await office.on_behalf("kim").list("Operation")
-    assert [obj.operation.metadata.name for obj in listed.objects] == [done.metadata.name]
-    with pytest.raises(Denied) as refused:
+    assert [obj.operation.metadata.name for obj in listed.objects] == [operation.metadata.name]
+    with pytest.raises(Denied) as raised:
         await office.on_behalf("park").create_operation(drain)
     text = "park via office may not drain nodes: it takes the role Operator in each group that can run there"
-    assert str(refused.value) == text
+    assert str(raised.value) == text
     assert not (await office.on_behalf("park").list("Operation")).objects
 
 
 @proves("T70")
-async def test_what_happens_to_a_node_is_told_unless_it_names_other_groups(two: Cluster) -> None:
-    admin = await two.client()
+async def test_node_events_are_visible_unless_they_name_other_groups(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.VIEWER, "web")])
     events = [pb.Event(reason="NodeReady", message="n1 is ready"), pb.Event(reason="NodeRebooting", cause="db moved")]
     for event in events:
         event.regarding.CopyFrom(pb.Key(kind="Node", name="n1"))
     await admin.report("n1", events=events)
-    kim = (await manager(two, Role.OPERATOR)).on_behalf("kim")
-    told = [obj.event for obj in (await kim.list("Event")).objects if obj.event.regarding.kind == "Node"]
-    assert [one.message for one in told] == ["n1 is ready"]
+    kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
+    visible = [obj.event for obj in (await kim.list("Event")).objects if obj.event.regarding.kind == "Node"]
+    assert [one.message for one in visible] == ["n1 is ready"]
 
 
-async def test_limits_count_what_is_seen(two: Cluster) -> None:
-    admin = await two.client()
+async def test_list_limit_counts_only_visible_objects(two_groups: Cluster) -> None:
+    admin = await two_groups.client()
     await admin.apply([access("kim", Role.VIEWER, "web")])
     await admin.delete(Ref("VirtualIP", "db", "dbip"))
-    kim = (await manager(two, Role.OPERATOR)).on_behalf("kim")
+    kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
     (event,) = (await kim.list("Event", limit=1)).objects
     assert event.event.regarding.group == "web" or event.event.regarding.name == "web"
 
 
-async def test_who_watches_changes_of_the_status_is_told_of_his_groups_and_anew_when_his_rights_change() -> None:
-    log, more = Log(), asyncio.Event()
-    door = gate(log)
-    log.must(group("web"), group("db"), access("kim", Role.VIEWER, "web", name="kim"))
+async def test_status_delta_watch_is_filtered_and_relists_when_permissions_change() -> None:
+    log, more = CommandLog(), asyncio.Event()
+    authorizer = make_authorizer(log)
+    log.must_put(group("web"), group("db"), access("kim", Role.VIEWER, "web", name="kim"))
 
-    async def tells(request: Any, call: Call) -> AsyncIterator[api.StatusResponse]:
-        answer = api.StatusResponse(changes=True, gone_groups=["db", "web"], gone_nodes=["n9"])
-        answer.groups.extend([api.GroupView(name="db"), api.GroupView(name="web")])
-        answer.figures["n1"].monitors.add(group="db")
-        yield answer
+    async def stream_changes(request: Any, call: CallContext) -> AsyncIterator[api.StatusResponse]:
+        response = api.StatusResponse(changes=True, gone_groups=["db", "web"], gone_nodes=["n9"])
+        response.groups.extend([api.GroupView(name="db"), api.GroupView(name="web")])
+        response.figures["n1"].monitors.add(group="db")
+        yield response
         await more.wait()
 
-    watch = Method(*_of(CALLS["Status/Watch"]), stream=tells)
-    kim = Caller(PERSON, "kim", person=Person("kim"))
-    answers = door.guarded(watch).stream(api.StatusRequest(changes_only=True), Call(kim, None))  # type: ignore[misc]
-    seen = await anext(answers)
-    assert (seen.changes, list(seen.gone_groups), list(seen.gone_nodes)) == (True, ["web"], ["n9"])
-    assert [one.name for one in seen.groups] == ["web"]
-    assert "n1" in seen.figures
-    assert not seen.figures["n1"].monitors
-    log.must(access("kim", Role.VIEWER, "db", "web", name="kim"))
+    watch = RpcMethod(*_signature(METHODS["Status/Watch"]), stream=stream_changes)
+    kim = Caller(USER, "kim", user=UserIdentity("kim"))
+    responses = authorizer.wrap(watch).stream(api.StatusRequest(changes_only=True), CallContext(kim, None))  # type: ignore[misc]
+    filtered = await anext(responses)
+    assert (filtered.changes, list(filtered.gone_groups), list(filtered.gone_nodes)) == (True, ["web"], ["n9"])
+    assert [view.name for view in filtered.groups] == ["web"]
+    assert "n1" in filtered.figures
+    assert not filtered.figures["n1"].monitors
+    log.must_put(access("kim", Role.VIEWER, "db", "web", name="kim"))
     with pytest.raises(Relist):
-        await anext(answers)
+        await anext(responses)
 
 
-def test_an_administrator_of_some_groups_is_refused_in_one_line() -> None:
-    (fault,) = check_objects([access("kim", Role.ADMINISTRATOR, "web", name="kim")], Log().machine)
+def test_administrator_access_limited_to_groups_is_rejected() -> None:
+    (fault,) = check_objects([access("kim", Role.ADMINISTRATOR, "web", name="kim")], CommandLog().machine)
     assert str(fault) == "Access/kim: spec.role: an Administrator is one for everything: leave groups and labels out"

@@ -17,14 +17,16 @@ def group(*nodes: str, mode: pb.GroupSpec.Mode = pb.GroupSpec.Mirror) -> pb.Grou
 
 
 @pytest.mark.parametrize(
-    ("nodes", "there"), [((), ("eth0", "eth0")), (("n1",), ("eth0", "")), (("n1", "dr1"), ("eth0", "eth0"))]
+    ("nodes", "expected"), [((), ("eth0", "eth0")), (("n1",), ("eth0", "")), (("n1", "dr1"), ("eth0", "eth0"))]
 )
-def test_an_address_lies_on_the_nodes_that_it_names_or_on_all(nodes: tuple[str, ...], there: tuple[str, str]) -> None:
+def test_address_applies_to_listed_nodes_or_to_all_by_default(
+    nodes: tuple[str, ...], expected: tuple[str, str]
+) -> None:
     spec = pb.VirtualIPSpec(address="10.0.0.9/24", nodes=nodes, interface=pb.Interface(name="eth0"))
-    assert tuple(addresses.interface_on(spec, node) for node in ("n1", "dr1")) == there
+    assert tuple(addresses.interface_on(spec, node) for node in ("n1", "dr1")) == expected
 
 
-def test_it_names_no_node_that_never_has_the_group_and_none_of_a_farm() -> None:
+def test_address_nodes_are_rejected_outside_group_and_in_farms() -> None:
     spec = pb.VirtualIPSpec(nodes=["n1", "n9"])
     assert list(addresses.check(spec, group("n1", "dr1"))) == [
         ("spec.nodes[1]", "group 'web' cannot run on 'n9': only on n1, dr1")
@@ -33,7 +35,7 @@ def test_it_names_no_node_that_never_has_the_group_and_none_of_a_farm() -> None:
     assert fault[0] == "spec.nodes"
 
 
-def test_an_interface_per_node_wins_over_the_one_for_all() -> None:
-    both = pb.VirtualIPSpec(interface=pb.Interface(name="eth0", per_node={"n2": "ens3"}))
-    assert [addresses.interface_on(both, node) for node in ("n1", "n2")] == ["eth0", "ens3"]
+def test_per_node_interface_overrides_default_interface() -> None:
+    spec = pb.VirtualIPSpec(interface=pb.Interface(name="eth0", per_node={"n2": "ens3"}))
+    assert [addresses.interface_on(spec, node) for node in ("n1", "n2")] == ["eth0", "ens3"]
     assert addresses.interface_on(pb.VirtualIPSpec(), "n1") == ""

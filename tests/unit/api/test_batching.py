@@ -8,16 +8,24 @@ from selectors import SelectSelector
 
 import pytest
 
-from hasys.api.server.batching import FEW, LONGEST, LULL, LULLS, MOST, SLICE, Batching
+from hasys.api.server.batching import (
+    MAX_BATCH_CALLS,
+    MAX_IDLE_POLLS,
+    MAX_UNBATCHED_CALLS,
+    MAX_WAIT_SECONDS,
+    POLL_SECONDS,
+    SLICE_SECONDS,
+    WriteBatcher,
+)
 
-COMMIT = 0.005
+COMMIT_SECONDS = 0.005
 
 
-class Loop(asyncio.SelectorEventLoop):
+class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """Time passes when all wait, and when a call says that it has worked."""
 
     def __init__(self):
-        self.now, self.turn = 0.0, 0
+        self.now, self.iteration = 0.0, 0
         selector = SelectSelector()
         selector.select = self._wait
         super().__init__(selector)
@@ -25,108 +33,116 @@ class Loop(asyncio.SelectorEventLoop):
     def _wait(self, timeout):
         assert timeout is not None, "all wait for ever"
         self.now += timeout
-        self.turn += 1
+        self.iteration += 1
         return []
 
     def time(self):
         return self.now
 
 
-class Server:
-    def __init__(self, work=0.0):
-        self.batching, self.loop, self.work = Batching(), asyncio.get_running_loop(), work
-        self.begun = []
+class FakeServer:
+    def __init__(self, work_seconds=0.0):
+        self.batcher, self.loop, self.work_seconds = WriteBatcher(), asyncio.get_running_loop(), work_seconds
+        self.started = []
         """Number, seconds waited and turn of the loop, of each call."""
 
     async def call(self, number, after=0.0):
         await asyncio.sleep(after)
-        came = self.loop.now
+        arrived_at = self.loop.now
 
         async def serve():
-            self.begun.append((number, self.loop.now - came, self.loop.turn))
-            self.loop.now += self.work
-            await asyncio.sleep(COMMIT)
+            self.started.append((number, self.loop.now - arrived_at, self.loop.turn))
+            self.loop.now += self.work_seconds
+            await asyncio.sleep(COMMIT_SECONDS)
             if number < 0:
                 raise LookupError
             return number
 
-        return await self.batching.served(serve)
+        return await self.batcher.run(serve)
 
-    async def stream(self, count, gap):
+    async def send_calls(self, count, gap):
         return await asyncio.gather(*(self.call(number, number * gap) for number in range(count)))
 
     @property
     def waits(self):
-        return [waited for _, waited, _ in self.begun]
+        return [waited for _, waited, _ in self.started]
 
     @property
     def batches(self):
-        return list(Counter(turn for *_, turn in self.begun).values())
+        return list(Counter(iteration for *_, iteration in self.started).values())
 
 
-def run(work, scene):
+def run_scenario(work_seconds, scenario):
     async def main():
-        server = Server(work)
-        await scene(server)
+        server = FakeServer(work_seconds)
+        await scenario(server)
         return server
 
-    with asyncio.Runner(loop_factory=Loop) as runner:
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
         return runner.run(main())
 
 
-def test_few_callers_never_wait():
-    async def scene(server):
+def test_few_concurrent_calls_never_wait():
+    async def scenario(server):
         for _ in range(5):
-            await server.stream(FEW, 0.0001)
+            await server.send_calls(MAX_UNBATCHED_CALLS, 0.0001)
 
-    assert run(0, scene).waits == [0] * 5 * FEW
+    assert run_scenario(0, scenario).waits == [0] * 5 * MAX_UNBATCHED_CALLS
 
 
-def test_calls_that_keep_coming_are_begun_together_in_their_order_and_each_gets_its_answer():
-    count = FEW + 2 * MOST
+def test_steady_calls_are_batched_in_order_and_each_gets_its_result():
+    count = MAX_UNBATCHED_CALLS + 2 * MAX_BATCH_CALLS
 
-    async def scene(server):
-        assert await server.stream(count, 0.0005) == list(range(count))
+    async def scenario(server):
+        assert await server.send_calls(count, 0.0005) == list(range(count))
 
-    server = run(0, scene)
-    assert server.batches == [*[1] * FEW, MOST, MOST]
+    server = run_scenario(0, scenario)
+    assert server.batches == [*[1] * MAX_UNBATCHED_CALLS, MAX_BATCH_CALLS, MAX_BATCH_CALLS]
     assert [number for number, *_ in server.begun] == list(range(count))
 
 
-def test_a_batch_begins_soon_after_the_last_call_has_come():
-    assert run(0, lambda server: server.stream(FEW + 1, 0)).waits[-1] == pytest.approx(LULL * LULLS)
+def test_batch_starts_soon_after_last_call_arrives():
+    assert run_scenario(0, lambda server: server.send_calls(MAX_UNBATCHED_CALLS + 1, 0)).waits[-1] == pytest.approx(
+        POLL_SECONDS * MAX_IDLE_POLLS
+    )
 
 
-def test_a_steady_trickle_keeps_nobody_longer_than_the_limit():
-    async def scene(server):
-        await asyncio.gather(server.stream(10, 0), server.stream(100, 2.5 * LULL))
+def test_steady_trickle_delays_no_call_beyond_max_wait():
+    async def scenario(server):
+        await asyncio.gather(server.send_calls(10, 0), server.send_calls(100, 2.5 * POLL_SECONDS))
 
-    assert LONGEST - LULL <= max(run(0, scene).waits) <= LONGEST + LULL
+    assert MAX_WAIT_SECONDS - POLL_SECONDS <= max(run_scenario(0, scenario).waits) <= MAX_WAIT_SECONDS + POLL_SECONDS
 
 
-def test_one_call_after_a_crowd_waits_and_the_next_does_not():
-    async def scene(server):
-        await server.stream(20, 0)
+def test_only_first_call_after_burst_waits():
+    async def scenario(server):
+        await server.send_calls(20, 0)
         await server.call(1, after=60)
         await server.call(2)
 
-    assert run(0, scene).waits[-2:] == [pytest.approx(LULL * LULLS), 0]
+    assert run_scenario(0, scenario).waits[-2:] == [pytest.approx(POLL_SECONDS * MAX_IDLE_POLLS), 0]
 
 
-def test_calls_that_take_long_leave_turns_for_heartbeats():
-    server = run(0.6 * SLICE, lambda server: server.stream(FEW + MOST, 0))
-    assert server.batches == [FEW, *[2] * (MOST // 2)]
+def test_slow_calls_are_split_across_loop_iterations_for_heartbeats():
+    server = run_scenario(
+        0.6 * SLICE_SECONDS, lambda server: server.send_calls(MAX_UNBATCHED_CALLS + MAX_BATCH_CALLS, 0)
+    )
+    assert server.batches == [MAX_UNBATCHED_CALLS, *[2] * (MAX_BATCH_CALLS // 2)]
 
 
-def test_a_call_that_is_given_up_while_it_waits_is_not_served_and_neither_it_nor_a_refused_one_counts_later():
-    async def scene(server):
-        calls = [asyncio.ensure_future(server.call(-number)) for number in range(1, FEW + 3)]
-        await asyncio.sleep(LULL / 2)
-        calls[FEW].cancel()
-        ended = await asyncio.gather(*calls, return_exceptions=True)
-        assert [type(one) for one in ended] == [*[LookupError] * FEW, asyncio.CancelledError, LookupError]
-        await server.stream(FEW, 0)
+def test_cancelled_call_is_not_served_and_ended_calls_no_longer_count():
+    async def scenario(server):
+        calls = [asyncio.ensure_future(server.call(-number)) for number in range(1, MAX_UNBATCHED_CALLS + 3)]
+        await asyncio.sleep(POLL_SECONDS / 2)
+        calls[MAX_UNBATCHED_CALLS].cancel()
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        assert [type(result) for result in results] == [
+            *[LookupError] * MAX_UNBATCHED_CALLS,
+            asyncio.CancelledError,
+            LookupError,
+        ]
+        await server.send_calls(MAX_UNBATCHED_CALLS, 0)
 
-    server = run(0, scene)
-    assert -(FEW + 1) not in [number for number, *_ in server.begun]
-    assert server.waits[-FEW:] == [0] * FEW
+    server = run_scenario(0, scenario)
+    assert -(MAX_UNBATCHED_CALLS + 1) not in [number for number, *_ in server.begun]
+    assert server.waits[-MAX_UNBATCHED_CALLS:] == [0] * MAX_UNBATCHED_CALLS

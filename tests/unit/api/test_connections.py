@@ -13,61 +13,59 @@ import psutil
 import pytest
 
 from hasys.api.client import repeating
-from hasys.api.client.tls import CONNECTION_AGE_MS, SERVER_OPTIONS
+from hasys.api.client.tls import MAX_CONNECTION_AGE_MS, SERVER_OPTIONS
 from hasys.api.server import forwarding, resources, serving
-from hasys.reconciler.cluster import Cluster, Report
+from hasys.reconciler.cluster import AgentReport, StoreClient
 from hasys.store import neighbourhoods
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
-from tests.unit.api.cluster import running
+from tests.unit.api.cluster import running_cluster
 from tests.unit.api.test_server import group
-from tests.unit.store.test_watch import ADDED, DELETED, SYNCED, told
+from tests.unit.store.test_watch import ADDED, DELETED, SYNCED, change_summary
 
 pytestmark = pytest.mark.anyio
 
 
-async def test_calls_go_on_over_a_new_connection_and_an_open_watch_stays(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert dict(SERVER_OPTIONS)["grpc.max_connection_age_ms"] == CONNECTION_AGE_MS
+async def test_calls_and_open_watch_survive_max_connection_age(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert dict(SERVER_OPTIONS)["grpc.max_connection_age_ms"] == MAX_CONNECTION_AGE_MS
     options = {**dict(SERVER_OPTIONS), "grpc.max_connection_age_ms": 300}
     monkeypatch.setattr(serving, "SERVER_OPTIONS", tuple(options.items()))
-    async with running(tmp_path, ("n1",)) as cluster, asyncio.timeout(20):
+    async with running_cluster(tmp_path, ("n1",)) as cluster, asyncio.timeout(20):
         client, (spec,) = await cluster.client(), cluster.specs
         names, synced = asyncio.Queue[str](), asyncio.Event()
 
         async def watch() -> None:
-            async for answer in client.watch(["Group"]):
-                for change in answer.changes:
+            async for response in client.watch(["Group"]):
+                for change in response.changes:
                     if change.type == WatchResponse.SYNCED:
                         assert not synced.is_set(), "the watch began anew"
                         synced.set()
                     elif synced.is_set():
                         names.put_nowait(change.object.group.metadata.name)
 
-        watching = asyncio.create_task(watch())
+        watch_task = asyncio.create_task(watch())
         await synced.wait()
-        used: set[int] = set()
-        while len(used) < 3:  # each call works, whichever connection it comes in on
+        local_ports: set[int] = set()
+        while len(local_ports) < 3:  # each call works, whichever connection it comes in on
             await client.list("Group")
-            used |= {
-                one.laddr.port
-                for one in psutil.Process(os.getpid()).net_connections("tcp")
-                if one.raddr and one.raddr.port == spec.api_port
+            local_ports |= {
+                conn.laddr.port
+                for conn in psutil.Process(os.getpid()).net_connections("tcp")
+                if conn.raddr and conn.raddr.port == spec.api_port
             }
         await client.apply([group("web", "n1")])
         assert await names.get() == "web"
-        watching.cancel()
+        watch_task.cancel()
 
 
-async def test_a_follower_passes_on_more_watches_than_one_connection_carries(
+async def test_follower_forwards_more_watches_than_one_connection_carries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Else the next call through it would wait for ever."""
-    monkeypatch.setattr(forwarding, "CALLS_OF_CONNECTION", 2)
+    monkeypatch.setattr(forwarding, "MAX_CALLS_PER_CONNECTION", 2)
     options = {**dict(SERVER_OPTIONS), "grpc.max_concurrent_streams": 2}
     monkeypatch.setattr(serving, "SERVER_OPTIONS", tuple(options.items()))
-    async with running(tmp_path, ("n1", "n2")) as cluster, asyncio.timeout(20):
+    async with running_cluster(tmp_path, ("n1", "n2")) as cluster, asyncio.timeout(20):
         clients = [await cluster.client("admin", "admin", "n2", follow_leader=False) for _ in range(5)]
         watches = [client.watch(["Group"]) for client in clients]
         for watch in watches:
@@ -76,49 +74,51 @@ async def test_a_follower_passes_on_more_watches_than_one_connection_carries(
         assert [(await anext(watch)).changes[0].object.group.metadata.name for watch in watches] == ["web"] * 5
 
 
-async def test_an_agents_watch_narrows_when_the_cluster_has_grown_and_widens_when_it_is_small_again(
+async def test_agent_watch_narrows_in_large_cluster_and_widens_in_small_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with running(tmp_path) as cluster, asyncio.timeout(20):
+    async with running_cluster(tmp_path) as cluster, asyncio.timeout(20):
         admin, agent = await cluster.client(), await cluster.client("node", "n2")
         await admin.apply([group("own", "n2"), group("other", "n1")])
         cluster.elect("n1")  # as an engine tells it
         watch = agent.watch(["Group", "Event"], node="n2")
-        assert [one for one in told(await anext(watch)) if one[1] in ("other", "own", "")] == [
+        assert [entry for entry in change_summary(await anext(watch)) if entry[1] in ("other", "own", "")] == [
             (ADDED, "other"), (ADDED, "own"), (SYNCED, ""),
         ]  # fmt: skip
         await agent.report("n2", events=[pb.Event(type="Normal", reason="X", message="m")])
         assert (await anext(watch)).changes[0].object.event.reason == "X"  # each list anew names it as known
-        for small, change in ((2, DELETED), (3, ADDED)):
-            monkeypatch.setattr(neighbourhoods, "SMALL_CLUSTER", small)
+        for threshold, change in ((2, DELETED), (3, ADDED)):
+            monkeypatch.setattr(neighbourhoods, "SMALL_CLUSTER_MEMBERS", threshold)
             cluster.elect(None)
             cluster.elect("n1")
-            assert told(await anext(watch)) == [(change, "other"), (SYNCED, "")]
+            assert change_summary(await anext(watch)) == [(change, "other"), (SYNCED, "")]
 
 
-@pytest.mark.parametrize(("rate", "longest"), [(80, repeating.PAUSE), (1, 3)], ids=["small", "large"])
-async def test_agents_of_a_large_cluster_come_back_one_after_the_other(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rate: int, longest: float
+@pytest.mark.parametrize(
+    ("rate", "max_delay"), [(80, repeating.INITIAL_BACKOFF_SECONDS), (1, 3)], ids=["small", "large"]
+)
+async def test_agent_reconnects_are_spread_out_in_large_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rate: int, max_delay: float
 ) -> None:
-    monkeypatch.setattr(resources, "RATE", rate)
+    monkeypatch.setattr(resources, "MAX_REPORTS_PER_SECOND", rate)
     bounds, paused = list[float](), asyncio.Event()
 
-    def uniform(least: float, most: float) -> float:
-        bounds.append(most)
+    def uniform(low: float, high: float) -> float:
+        bounds.append(high)
         paused.set()
-        return least
+        return low
 
-    async with running(tmp_path) as cluster, asyncio.timeout(20):
-        agent = Cluster(await cluster.client("node", "n2"), "n2")
-        await agent.report(Report({}))
+    async with running_cluster(tmp_path) as cluster, asyncio.timeout(20):
+        agent = StoreClient(await cluster.client("node", "n2"), "n2")
+        await agent.report(AgentReport({}))
         monkeypatch.setattr(repeating, "random", SimpleNamespace(uniform=uniform))
         async with aclosing(agent.watch()) as watch:
-            for ask in (partial(anext, watch), partial(agent.report, Report({}))):
+            for request in (partial(anext, watch), partial(agent.report, AgentReport({}))):
                 cluster.elect(None)
                 bounds.clear()
                 paused.clear()
-                asking = asyncio.ensure_future(ask())
+                pending = asyncio.ensure_future(request())
                 await paused.wait()
                 cluster.elect("n1")
-                await asking
-                assert bounds[0] == longest
+                await pending
+                assert bounds[0] == max_delay

@@ -5,61 +5,61 @@ from __future__ import annotations
 import itertools
 import random
 
-from hasys.api.server.clocks import ROUNDED, SLICE, WINDOW, Delays
+from hasys.api.server.clocks import DEADLINE_ROUNDING_SECONDS, SLICE_SECONDS, WINDOW_SECONDS, DelayEstimator
 
-OFFSET = 1_000_000.0
+CLOCK_OFFSET_SECONDS = 1_000_000.0
 """Seconds that the receiver's clock is ahead of the sender's."""
 
 
-class Wire:
+class SimulatedLink:
     """Reports of one node, sent at a time of the sender's clock and under way for so long."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.delays = Delays(lambda: self.now)
+        self.estimator = DelayEstimator(lambda: self.now)
 
-    def arrives(self, sent: float, way: float, session: str = "a", spent: float = 60.0, node: str = "n1") -> float:
-        self.now = sent + OFFSET + way
-        return self.delays.of(node, session, sent, spent)
-
-
-def test_the_first_report_has_no_delay_to_compare_with() -> None:
-    assert Wire().arrives(0.0, 0.5) == 0.0
+    def deliver(self, sent: float, transit: float, session: str = "a", spent: float = 60.0, node: str = "n1") -> float:
+        self.now = sent + CLOCK_OFFSET_SECONDS + transit
+        return self.estimator.estimate(node, session, sent, spent)
 
 
-def test_a_late_report_is_dated_by_the_fastest_of_the_last_minute() -> None:
-    wire = Wire()
-    wire.arrives(0.0, 0.001)
-    assert abs(wire.arrives(3.0, 0.250) - 0.249) < 1e-6
-    assert abs(wire.arrives(6.0, 0.001)) < 1e-6
+def test_first_report_has_zero_estimated_delay() -> None:
+    assert SimulatedLink().deliver(0.0, 0.5) == 0.0
 
 
-def test_whatever_comes_the_error_is_the_fastest_way_and_never_makes_a_report_younger() -> None:
-    rng, wire, ways = random.Random(1), Wire(), []
-    for turn in range(500):
-        way = rng.choice((0.0005, 0.002, 0.05, 0.4)) * rng.uniform(1, 2)
-        ways.append((turn * 3.0, way))
-        found = wire.arrives(turn * 3.0, way)
-        lately = [w for at, w in ways if at >= turn * 3.0 - WINDOW + SLICE]
-        assert -1e-6 <= found <= way + 1e-6
-        assert found >= way - min(lately) - 1e-6
+def test_delay_is_relative_to_fastest_report_of_last_minute() -> None:
+    link = SimulatedLink()
+    link.deliver(0.0, 0.001)
+    assert abs(link.deliver(3.0, 0.250) - 0.249) < 1e-6
+    assert abs(link.deliver(6.0, 0.001)) < 1e-6
 
 
-def test_a_clock_that_drifts_or_stood_still_is_followed_within_the_window() -> None:
-    wire = Wire()
-    wire.arrives(0.0, 0.001)
+def test_estimate_never_exceeds_transit_and_errs_by_at_most_fastest_transit() -> None:
+    rng, link, transits = random.Random(1), SimulatedLink(), []
+    for step in range(500):
+        transit = rng.choice((0.0005, 0.002, 0.05, 0.4)) * rng.uniform(1, 2)
+        transits.append((step * 3.0, transit))
+        estimate = link.deliver(step * 3.0, transit)
+        recent = [w for sent_at, w in transits if sent_at >= step * 3.0 - WINDOW_SECONDS + SLICE_SECONDS]
+        assert -1e-6 <= estimate <= transit + 1e-6
+        assert estimate >= transit - min(recent) - 1e-6
+
+
+def test_estimate_adapts_to_paused_or_drifting_clock_within_window() -> None:
+    link = SimulatedLink()
+    link.deliver(0.0, 0.001)
     paused = 30.0  # the sender's clock did not move for so long
-    assert wire.arrives(3.0, 0.001 + paused, spent=0.002) <= 0.002 + ROUNDED
-    for turn in itertools.count(2):
-        at = turn * 3.0
-        found = wire.arrives(at, 0.001 + paused)
-        if at > WINDOW + SLICE:
+    assert link.deliver(3.0, 0.001 + paused, spent=0.002) <= 0.002 + DEADLINE_ROUNDING_SECONDS
+    for step in itertools.count(2):
+        sent_at = step * 3.0
+        estimate = link.deliver(sent_at, 0.001 + paused)
+        if sent_at > WINDOW_SECONDS + SLICE_SECONDS:
             break
-    assert abs(found) < 1e-6
+    assert abs(estimate) < 1e-6
 
 
-def test_another_process_and_another_node_begin_anew() -> None:
-    wire = Wire()
-    wire.arrives(1_000.0, 0.001)
-    assert wire.arrives(5.0, 0.001, session="b") == 0.0, "its machine was started again: a clock from zero"
-    assert wire.arrives(7.0, 0.5, node="n2") == 0.0
+def test_estimate_starts_over_for_new_session_or_other_node() -> None:
+    link = SimulatedLink()
+    link.deliver(1_000.0, 0.001)
+    assert link.deliver(5.0, 0.001, session="b") == 0.0, "its machine was started again: a clock from zero"
+    assert link.deliver(7.0, 0.5, node="n2") == 0.0

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.server.serving import _first_way_lost
+from hasys.api.server.serving import _is_first_path_down
 from hasys.v1 import objects_pb2 as pb
 
 
 @pytest.mark.parametrize(
-    ("cut", "networks", "lost"),
+    ("cut", "networks", "expected"),
     [
         ((), {}, False),
         ((), {"eth0": "interface eth0 has no carrier"}, True),
@@ -19,10 +19,10 @@ from hasys.v1 import objects_pb2 as pb
         (("10.78.0.2", "10.78.0.2 with large packets"), {}, False),
     ],
 )
-def test_the_way_by_the_first_address_is_left_when_calls_would_not_pass(
-    cut: tuple[str, ...], networks: dict[str, str], lost: bool
+def test_first_path_is_down_only_when_calls_cannot_pass(
+    cut: tuple[str, ...], networks: dict[str, str], expected: bool
 ) -> None:
     node = pb.Node(spec=pb.NodeSpec(addresses=["10.77.0.2", "10.78.0.2"]))
     node.status.cut.extend(cut)
     node.status.networks.update(networks)
-    assert _first_way_lost(node) is lost
+    assert _is_first_path_down(node) is expected

@@ -6,37 +6,39 @@ from typing import Any
 
 import pytest
 
-from hasys.api.schema.outliving import lives_on
+from hasys.api.schema.outliving import can_outlive_lease
 from hasys.api.schema.validation import check_objects
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Batch
-from hasys.reconciler.leads import lead
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import WatchBatch
+from hasys.reconciler.leads import find_dns_target
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.test_validation import node
-from tests.unit.store.build import Log, group, vip
+from tests.unit.store.build import CommandLog, group, vip
 
 pytestmark = proves("A29")
 
 
 @pytest.fixture
-def log() -> Log:
-    made = Log()
-    made.must(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group(), group("other"))
-    return made
+def log() -> CommandLog:
+    store = CommandLog()
+    store.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group(), group("other"))
+    return store
 
 
-def name(of: str = "web", **spec: Any) -> pb.Object:
-    wanted = {"name": "shop.example.com", "servers": ["10.0.0.53"], **spec}
-    return pb.Object(dns_name=pb.DnsName(metadata=pb.Metadata(name="dns", group=of), spec=pb.DnsNameSpec(**wanted)))
+def dns_name(group_name: str = "web", **spec: Any) -> pb.Object:
+    fields = {"name": "shop.example.com", "servers": ["10.0.0.53"], **spec}
+    return pb.Object(
+        dns_name=pb.DnsName(metadata=pb.Metadata(name="dns", group=group_name), spec=pb.DnsNameSpec(**fields))
+    )
 
 
-def faults(log: Log, *objects: pb.Object) -> list[str]:
+def faults(log: CommandLog, *objects: pb.Object) -> list[str]:
     return [f"{fault.field}: {fault.message}" for fault in check_objects(objects, log.machine)]
 
 
 @pytest.mark.parametrize(
-    ("spec", "told"),
+    ("spec", "expected"),
     [
         ({"name": "shop"}, "spec.name: 'shop' is no whole name of a service in the DNS"),
         ({"name": "shop.example.com; rm"}, "spec.name: "),
@@ -47,32 +49,32 @@ def faults(log: Log, *objects: pb.Object) -> list[str]:
         ({"addresses": ["ip6"]}, "spec.addresses[0]: group 'web' has no VirtualIP 'ip6': it has ip"),
     ],
 )
-def test_a_fault_names_its_field_and_the_mend(log: Log, spec: dict[str, Any], told: str) -> None:
-    (fault,) = faults(log, vip(), name(**spec))
-    assert fault.startswith(told)
+def test_invalid_spec_is_reported_with_field_and_fix(log: CommandLog, spec: dict[str, Any], expected: str) -> None:
+    (fault,) = faults(log, vip(), dns_name(**spec))
+    assert fault.startswith(expected)
 
 
-def test_no_two_groups_write_the_same_name(log: Log) -> None:
-    log.must(name())
-    assert faults(log, name("other", name="Shop.example.com.")) == [
+def test_two_groups_cannot_claim_same_name(log: CommandLog) -> None:
+    log.must_put(dns_name())
+    assert faults(log, dns_name("other", name="Shop.example.com.")) == [
         "spec.name: Shop.example.com. belongs to DnsName/dns of group 'web' already"
     ]
 
 
-def test_a_failover_waits_for_no_name() -> None:
-    assert not lives_on([name().dns_name])
+def test_dns_name_does_not_outlive_lease() -> None:
+    assert not can_outlive_lease([dns_name().dns_name])
 
 
-def test_it_leads_to_the_addresses_that_the_node_has_else_to_the_node() -> None:
-    cache, far = Cache(), vip("far", address="10.88.0.7/24")
-    far.virtual_ip.spec.nodes.append("n2")
-    near = vip("near", address="10.77.0.7/24")
-    near.virtual_ip.spec.nodes.append("n1")
+def test_name_resolves_to_virtual_ips_of_node_or_else_to_node_address() -> None:
+    cache, remote = ObjectCache(), vip("far", address="10.88.0.7/24")
+    remote.virtual_ip.spec.nodes.append("n2")
+    local = vip("near", address="10.77.0.7/24")
+    local.virtual_ip.spec.nodes.append("n1")
     cluster = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(history=2)))
-    objects = [node("n1", "10.0.0.1"), node("n3", "10.0.0.3"), group(), near, far, name(), cluster]
-    cache.take(Batch([(obj, False) for obj in objects], synced=True))
-    found = {node: lead(cache, node, name().dns_name) for node in ("n1", "n2", "n3")}
-    assert {node: list(one.addresses) for node, one in found.items()} == {
+    objects = [node("n1", "10.0.0.1"), node("n3", "10.0.0.3"), group(), local, remote, dns_name(), cluster]
+    cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
+    targets = {node: find_dns_target(cache, node, dns_name().dns_name) for node in ("n1", "n2", "n3")}
+    assert {node: list(target.addresses) for node, target in targets.items()} == {
         "n1": ["10.77.0.7"], "n2": ["10.88.0.7"], "n3": ["10.0.0.3"],
     }  # fmt: skip
-    assert found["n1"].history == 2
+    assert targets["n1"].generation == 2

@@ -10,19 +10,19 @@ from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.manifest import load
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.interfaces import settle
-from hasys.store.figures import Figures
+from hasys.api.server.interfaces import infer_interfaces
+from hasys.store.figures import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.build import Log
+from tests.unit.store.build import CommandLog
 
 EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*.yaml"))
 
 
 @pytest.fixture(scope="module")
-def log() -> Log:
+def log() -> CommandLog:
     """A cluster of the nodes that every example names."""
-    log, objects = Log(), []
+    log, objects = CommandLog(), []
     for number, name in enumerate(("n1", "n2", "n3"), start=1):
         node = pb.Object()
         node.node.metadata.name = name
@@ -30,23 +30,23 @@ def log() -> Log:
         objects.append(node)
     cluster = pb.Object()
     cluster.cluster.metadata.name = "demo"
-    log.must(*objects, cluster)
+    log.must_put(*objects, cluster)
     return log
 
 
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)
-def test_an_example_is_accepted_as_it_stands(path: Path, log: Log) -> None:
+def test_example_is_valid_unchanged(path: Path, log: CommandLog) -> None:
     objects = load([(path.name, path.read_text())]).objects
     for obj in objects:
         fill_defaults(obj)
-    figures = Figures(lambda: 0.0)
+    metrics = StoreMetrics(lambda: 0.0)
     for number, name in enumerate(("n1", "n2", "n3"), start=1):
-        figures.put(name, mpb.NodeFigures(addresses={f"192.0.2.{number}": "eth0"}))
-    assert list(settle(objects, log.machine, figures)) == []
+        metrics.put(name, mpb.NodeFigures(addresses={f"192.0.2.{number}": "eth0"}))
+    assert list(infer_interfaces(objects, log.machine, metrics)) == []
     assert [f"{f.ref}: {f.field}: {f.message}" for f in check_objects(objects, log.machine)] == []
 
 
-def test_every_kind_that_a_group_runs_has_an_example() -> None:
+def test_every_group_resource_kind_has_an_example() -> None:
     text = "".join(path.read_text() for path in EXAMPLES)
     missing = [kind.name for kind in KINDS.values() if kind.grouped and f"kind: {kind.name}\n" not in text]
     assert missing == [], "add one to examples/steps.yaml"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from hasys.api.schema.formats import label, service_unit
-from hasys.api.schema.hints import as_list, closest
+from hasys.api.schema.formats import check_label, check_service_unit
+from hasys.api.schema.hints import suggest_list, suggest_name
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "argv"),
     [
         ("python3 -m http.server 8080", ["python3", "-m", "http.server", "8080"]),
         ("/usr/bin/x --name 'a b' 7", ["/usr/bin/x", "--name", "a b", "7"]),
@@ -19,23 +19,23 @@ from hasys.api.schema.hints import as_list, closest
         ("서버 시작", ["서버", "시작"]),
     ],
 )
-def test_a_command_in_one_text_is_a_list_of_its_words(text: str, words: list[str]) -> None:
-    assert yaml.safe_load(as_list(text, "command")) == words
+def test_command_string_is_suggested_as_argv_list(text: str, argv: list[str]) -> None:
+    assert yaml.safe_load(suggest_list(text, "command")) == argv
 
 
-def test_names_in_one_text_are_a_list_of_names() -> None:
-    assert as_list("web-ip", "after") == "[web-ip]"
-    assert as_list("web-ip, data", "after") == "[web-ip, data]"
+def test_string_of_names_is_suggested_as_list() -> None:
+    assert suggest_list("web-ip", "after") == "[web-ip]"
+    assert suggest_list("web-ip, data", "after") == "[web-ip, data]"
 
 
-def test_fields_of_other_programs_are_known_by_ours() -> None:
-    assert closest("namespace", ["name", "group"]) == "; did you mean 'group'?"
-    assert closest("namespace", ["name"]) == "; did you mean 'name'?"
-    assert closest("afer", ["after", "run"]) == "; did you mean 'after'?"
+def test_field_names_from_other_tools_and_typos_get_suggestions() -> None:
+    assert suggest_name("namespace", ["name", "group"]) == "; did you mean 'group'?"
+    assert suggest_name("namespace", ["name"]) == "; did you mean 'name'?"
+    assert suggest_name("afer", ["after", "run"]) == "; did you mean 'after'?"
 
 
-def test_a_name_that_is_nearly_right_is_given_right() -> None:
-    assert label("Web_App").endswith(": write web-app")
-    assert label("웹").endswith("at either end")
-    assert service_unit("nginx").endswith("write nginx.service")
-    assert "write it like" in service_unit("nginx.socket/")
+def test_nearly_valid_name_gets_corrected_suggestion() -> None:
+    assert check_label("Web_App").endswith(": write web-app")
+    assert check_label("웹").endswith("at either end")
+    assert check_service_unit("nginx").endswith("write nginx.service")
+    assert "write it like" in check_service_unit("nginx.socket/")

@@ -18,7 +18,7 @@ from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
-CONTRACT = """\
+EXAMPLE_MANIFEST = """\
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: web}
@@ -50,9 +50,9 @@ spec: {duration: 500ms, after: [web-ip]}
 
 def faults(text: str) -> list[str]:
     """What reading this text is refused with; fails when it is not."""
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(Refused) as raised:
         load([("m.yaml", textwrap.dedent(text))])
-    return str(refused.value).splitlines()
+    return str(raised.value).splitlines()
 
 
 def group_with(spec: str) -> str:
@@ -63,8 +63,8 @@ def app_with(spec: str) -> str:
     return f"apiVersion: hasys/v1\nkind: Application\nmetadata: {{name: a, group: web}}\nspec:\n  {spec}\n"
 
 
-def test_the_contracts_example_is_read() -> None:
-    objects = load([("m.yaml", CONTRACT)]).objects
+def test_example_manifest_is_parsed() -> None:
+    objects = load([("m.yaml", EXAMPLE_MANIFEST)]).objects
     group, vip, app, delay = objects
     assert [node.priority for node in group.group.spec.nodes] == [100, 50]
     assert vip.virtual_ip.spec.interface.name == "eth0"
@@ -73,8 +73,8 @@ def test_the_contracts_example_is_read() -> None:
     assert delay.delay.spec.duration.nanos == 500_000_000
 
 
-def test_output_has_the_spelling_of_the_input_and_its_defaults() -> None:
-    group, vip, app, delay = (to_json(obj) for obj in load([("m.yaml", CONTRACT)]).objects)
+def test_output_keeps_input_notation_and_includes_defaults() -> None:
+    group, vip, app, delay = (to_json(obj) for obj in load([("m.yaml", EXAMPLE_MANIFEST)]).objects)
     assert group["spec"] == {
         "mode": "Mirror",
         "nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 50}],
@@ -88,30 +88,30 @@ def test_output_has_the_spelling_of_the_input_and_its_defaults() -> None:
     assert delay["spec"]["duration"] == "500ms"
 
 
-def test_an_interface_may_be_a_mapping_and_comes_back_as_one() -> None:
-    text = CONTRACT.replace("interface: eth0}", "interface: {n1: eth0, n2: ens3}}")
+def test_per_node_interface_mapping_round_trips() -> None:
+    text = EXAMPLE_MANIFEST.replace("interface: eth0}", "interface: {n1: eth0, n2: ens3}}")
     vip = load([("m.yaml", text)]).objects[1]
     assert dict(vip.virtual_ip.spec.interface.per_node) == {"n1": "eth0", "n2": "ens3"}
     assert to_json(vip)["spec"]["interface"] == {"n1": "eth0", "n2": "ens3"}
 
 
-def test_what_get_prints_can_be_applied_again() -> None:
-    obj = load([("m.yaml", CONTRACT)]).objects[1]
+def test_output_of_get_can_be_applied_again() -> None:
+    obj = load([("m.yaml", EXAMPLE_MANIFEST)]).objects[1]
     obj.virtual_ip.metadata.uid = "5-0"
     obj.virtual_ip.metadata.generation = 3
     obj.virtual_ip.metadata.resource_version = 17
     obj.virtual_ip.metadata.created.seconds = 1_700_000_000
     obj.virtual_ip.status.CopyFrom(pb.ResourceStatus(node="n1", epoch=2, state="Running"))
-    read = load([("m.yaml", to_yaml(obj))]).objects[0].virtual_ip
-    assert read.metadata.resource_version == 17
-    assert not read.metadata.uid
-    assert not read.HasField("status")
+    loaded = load([("m.yaml", to_yaml(obj))]).objects[0].virtual_ip
+    assert loaded.metadata.resource_version == 17
+    assert not loaded.metadata.uid
+    assert not loaded.HasField("status")
     as_json = load([("m.json", json.dumps(to_json(obj)))]).objects[0].virtual_ip
-    assert as_json == read
+    assert as_json == loaded
 
 
-def test_status_and_times_are_printed_as_scripts_expect() -> None:
-    obj = load([("m.yaml", CONTRACT)]).objects[1]
+def test_json_output_has_rfc3339_times_and_integer_epochs() -> None:
+    obj = load([("m.yaml", EXAMPLE_MANIFEST)]).objects[1]
     obj.virtual_ip.metadata.created.FromMilliseconds(1_700_000_000_123)
     obj.virtual_ip.status.CopyFrom(pb.ResourceStatus(node="n1", epoch=2**63, state="Running"))
     data = to_json(obj)
@@ -121,13 +121,13 @@ def test_status_and_times_are_printed_as_scripts_expect() -> None:
     assert "status" not in to_json(obj, status=False)
 
 
-def test_a_list_of_objects_is_read_like_its_items() -> None:
-    items = [to_json(obj) for obj in load([("m.yaml", CONTRACT)]).objects]
+def test_list_kind_is_parsed_as_its_items() -> None:
+    items = [to_json(obj) for obj in load([("m.yaml", EXAMPLE_MANIFEST)]).objects]
     text = json.dumps({"apiVersion": "hasys/v1", "kind": "List", "items": items})
     assert len(load([("m.json", text)]).objects) == 4
 
 
-def test_zero_is_not_a_missing_number() -> None:
+def test_explicit_zero_is_not_replaced_by_default() -> None:
     obj = load([("m.yaml", app_with("run: {command: [x]}\n  restart: {retries: 0}"))]).objects[0]
     assert to_json(obj)["spec"]["restart"]["retries"] == 0
 
@@ -163,11 +163,11 @@ FAULTS = [
     (app_with(f"{RUN}\n  restart: {{retries: 100}}"), "6: spec.restart.retries: 100 is too large: at most 99"),
     (app_with(f"{RUN}\n  restart: {{retries: -1}}"), "6: spec.restart.retries: -1 is out of range: 0 to 4294967295"),
     (
-        CONTRACT.split("---\n")[1].replace("eth0}  ", "abcdefghijklmnopq}  "),
+        EXAMPLE_MANIFEST.split("---\n")[1].replace("eth0}  ", "abcdefghijklmnopq}  "),
         "4: spec.interface: 'abcdefghijklmnopq' is no interface name: 1 to 15 characters, no '/' and no white space",
     ),
     (
-        CONTRACT.split("---\n")[1].replace("eth0}  ", "{n1: abcdefghijklmnopq}}  "),
+        EXAMPLE_MANIFEST.split("---\n")[1].replace("eth0}  ", "{n1: abcdefghijklmnopq}}  "),
         "4: spec.interface.n1: 'abcdefghijklmnopq' is no interface name: 1 to 15 characters, no '/' and no white space",
     ),
     (
@@ -191,7 +191,8 @@ FAULTS = [
     ("a: 1", "1: apiVersion: is missing: write hasys/v1"),
     (
         "apiVersion: hasys/v1\nkind: Foo",
-        "2: kind: 'Foo' is unknown: use one of " + ", ".join(kind.name for kind in KINDS.values() if kind.applied),
+        "2: kind: 'Foo' is unknown: use one of "
+        + ", ".join(kind.name for kind in KINDS.values() if kind.user_writable),
     ),
     ("- 1", "1: expected an object with apiVersion, kind, metadata and spec"),
     ("a: &x [1]\nb: *x", "2: aliases (*name) are not supported: write the value out"),
@@ -208,12 +209,12 @@ FAULTS = [
 
 
 @pytest.mark.parametrize(("text", "expected"), FAULTS)
-def test_a_fault_is_told_with_file_line_field_and_mend(text: str, expected: str) -> None:
+def test_fault_is_reported_with_file_line_field_and_fix(text: str, expected: str) -> None:
     assert [line for line in faults(text) if line.startswith(f"m.yaml:{expected}")]
 
 
 @pytest.mark.parametrize(
-    ("text", "mend"),
+    ("text", "fix"),
     [
         ("kind:\u00a0Group\nspec: {}", "there is a no-break space in the text: type plain spaces instead"),
         ("kind: Group\nspec:\u3000{}", "there is a full-width space in the text: type plain spaces instead"),
@@ -221,8 +222,8 @@ def test_a_fault_is_told_with_file_line_field_and_mend(text: str, expected: str)
         ("```yaml\nkind: Group\n```", "take out the line with ```"),
     ],
 )
-def test_what_nobody_sees_in_a_pasted_text_is_named(text: str, mend: str) -> None:
-    assert faults(text)[-1].endswith(mend)
+def test_error_names_invisible_characters_and_code_fences_in_pasted_text(text: str, fix: str) -> None:
+    assert faults(text)[-1].endswith(fix)
 
 
 @pytest.mark.parametrize(
@@ -232,33 +233,40 @@ def test_what_nobody_sees_in_a_pasted_text_is_named(text: str, mend: str) -> Non
         "fe80::1%eth0/64", "10.0.0.1/255.255.255.0",
     ],
 )  # fmt: skip
-def test_an_address_that_no_node_can_take_is_refused(address: str) -> None:
-    text = CONTRACT.split("---\n")[1].replace("10.77.0.100/24", f"'{address}'")
+def test_unassignable_address_is_rejected(address: str) -> None:
+    text = EXAMPLE_MANIFEST.split("---\n")[1].replace("10.77.0.100/24", f"'{address}'")
     (fault,) = faults(text)
     assert fault.startswith("m.yaml:4: spec.address: ")
 
 
-def test_all_faults_of_all_files_come_at_once_in_the_order_of_lines() -> None:
-    with pytest.raises(Refused) as refused:
+def test_faults_of_all_files_are_reported_together_in_line_order() -> None:
+    with pytest.raises(Refused) as raised:
         load(
-            [("a.yaml", group_with("mode: x\n  failover: {mode: y}")), ("b.yaml", "kind: Group"), ("c.yaml", CONTRACT)]
+            [
+                ("a.yaml", group_with("mode: x\n  failover: {mode: y}")),
+                ("b.yaml", "kind: Group"),
+                ("c.yaml", EXAMPLE_MANIFEST),
+            ]
         )
-    starts = [line.split(": ")[0:2] for line in str(refused.value).splitlines()]
+    starts = [line.split(": ")[0:2] for line in str(raised.value).splitlines()]
     assert starts == [["a.yaml:6", "spec.mode"], ["a.yaml:7", "spec.failover.mode"], ["b.yaml:1", "apiVersion"]]
 
 
-def test_the_same_object_twice_is_refused_naming_the_first() -> None:
+def test_duplicate_object_error_names_first_definition() -> None:
     with pytest.raises(Refused, match=r"b\.yaml:3: metadata\.name: Group/web was given at a\.yaml:1 already"):
-        load([("a.yaml", CONTRACT), ("b.yaml", group_with("mode: Mirror"))])
+        load([("a.yaml", EXAMPLE_MANIFEST), ("b.yaml", group_with("mode: Mirror"))])
 
 
-def test_faults_of_the_server_are_placed_where_they_were_written() -> None:
-    manifests = load([("m.yaml", CONTRACT)])
+def test_server_faults_are_mapped_to_manifest_lines() -> None:
+    manifests = load([("m.yaml", EXAMPLE_MANIFEST)])
     assert (
-        manifests.where(Fault(Ref("Group", "", "web"), "spec.nodes[1].name", "x")) == "m.yaml:6: spec.nodes[1].name: x"
+        manifests.format_fault(Fault(Ref("Group", "", "web"), "spec.nodes[1].name", "x"))
+        == "m.yaml:6: spec.nodes[1].name: x"
     )
-    assert manifests.where(Fault(Ref("Delay", "web", "settle"), "spec.after", "x")) == "m.yaml:26: spec.after: x"
-    assert manifests.where(Fault(Ref("Delay", "web", "other"), "spec.after", "x")) == "Delay/other: spec.after: x"
+    assert manifests.format_fault(Fault(Ref("Delay", "web", "settle"), "spec.after", "x")) == "m.yaml:26: spec.after: x"
+    assert (
+        manifests.format_fault(Fault(Ref("Delay", "web", "other"), "spec.after", "x")) == "Delay/other: spec.after: x"
+    )
 
 
 @pytest.mark.parametrize(
@@ -266,13 +274,13 @@ def test_faults_of_the_server_are_placed_where_they_were_written() -> None:
     ["[" * 10_000, "{a: " * 10_000, "- " * 10_000, "a: &a [" + "x," * 10 + "]\n" + "b: *a\n" * 10, "x" * 5_000_000],
     ids=["lists", "mappings", "dashes", "aliases", "long"],
 )
-def test_bombs_are_refused_quickly(bomb: str) -> None:
+def test_yaml_bombs_are_rejected_quickly(bomb: str) -> None:
     with pytest.raises(Refused):
         load([("m.yaml", bomb)])
 
 
 @pytest.mark.parametrize("text", ["08", "1e5", "1_000", "0x1f", "true", "null", "~", "", ".5", "yes", "on", "12:30"])
-def test_text_that_looks_like_something_else_comes_back_as_text(text: str) -> None:
+def test_strings_that_look_like_other_yaml_types_round_trip(text: str) -> None:
     obj = load([("m.yaml", app_with(RUN))]).objects[0]
     obj.application.spec.run.env["A"] = text
     assert load([("m.yaml", to_yaml(obj))]).objects[0].application.spec.run.env["A"] == text
@@ -305,44 +313,48 @@ def applications(draw: st.DrawFn) -> pb.Object:
 
 @settings(max_examples=60, deadline=None)
 @given(applications())
-def test_reading_what_was_printed_gives_the_same_object(obj: pb.Object) -> None:
+def test_yaml_output_round_trips(obj: pb.Object) -> None:
     assert load([("m.yaml", to_yaml(obj))]).objects == [obj]
 
 
-def lines_of_refusal(text: str) -> list[str]:
+def error_lines(text: str) -> list[str]:
     """Nothing when the text is read."""
     try:
         load([("m.yaml", text)])
-    except Refused as refused:
-        return str(refused).splitlines()
+    except Refused as error:
+        return str(error).splitlines()
     return []
 
 
 @proves("S4")
 @settings(max_examples=120, deadline=None)
 @given(st.text(max_size=200))
-def test_arbitrary_text_is_refused_or_read_and_never_anything_else(text: str) -> None:
-    assert all(line.startswith("m.yaml:") for line in lines_of_refusal(text))
+def test_arbitrary_text_is_parsed_or_rejected_without_crash(text: str) -> None:
+    assert all(line.startswith("m.yaml:") for line in error_lines(text))
 
 
-values: st.SearchStrategy[object] = st.recursive(
+json_values: st.SearchStrategy[object] = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=8),
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=8), inner, max_size=3),
     max_leaves=8,
 )
-FIELDS = [
+FIELD_NAMES = [
     "name", "group", "labels", "after", "run", "start", "restart", "command", "env", "address", "interface", "nodes",
     "mode", "duration", "priority", "retries", "spec", "status", "failover", "stopTimeout",
 ]  # fmt: skip
-shaped = st.recursive(
-    values,
-    lambda inner: st.dictionaries(st.sampled_from(FIELDS), inner, max_size=4) | st.lists(inner, max_size=3),
+manifest_like_values = st.recursive(
+    json_values,
+    lambda inner: st.dictionaries(st.sampled_from(FIELD_NAMES), inner, max_size=4) | st.lists(inner, max_size=3),
     max_leaves=10,
 )
 
 
 @settings(max_examples=120, deadline=None)
-@given(st.sampled_from(["Group", "VirtualIP", "Application", "Delay", "Cluster", "Event", "List"]), shaped, shaped)
-def test_wrong_shapes_are_refused_with_file_and_line(kind: str, metadata: object, spec: object) -> None:
+@given(
+    st.sampled_from(["Group", "VirtualIP", "Application", "Delay", "Cluster", "Event", "List"]),
+    manifest_like_values,
+    manifest_like_values,
+)
+def test_malformed_structures_are_rejected_with_file_and_line(kind: str, metadata: object, spec: object) -> None:
     text = yaml.safe_dump({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": spec})
-    assert all(line.startswith(("m.yaml:", "... and")) for line in lines_of_refusal(text))
+    assert all(line.startswith(("m.yaml:", "... and")) for line in error_lines(text))

@@ -14,38 +14,38 @@ from hasys.api.schema.validation import check_objects
 from hasys.api.server.reports import plan_report
 from hasys.model.errors import Refused
 from hasys.model.findings import MonitorAction
-from hasys.store.figures import FRESH, Figures
+from hasys.store.figures import MAX_AGE_SECONDS, StoreMetrics
 from hasys.store.values import group_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import Log, group, vip
+from tests.unit.store.build import CommandLog, group, vip
 
-HEAD = "apiVersion: hasys/v1\nkind: Monitor\nmetadata: {name: m, group: web}\n"
+MONITOR_HEADER = "apiVersion: hasys/v1\nkind: Monitor\nmetadata: {name: m, group: web}\n"
 
 
 @pytest.fixture
-def log() -> Log:
-    log = Log()
+def log() -> CommandLog:
+    log = CommandLog()
     for number, name in enumerate(("n1", "n2"), start=1):
         node = pb.Object()
         node.node.metadata.name = name
         node.node.spec.addresses.append(f"10.77.0.{number}")
-        log.must(node)
-    log.must(group("web"), vip())
+        log.must_put(node)
+    log.must_put(group("web"), vip())
     return log
 
 
-def faults(spec: str, log: Log) -> list[str]:
+def faults(spec: str, log: CommandLog) -> list[str]:
     """What the client, or else the server, finds wrong with a monitor of this spec."""
     try:
-        loaded = load([("f", f"{HEAD}spec: {spec}\n")])
+        loaded = load([("f", f"{MONITOR_HEADER}spec: {spec}\n")])
     except Refused as e:
         return str(e).splitlines()
     for obj in loaded.objects:
         fill_defaults(obj)
-    return [loaded.where(fault) for fault in check_objects(loaded.objects, log.machine)]
+    return [loaded.format_fault(fault) for fault in check_objects(loaded.objects, log.machine)]
 
 
 @pytest.mark.parametrize(
@@ -115,9 +115,9 @@ def faults(spec: str, log: Log) -> list[str]:
         ),
     ],
 )
-def test_what_cannot_work_is_refused_with_its_place(spec: str, fault: str, log: Log) -> None:
-    found = faults(spec, log)
-    assert any(line.startswith(fault) for line in found), found
+def test_invalid_monitor_is_rejected_with_line_and_field(spec: str, fault: str, log: CommandLog) -> None:
+    messages = faults(spec, log)
+    assert any(line.startswith(fault) for line in messages), messages
 
 
 @pytest.mark.parametrize(
@@ -130,7 +130,7 @@ def test_what_cannot_work_is_refused_with_its_place(spec: str, fault: str, log: 
         "{http: {url: 'http://a/', statuses: [200, 204]}}",
     ],
 )
-def test_what_can_work_is_accepted(spec: str, log: Log) -> None:
+def test_valid_monitor_is_accepted(spec: str, log: CommandLog) -> None:
     assert faults(spec, log) == []
 
 
@@ -141,7 +141,7 @@ def monitor(name: str = "m", **spec: object) -> pb.Object:
     return obj
 
 
-GATED = """apiVersion: hasys/v1
+GROUP_WITH_PRECONDITION = """apiVersion: hasys/v1
 kind: Group
 metadata: {name: web}
 spec: {nodes: [{name: n1}, {name: n2}], failover: {gates: [m]}}
@@ -160,20 +160,20 @@ spec: {nodes: [{name: n1}, {name: n2}], failover: {gates: [m]}}
         ("{cpu: {limit: 9}, on: All}", ""),
     ],
 )
-def test_a15_a_gate_is_a_monitor_of_the_group_that_looks_where_the_group_is_not(
-    monitor: str, fault: str, log: Log
+def test_a15_failover_precondition_must_be_group_monitor_that_runs_on_standby(
+    monitor: str, fault: str, log: CommandLog
 ) -> None:
-    text = GATED + (f"---\n{HEAD}spec: {monitor}\n" if monitor else "")
+    text = GROUP_WITH_PRECONDITION + (f"---\n{MONITOR_HEADER}spec: {monitor}\n" if monitor else "")
     loaded = load([("f", text)])
     for obj in loaded.objects:
         fill_defaults(obj)
-    found = [loaded.where(one) for one in check_objects(loaded.objects, log.machine)]
-    assert [line[: len(fault)] for line in found] == ([fault] if fault else [])
+    messages = [loaded.format_fault(problem) for problem in check_objects(loaded.objects, log.machine)]
+    assert [line[: len(fault)] for line in messages] == ([fault] if fault else [])
 
 
-def test_a_monitor_shares_the_names_of_its_group_and_changes_no_plan(log: Log) -> None:
+def test_monitor_shares_group_namespace_and_keeps_resources_version(log: CommandLog) -> None:
     before = log.machine.group("web")
-    log.must(monitor())
+    log.must_put(monitor())
     after = log.machine.group("web")
     assert before is not None
     assert after is not None
@@ -182,19 +182,19 @@ def test_a_monitor_shares_the_names_of_its_group_and_changes_no_plan(log: Log) -
     assert not log.put(monitor("ip")).done
 
 
-def test_a_monitor_is_gone_at_once_when_it_or_its_group_is_deleted(log: Log) -> None:
-    log.must(monitor())
+def test_monitor_is_removed_immediately_when_it_or_its_group_is_deleted(log: CommandLog) -> None:
+    log.must_put(monitor())
     log.assign(node="n1", epoch=1)
     assert check_deletion(Ref("Monitor", "web", "m"), log.machine) == []
     assert log.apply(Mutation(delete=Ref("Monitor", "web", "m").key())).done
     assert log.machine.get(Ref("Monitor", "web", "m")) is None
-    log.must(monitor())
+    log.must_put(monitor())
     assert log.apply(Mutation(delete=Ref("Group", "", "web").key())).done
     assert log.machine.get(Ref("Monitor", "web", "m")) is None
     assert log.machine.group("web") is not None  # its resources have to be stopped first
 
 
-def report(log: Log, node: str, **result: object) -> list[str]:
+def report(log: CommandLog, node: str, **result: object) -> list[str]:
     """Report a result and write what follows; returns what was refused."""
     request = api.ReportRequest(node=node)
     request.monitors.add(key=Ref("Monitor", "web", "m").key(), result=mpb.MonitorResult(**result))  # type: ignore[arg-type]
@@ -204,24 +204,24 @@ def report(log: Log, node: str, **result: object) -> list[str]:
     return refused
 
 
-def stored(log: Log) -> dict[str, str]:
+def stored_states(log: CommandLog) -> dict[str, str]:
     obj = log.machine.get(Ref("Monitor", "web", "m"))
     assert obj is not None
     return {node: result.state for node, result in obj.monitor.status.nodes.items()}
 
 
-def test_results_of_several_nodes_stand_beside_each_other(log: Log) -> None:
-    log.must(monitor())
+def test_results_are_stored_per_node(log: CommandLog) -> None:
+    log.must_put(monitor())
     assert report(log, "n1", state="Ok") == []
     assert report(log, "n2", state="Failed", action="Failover", message="two\nlines") == []
-    assert stored(log) == {"n1": "Ok", "n2": "Failed"}
+    assert stored_states(log) == {"n1": "Ok", "n2": "Failed"}
     before = log.machine.revision
     report(log, "n1", state="Ok")
     assert log.machine.revision == before  # nothing new is not written
 
 
-def test_two_reports_that_race_do_not_undo_each_other(log: Log) -> None:
-    log.must(monitor())
+def test_concurrent_reports_do_not_overwrite_each_other(log: CommandLog) -> None:
+    log.must_put(monitor())
     requests = []
     for node in ("n1", "n2"):
         request = api.ReportRequest(node=node)
@@ -233,7 +233,7 @@ def test_two_reports_that_race_do_not_undo_each_other(log: Log) -> None:
 
 
 @pytest.mark.parametrize(
-    ("node", "result", "why"),
+    ("node", "result", "reason"),
     [
         ("n1", {"state": "Fine"}, "state 'Fine' is none of"),
         ("n1", {"state": "Failed", "action": "Explode"}, "action 'Explode' is none of"),
@@ -241,14 +241,14 @@ def test_two_reports_that_race_do_not_undo_each_other(log: Log) -> None:
         ("n1", {"state": "Ok", "epoch": 9}, "epoch 9 was never assigned"),
     ],
 )
-def test_a_result_that_cannot_be_is_refused(node: str, result: dict[str, object], why: str, log: Log) -> None:
-    log.must(monitor())
+def test_invalid_result_is_refused(node: str, result: dict[str, object], reason: str, log: CommandLog) -> None:
+    log.must_put(monitor())
     (refused,) = report(log, node, **result)
-    assert why in refused
+    assert reason in refused
 
 
-def test_placement_sees_what_failed_and_nothing_else(log: Log) -> None:
-    log.must(monitor(on=mpb.MonitorSpec.All, interval={"seconds": 5}, timeout={"seconds": 3}))
+def test_placement_sees_only_failed_monitors(log: CommandLog) -> None:
+    log.must_put(monitor(on=mpb.MonitorSpec.All, interval={"seconds": 5}, timeout={"seconds": 3}))
     report(log, "n1", state="Ok")
     report(log, "n2", state="Failed", action="Failover", message="busy")
     web = log.machine.group("web")
@@ -256,25 +256,25 @@ def test_placement_sees_what_failed_and_nothing_else(log: Log) -> None:
     info = group_of(web, log.machine.members_of("web"))
     (finding,) = info.findings
     assert (finding.monitor, finding.node, finding.action) == ("m", "n2", MonitorAction.FAILOVER)
-    assert finding.patience == 8.0
+    assert finding.grace_period == 8.0
     assert [r.name for r in info.resources] == ["ip"]
 
 
-def test_figures_grow_old_and_are_bounded() -> None:
+def test_node_metrics_expire_and_are_bounded() -> None:
     now = 0.0
-    figures = Figures(lambda: now)
-    assert figures.of("n1") is None
-    many = mpb.NodeFigures(cpu=5.0, monitors=[mpb.MonitorFigure(name="m")] * 10_000)
-    figures.put("n1", many)
-    kept = figures.of("n1")
-    assert kept is not None
-    assert (kept.cpu, len(kept.monitors)) == (5.0, 4000)
-    now = FRESH
-    assert figures.of("n1") is None
+    metrics = StoreMetrics(lambda: now)
+    assert metrics.get("n1") is None
+    oversized = mpb.NodeFigures(cpu=5.0, monitors=[mpb.MonitorFigure(name="m")] * 10_000)
+    metrics.put("n1", oversized)
+    retained = metrics.get("n1")
+    assert retained is not None
+    assert (retained.cpu, len(retained.monitors)) == (5.0, 4000)
+    now = MAX_AGE_SECONDS
+    assert metrics.get("n1") is None
 
 
-def test_every_monitor_of_the_schema_says_what_it_watches() -> None:
+def test_monitor_type_is_derived_from_spec() -> None:
     spec = mpb.MonitorSpec(virtual_ip=mpb.VirtualIPMonitor())
-    assert monitors.watched(spec) == "virtualIP"
-    assert monitors.watched(mpb.MonitorSpec()) == ""
-    assert len(monitors.WATCHES) == 19
+    assert monitors.monitor_type(spec) == "virtualIP"
+    assert monitors.monitor_type(mpb.MonitorSpec()) == ""
+    assert len(monitors.MONITOR_TYPES) == 19

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.server.interfaces import taken
-from hasys.store.figures import Figures
+from hasys.api.server.interfaces import check_address_conflicts
+from hasys.store.figures import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.build import Log, group, vip
+from tests.unit.store.build import CommandLog, group, vip
 
 
 def node(name: str) -> pb.Object:
@@ -18,26 +18,26 @@ def node(name: str) -> pb.Object:
 
 
 @pytest.fixture
-def figures() -> Figures:
-    found = Figures(lambda: 0.0)
-    found.put("n2", mpb.NodeFigures(addresses={"10.0.0.50": "eth1", "fd00::50": "eth1"}))
-    return found
+def metrics() -> StoreMetrics:
+    reported = StoreMetrics(lambda: 0.0)
+    reported.put("n2", mpb.NodeFigures(addresses={"10.0.0.50": "eth1", "fd00::50": "eth1"}))
+    return reported
 
 
 @pytest.mark.parametrize(
     ("address", "free"), [("10.0.0.50/32", False), ("FD00:0::50/64", False), ("10.0.0.51/24", True)]
 )
-def test_an_address_of_a_server_is_refused_whatever_its_spelling(figures: Figures, address: str, free: bool) -> None:
-    log = Log()
-    log.must(node("n1"), node("n2"), group("web", "n1"))
-    faults = [str(fault) for fault in taken([vip(address=address)], log.machine, figures)]
+def test_address_owned_by_node_is_rejected_in_any_notation(metrics: StoreMetrics, address: str, free: bool) -> None:
+    log = CommandLog()
+    log.must_put(node("n1"), node("n2"), group("web", "n1"))
+    faults = [str(fault) for fault in check_address_conflicts([vip(address=address)], log.machine, metrics)]
     assert (faults == []) == free
     assert free or "is on eth1 of n2, and not by hasys: use a free one" in faults[0]
 
 
-def test_what_is_stored_already_is_not_judged_again_but_for_a_node_that_joins_the_group(figures: Figures) -> None:
-    log = Log()
-    log.must(node("n1"), node("n2"), group("web", "n1"), vip(address="10.0.0.50/24"))
-    assert list(taken([vip(address="10.0.0.50/24"), group("web", "n1")], log.machine, figures)) == []
-    (fault,) = taken([group("web", "n1", "n2")], log.machine, figures)
+def test_stored_address_is_rechecked_only_for_node_added_to_group(metrics: StoreMetrics) -> None:
+    log = CommandLog()
+    log.must_put(node("n1"), node("n2"), group("web", "n1"), vip(address="10.0.0.50/24"))
+    assert list(check_address_conflicts([vip(address="10.0.0.50/24"), group("web", "n1")], log.machine, metrics)) == []
+    (fault,) = check_address_conflicts([group("web", "n1", "n2")], log.machine, metrics)
     assert fault.field == "spec.nodes"

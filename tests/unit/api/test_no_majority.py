@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import Client
-from hasys.api.server.forwarding import no_leader
+from hasys.api.server.forwarding import no_leader_message
 from hasys.manager.outages.probe import probe_servers
 from hasys.model.errors import NoMajority
-from hasys.store.machine import Machine as StateMachine
+from hasys.store.machine import ClusterStateMachine as StateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.memory import MemoryEngine
 from tests.proofs import proves
-from tests.unit.api.cluster import Cluster, running
+from tests.unit.api.cluster import Cluster, running_cluster
 
 pytestmark = pytest.mark.anyio
 
@@ -26,14 +26,14 @@ pytestmark = pytest.mark.anyio
 @pytest.fixture
 async def leaderless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Cluster]:
     """For long enough; the clients' own patience is shortened."""
-    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS", 0.0)
-    monkeypatch.setattr("hasys.api.client.calling.ELSEWHERE", 0.05)
-    async with running(tmp_path) as cluster:
+    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
+    monkeypatch.setattr("hasys.api.client.calling.QUORUM_SEARCH_SECONDS", 0.05)
+    async with running_cluster(tmp_path) as cluster:
         cluster.elect(None)
         yield cluster
 
 
-async def test_a_change_is_refused_for_lack_of_a_majority(leaderless: Cluster) -> None:
+async def test_write_is_refused_without_majority(leaderless: Cluster) -> None:
     client = await leaderless.client()
     obj = pb.Object()
     obj.group.metadata.name = "web"
@@ -44,41 +44,41 @@ async def test_a_change_is_refused_for_lack_of_a_majority(leaderless: Cluster) -
 
 
 @pytest.mark.parametrize(
-    ("name", "connected", "said"),
+    ("name", "connected", "expected"),
     [
         ("n1", ("n1", "w", "dr1"), "2 of 3 voters see each other (n1, w)"),
         ("dr1", ("n2",), "1 of 3 voters see each other (n2)"),
         ("dr1", (), "dr1 sees none of the 3 voters"),
     ],
 )
-def test_a_copy_of_the_log_at_another_site_is_not_counted(name: str, connected: tuple[str, ...], said: str) -> None:
+def test_no_leader_message_does_not_count_remote_log_replica(
+    name: str, connected: tuple[str, ...], expected: str
+) -> None:
     engine = MemoryEngine(StateMachine(), name=name)
     status = replace(engine.status(), leader=None, voters=("n1", "n2", "w"), connected=connected)
     engine.status = lambda: status  # type: ignore[method-assign]
-    assert no_leader(engine, name) == f"no leader: {said}, a majority is needed"
+    assert no_leader_message(engine, name) == f"no leader: {expected}, a majority is needed"
 
 
-async def test_the_status_is_told_by_whoever_is_asked(leaderless: Cluster) -> None:
+async def test_any_member_serves_status_without_leader(leaderless: Cluster) -> None:
     client = await leaderless.client()
     assert (await client.status()).cluster.name == "demo"
     assert (await anext(client.watch_status())).cluster.name == "demo"
 
 
-async def test_the_managers_probe_is_answered_during_an_election(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_manager_probe_is_answered_during_election(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The member may fail while it waits for a leader. The manager must know that its groups served until then."""
-    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS", 3600.0)
-    async with running(tmp_path) as cluster:
+    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 3600.0)
+    async with running_cluster(tmp_path) as cluster:
         cluster.elect(None)
-        answers: asyncio.Queue[api.StatusResponse] = asyncio.Queue()
+        responses: asyncio.Queue[api.StatusResponse] = asyncio.Queue()
         client = await cluster.client("admin", "admin", "n2")
-        probe = asyncio.create_task(probe_servers(client, lambda: True, answers.put_nowait))
+        probe = asyncio.create_task(probe_servers(client, lambda: True, responses.put_nowait))
         try:
             async with asyncio.timeout(20):
-                assert not (await answers.get()).cluster.quorum
+                assert not (await responses.get()).cluster.quorum
                 cluster.elect("n1")
-                while not (status := await answers.get()).cluster.leader:
+                while not (status := await responses.get()).cluster.leader:
                     pass
         finally:
             probe.cancel()
@@ -86,7 +86,7 @@ async def test_the_managers_probe_is_answered_during_an_election(
         assert status.cluster.HasField("commits"), "only the leader reports these"
 
 
-async def test_a_watch_does_not_show_a_leader_together_with_the_stored_state(leaderless: Cluster) -> None:
+async def test_status_watch_never_combines_leader_with_local_state(leaderless: Cluster) -> None:
     """A follower's own status calls every group Blocked. In a cluster with a leader, that would read as an outage."""
     client = await leaderless.client("admin", "admin", "n2")
     watch = client.watch_status()
@@ -99,12 +99,10 @@ async def test_a_watch_does_not_show_a_leader_together_with_the_stored_state(lea
     assert status.cluster.HasField("commits"), "only the leader reports these"
 
 
-async def test_a_server_with_a_majority_is_preferred_to_one_without(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_server_with_majority_is_preferred(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first server of the list is cut off from the others, but not from the client."""
-    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS", 0.0)
-    async with running(tmp_path) as cluster:
+    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
+    async with running_cluster(tmp_path) as cluster:
         for name, member in cluster.members.items():
             member.engine.elect(None if name == "n2" else "n1")
         client = await cluster.client("admin", "admin", "n2", "n1")
@@ -114,11 +112,9 @@ async def test_a_server_with_a_majority_is_preferred_to_one_without(
         assert (await client.apply([obj])).results[0].action == "created"
 
 
-async def test_a_watch_of_the_status_leaves_a_server_without_a_majority_when_another_one_has_one(
-    leaderless: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_status_watch_moves_to_server_with_majority(leaderless: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """As the server at another site is, when the first site is back and the line is not."""
-    monkeypatch.setattr("hasys.api.client.calling.AWAY", 0.01)
+    monkeypatch.setattr("hasys.api.client.calling.LEADER_POLL_SECONDS", 0.01)
     client = await leaderless.client("admin", "admin", "n2", "n1")
     watch = client.watch_status()
     await anext(watch)
@@ -131,16 +127,16 @@ async def test_a_watch_of_the_status_leaves_a_server_without_a_majority_when_ano
 
 
 @proves("S1a")
-async def test_a_server_that_is_cut_off_is_left_even_if_the_next_one_is_not_reached(
+async def test_client_leaves_partitioned_server_even_if_next_one_is_unreachable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An agent kept to its own node's server, which answered that there is no leader, and never tried the third."""
-    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS", 0.0)
-    async with running(tmp_path) as cluster:
+    monkeypatch.setattr("hasys.api.server.forwarding.LEADERLESS_SECONDS", 0.0)
+    async with running_cluster(tmp_path) as cluster:
         for name, member in cluster.members.items():
             member.engine.elect(None if name == "n2" else "n3")
         await cluster.members["n1"].stop()
-        own = cluster.context(cluster.authority.issue("n2", "node"), "n2", "n1", "n3")
-        async with Client(replace(own, follow_leader=False)) as client, asyncio.timeout(5):
-            found = await anext(client.watch(["Node"]))
-            assert found.changes
+        context = cluster.context(cluster.authority.issue("n2", "node"), "n2", "n1", "n3")
+        async with Client(replace(context, follow_leader=False)) as client, asyncio.timeout(5):
+            response = await anext(client.watch(["Node"]))
+            assert response.changes

@@ -21,7 +21,7 @@ from tests.unit.store.build import group, vip
 
 pytestmark = pytest.mark.anyio
 
-TELLS = """
+HELPER_SCRIPT = """
 import os, sys, time
 from hasys.v1 import api_pb2 as api
 words = sys.argv[1:]
@@ -43,45 +43,45 @@ else:
 
 
 @pytest.fixture(autouse=True)
-def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def fake_helper(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In the place of the one that looks at this machine."""
     file = tmp_path / "tells.py"
-    file.write_text(TELLS)
-    monkeypatch.setattr(nodes, "TELL", (sys.executable, str(file)))
+    file.write_text(HELPER_SCRIPT)
+    monkeypatch.setattr(nodes, "HELPER_COMMAND", (sys.executable, str(file)))
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"], ids=["the leader", "another"])
-@pytest.mark.parametrize("about", ["n1", "n3"])
-async def test_whoever_is_asked_the_node_itself_answers(cluster: Cluster, asked: str, about: str) -> None:
-    client = await cluster.client("admin", "admin", asked, follow_leader=False)
-    found = await client.inventory(about, ["/etc/fstab"])
-    assert Path(found.node).parent.name == about
-    assert ([path.path for path in found.paths], list(found.users)) == (["/etc/fstab"], ["root"])
+@pytest.mark.parametrize("server", ["n1", "n2"], ids=["the leader", "another"])
+@pytest.mark.parametrize("target", ["n1", "n3"])
+async def test_target_node_answers_through_any_server(cluster: Cluster, server: str, target: str) -> None:
+    client = await cluster.client("admin", "admin", server, follow_leader=False)
+    response = await client.inventory(target, ["/etc/fstab"])
+    assert Path(response.node).parent.name == target
+    assert ([path.path for path in response.paths], list(response.users)) == (["/etc/fstab"], ["root"])
 
 
-async def test_no_leader_is_needed(cluster: Cluster) -> None:
+async def test_inventory_needs_no_leader(cluster: Cluster) -> None:
     cluster.elect(None)
     client = await cluster.client("admin", "admin", "n2")
     assert (await client.inventory("n3")).users
 
 
-async def test_a_log_comes_in_whole_lines_and_goes_on(cluster: Cluster) -> None:
+async def test_logs_stream_whole_lines_and_helper_exits_when_reader_leaves(cluster: Cluster) -> None:
     client = await cluster.client("admin", "admin", "n2")
-    assert b"".join([answer.text async for answer in client.logs("n3")]) == b"first\nhalf"
+    assert b"".join([chunk.text async for chunk in client.logs("n3")]) == b"first\nhalf"
     log = client.logs("n3", follow=True)
     async with asyncio.timeout(20):
-        said = (await anext(log)).text
-        while not said.endswith(b"\n") or b"done" not in said:
-            said += (await anext(log)).text
-        assert said.startswith(b"first\nhalf done ")
-        ends = pidfd_open(int(said.split()[-1]))
+        output = (await anext(log)).text
+        while not output.endswith(b"\n") or b"done" not in output:
+            output += (await anext(log)).text
+        assert output.startswith(b"first\nhalf done ")
+        pidfd = pidfd_open(int(output.split()[-1]))
         await log.aclose()  # type: ignore[attr-defined]
-        ended, _, _ = await asyncio.to_thread(select.select, [ends], [], [], 10)
-    os.close(ends)
-    assert ended, "nobody reads any more, and the program goes on"
+        exited, _, _ = await asyncio.to_thread(select.select, [pidfd], [], [], 10)
+    os.close(pidfd)
+    assert exited, "nobody reads any more, and the program goes on"
 
 
-async def test_what_cannot_be_answered_says_why(cluster: Cluster) -> None:
+async def test_unanswerable_request_reports_reason(cluster: Cluster) -> None:
     client = await cluster.client()
     with pytest.raises(NotFound, match="'n9' does not exist"):
         await client.inventory("n9")
@@ -92,15 +92,15 @@ async def test_what_cannot_be_answered_says_why(cluster: Cluster) -> None:
         await client.inventory("n3")
 
 
-async def test_a_node_of_an_older_version_is_named(cluster: Cluster) -> None:
+async def test_error_names_node_that_runs_older_version(cluster: Cluster) -> None:
     router = cluster.members["n3"].server._router
-    for table in (router._here, router._away):
+    for table in (router._leader_handlers, router._follower_handlers):
         del table["/hasys.v1.Nodes/Inventory"]
     with pytest.raises(Refused, match="n3 runs a version that cannot say this"):
         await (await cluster.client("admin", "admin", "n1")).inventory("n3")
 
 
-async def test_a_node_asks_nothing_about_others(cluster: Cluster) -> None:
+async def test_node_cannot_query_other_nodes(cluster: Cluster) -> None:
     node = await cluster.client("node", "n2")
     with pytest.raises(Denied):
         await node.inventory("n1")
@@ -108,21 +108,21 @@ async def test_a_node_asks_nothing_about_others(cluster: Cluster) -> None:
         await anext(node.logs("n1"))
 
 
-async def test_a_program_that_fails_is_no_answer(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nodes, "TELL", ("false",))
+async def test_helper_failure_is_reported_as_error(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(nodes, "HELPER_COMMAND", ("false",))
     with pytest.raises(Refused, match="could not say"):
         await (await cluster.client()).inventory("n1")
 
 
-async def test_a_monitor_is_tried_on_the_node_that_is_named_as_it_is_stored_or_would_be(cluster: Cluster) -> None:
+async def test_try_monitor_runs_stored_or_given_spec_on_named_node(cluster: Cluster) -> None:
     admin = await cluster.client()
     stored = pb.Object()
     stored.monitor.metadata.CopyFrom(pb.Metadata(name="answers", group="web"))
     stored.monitor.spec.tcp.port = 80
     await admin.apply([group("web", "n1", "n3"), vip(), stored])
-    found = await admin.try_monitor("n3", "web", "answers")
-    assert Path(found.node).parent.name == "n3"
-    assert found.detail == "monitor group virtual_ip monitor; port 80"
+    response = await admin.try_monitor("n3", "web", "answers")
+    assert Path(response.node).parent.name == "n3"
+    assert response.detail == "monitor group virtual_ip monitor; port 80"
     other = mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=81))
     assert (await admin.try_monitor("n3", "web", "new", other)).detail == "monitor group virtual_ip monitor; port 81"
     with pytest.raises(NotFound, match="'new' does not exist in group 'web'"):

@@ -10,164 +10,174 @@ from random import Random
 import pytest
 
 from hasys.api.client.auth import ADMIN, Caller
-from hasys.api.client.statuses import Whole
-from hasys.api.server.calls import Call
-from hasys.api.server.looks import Record, Told
-from hasys.api.server.status import SLICE, StatusService
-from hasys.api.server.streams import Streams
-from hasys.store.machine import Machine
+from hasys.api.client.statuses import StatusMerger
+from hasys.api.server.calls import CallContext
+from hasys.api.server.looks import StatusDiffer, StatusSnapshot
+from hasys.api.server.status import SLICE_SECONDS, StatusService
+from hasys.api.server.streams import StreamLimiter
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
 pytestmark = pytest.mark.anyio
-STEPS = 10
+GROUP_COUNT = 10
 DEMO = api_pb2.ClusterView(name="demo")
 
 
-def slow(answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+def slow_source(response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
     """Ten groups, each of which takes as long as may be worked at a stretch."""
-    for number in range(STEPS):
-        until = time.monotonic() + SLICE
+    for number in range(GROUP_COUNT):
+        until = time.monotonic() + SLICE_SECONDS
         while time.monotonic() < until:
             pass
-        answer.groups.add(name=f"g{number}")
+        response.groups.add(name=f"g{number}")
         yield
 
 
-async def test_while_a_long_answer_is_worked_out_other_tasks_get_their_turn() -> None:
-    turns = 0
+async def test_building_large_status_yields_to_other_tasks() -> None:
+    heartbeats = 0
 
     async def heartbeat() -> None:
-        nonlocal turns
+        nonlocal heartbeats
         while True:
-            turns += 1
+            heartbeats += 1
             await asyncio.sleep(0)
 
-    beating = asyncio.create_task(heartbeat())
-    service = StatusService(Machine(), slow, Streams())
-    alone = service.alone(api_pb2.StatusRequest())
-    answer = await anext(alone)
-    assert [g.name for g in answer.groups] == [f"g{number}" for number in range(STEPS)]
-    assert turns >= STEPS
-    beating.cancel()
+    heartbeat_task = asyncio.create_task(heartbeat())
+    service = StatusService(ClusterStateMachine(), slow_source, StreamLimiter())
+    stream = service.watch_local(api_pb2.StatusRequest())
+    response = await anext(stream)
+    assert [g.name for g in response.groups] == [f"g{number}" for number in range(GROUP_COUNT)]
+    assert heartbeats >= GROUP_COUNT
+    heartbeat_task.cancel()
 
 
-class Seen:
+class FakeStatusSource:
     """A source of the status that the test changes."""
 
     def __init__(self) -> None:
         self.status = api_pb2.StatusResponse()
         self.status.cluster.name = "demo"
-        self.looks = 0
+        self.samples = 0
 
-    def __call__(self, answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-        self.looks += 1
-        answer.CopyFrom(self.status)
+    def __call__(self, response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+        self.samples += 1
+        response.CopyFrom(self.status)
         yield
 
 
-def watching(
-    seen: Seen, count: int = 1, **request: object
+def open_watches(
+    source: FakeStatusSource, count: int = 1, **request: object
 ) -> tuple[StatusService, list[AsyncIterator[api_pb2.StatusResponse]]]:
     """Streams of one service, each opened with this request."""
-    service = StatusService(Machine(), seen, Streams())
-    asked = api_pb2.StatusRequest(**request)  # type: ignore[arg-type]
-    return service, [service.watch(asked, Call(Caller(ADMIN, "bob"), None)) for _ in range(count)]
+    service = StatusService(ClusterStateMachine(), source, StreamLimiter())
+    status_request = api_pb2.StatusRequest(**request)  # type: ignore[arg-type]
+    return service, [service.watch(status_request, CallContext(Caller(ADMIN, "bob"), None)) for _ in range(count)]
 
 
-async def test_who_asks_for_changes_is_told_everything_first_and_then_what_differs() -> None:
-    seen = Seen()
-    seen.status.nodes.add(name="n1", state="Ready")
-    seen.status.nodes.add(name="n2", state="Ready")
-    seen.status.groups.add(name="web", phase="Running")
-    seen.status.groups.add(name="db", phase="Running")
-    service, (stream,) = watching(seen, changes_only=True)
+async def test_delta_watch_sends_full_status_then_differences() -> None:
+    source = FakeStatusSource()
+    source.status.nodes.add(name="n1", state="Ready")
+    source.status.nodes.add(name="n2", state="Ready")
+    source.status.groups.add(name="web", phase="Running")
+    source.status.groups.add(name="db", phase="Running")
+    service, (stream,) = open_watches(source, changes_only=True)
     first = await anext(stream)
     assert (first.changes, len(first.nodes), len(first.groups)) == (False, 2, 2)
 
-    seen.status.groups[0].phase = "Failed"
-    del seen.status.groups[1], seen.status.nodes[1]
-    service.poke()
-    then = await anext(stream)
-    assert [(group.name, group.phase) for group in then.groups] == [("web", "Failed")]
-    assert (then.changes, list(then.nodes), list(then.gone_groups), list(then.gone_nodes)) == (True, [], ["db"], ["n2"])
+    source.status.groups[0].phase = "Failed"
+    del source.status.groups[1], source.status.nodes[1]
+    service.notify_change()
+    delta = await anext(stream)
+    assert [(group.name, group.phase) for group in delta.groups] == [("web", "Failed")]
+    assert (delta.changes, list(delta.nodes), list(delta.gone_groups), list(delta.gone_nodes)) == (
+        True,
+        [],
+        ["db"],
+        ["n2"],
+    )
 
-    service.poke()
-    beat = await anext(stream)
-    assert (beat.cluster.name, list(beat.groups), list(beat.gone_groups)) == ("demo", [], [])
+    service.notify_change()
+    heartbeat = await anext(stream)
+    assert (heartbeat.cluster.name, list(heartbeat.groups), list(heartbeat.gone_groups)) == ("demo", [], [])
 
 
-async def test_what_is_different_at_each_look_is_no_change_of_a_node() -> None:
-    seen = Seen()
-    node = seen.status.nodes.add(name="n1", state="Ready")
+async def test_volatile_fields_do_not_count_as_node_change() -> None:
+    source = FakeStatusSource()
+    node = source.status.nodes.add(name="n1", state="Ready")
     node.lease.remaining.nanos = node.guard.lag.nanos = 5
     node.figures.cpu = 3
-    service, (plain,) = watching(seen, changes_only=True)
-    told = service.watch(api_pb2.StatusRequest(changes_only=True, figures=True), Call(Caller(ADMIN, "eve"), None))
+    service, (plain,) = open_watches(source, changes_only=True)
+    with_metrics = service.watch(
+        api_pb2.StatusRequest(changes_only=True, figures=True), CallContext(Caller(ADMIN, "eve"), None)
+    )
     assert not (await anext(plain)).nodes[0].HasField("figures")
-    assert (await anext(told)).figures["n1"].cpu == 3
+    assert (await anext(with_metrics)).figures["n1"].cpu == 3
     node.lease.remaining.nanos, node.figures.cpu = 7, 4
-    service.poke()
+    service.notify_change()
     assert not (await anext(plain)).nodes
-    then = await anext(told)
-    assert (list(then.nodes), then.figures["n1"].cpu) == ([], 4)
+    delta = await anext(with_metrics)
+    assert (list(delta.nodes), delta.figures["n1"].cpu) == ([], 4)
 
 
 @pytest.mark.parametrize("changes_only", [False, True])
-async def test_several_groups_can_be_named_and_one_that_does_not_exist_is_no_error(changes_only: bool) -> None:
-    seen = Seen()
+async def test_watch_accepts_several_groups_including_unknown_ones(changes_only: bool) -> None:
+    source = FakeStatusSource()
     for name in ("a", "b", "c"):
-        seen.status.groups.add(name=name)
-    _, (stream,) = watching(seen, groups=["a", "c", "x"], changes_only=changes_only)
-    answer = await anext(stream)
-    assert [group.name for group in answer.groups] == ["a", "c"]
-    assert list(answer.gone_groups) == (["x"] if changes_only else [])
+        source.status.groups.add(name=name)
+    _, (stream,) = open_watches(source, groups=["a", "c", "x"], changes_only=changes_only)
+    response = await anext(stream)
+    assert [group.name for group in response.groups] == ["a", "c"]
+    assert list(response.gone_groups) == (["x"] if changes_only else [])
 
 
 @pytest.mark.parametrize("named", [["web@n2"], ["web", "web@n2"]])
-async def test_who_watches_one_node_of_a_farm_is_told_of_it(named: list[str]) -> None:
-    def source(answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-        answer.groups.add(name=group or "web")
+async def test_farm_instance_can_be_watched_by_name(named: list[str]) -> None:
+    def source(response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+        response.groups.add(name=group or "web")
         yield
 
-    service = StatusService(Machine(), source, Streams())
-    bob = Call(Caller(ADMIN, "bob"), None)
+    service = StatusService(ClusterStateMachine(), source, StreamLimiter())
+    bob = CallContext(Caller(ADMIN, "bob"), None)
     request = api_pb2.StatusRequest(groups=named)
-    answer = await anext(service.watch(request, bob))
-    assert [group.name for group in answer.groups] == named
+    response = await anext(service.watch(request, bob))
+    assert [group.name for group in response.groups] == named
     assert [group.name for group in (await service.get(request, bob)).groups] == named
 
 
-async def test_many_watchers_share_one_look() -> None:
-    seen = Seen()
-    service, streams = watching(seen, count=5)
+async def test_watchers_share_one_snapshot() -> None:
+    source = FakeStatusSource()
+    service, streams = open_watches(source, count=5)
     for _ in range(3):
-        before = seen.looks
+        before = source.samples
         await asyncio.gather(*(anext(stream) for stream in streams))
-        assert seen.looks == before + 1
-        service.poke()
+        assert source.samples == before + 1
+        service.notify_change()
 
 
-def test_what_a_client_makes_of_changes_is_what_the_server_saw() -> None:
+def test_client_merge_of_deltas_equals_server_status() -> None:
     """Whatever comes, changes and goes; also for a stream that misses looks."""
     random = Random(1)
-    record, streams = Record(), [(Told(api_pb2.StatusRequest(figures=True)), Whole()) for _ in range(3)]
+    snapshot, streams = (
+        StatusSnapshot(),
+        [(StatusDiffer(api_pb2.StatusRequest(figures=True)), StatusMerger()) for _ in range(3)],
+    )
     groups: dict[str, str] = {}
     for _ in range(200):
-        answer = api_pb2.StatusResponse(cluster=DEMO, resource_version=random.randrange(99))
+        response = api_pb2.StatusResponse(cluster=DEMO, resource_version=random.randrange(99))
         for name in random.sample("abcdef", random.randrange(3)):
             if groups.pop(name, None) is None or random.random() < 0.5:
                 groups[name] = random.choice(["Running", "Failed"])
         for name, phase in sorted(groups.items()):
-            answer.groups.add(name=name, phase=phase)
-            answer.nodes.add(name=name, state=phase).figures.cpu = random.randrange(3)
-        for told, whole in streams:
+            response.groups.add(name=name, phase=phase)
+            response.nodes.add(name=name, state=phase).figures.cpu = random.randrange(3)
+        for differ, merger in streams:
             if random.random() < 0.7:
-                record.take(answer)
-                assert whole.merge(told.next(record)) == answer
+                snapshot.update(response)
+                assert merger.merge(differ.next_response(snapshot)) == response
 
 
-def test_an_older_server_that_sends_everything_is_understood() -> None:
-    whole = Whole()
+def test_merger_accepts_full_responses_from_older_server() -> None:
+    merger = StatusMerger()
     for names in (["a", "b"], ["b"]):
-        answer = api_pb2.StatusResponse(cluster=DEMO, groups=[api_pb2.GroupView(name=name) for name in names])
-        assert whole.merge(answer) == answer
+        response = api_pb2.StatusResponse(cluster=DEMO, groups=[api_pb2.GroupView(name=name) for name in names])
+        assert merger.merge(response) == response

@@ -3,60 +3,62 @@
 from __future__ import annotations
 
 from hasys.api.schema.convert import duration
-from hasys.api.schema.timeline import Timeline, timelines
+from hasys.api.schema.timeline import Timeline, build_timelines
 from hasys.v1 import objects_pb2 as pb
 
-T0 = 1_700_000_000
+START_SECONDS = 1_700_000_000
 
 
 def event(
-    reason: str, at: float, epoch: int = 2, *, node: str = "n2", about: str = "", took: float = 0.0, cause: str = "",
+    reason: str, at: float, epoch: int = 2, *, node: str = "n2", resource: str = "", elapsed: float = 0.0, cause: str = "",
     clock: str = "n3", actor: str = "controller",
 ) -> pb.Event:  # fmt: skip
-    made = pb.Event(reason=reason, epoch=epoch, node=node, cause=cause, clock=clock, actor=actor)
-    made.regarding.CopyFrom(
-        pb.Key(kind="VirtualIP", group="web", name=about) if about else pb.Key(kind="Group", name="web")
+    record = pb.Event(reason=reason, epoch=epoch, node=node, cause=cause, clock=clock, actor=actor)
+    record.regarding.CopyFrom(
+        pb.Key(kind="VirtualIP", group="web", name=resource) if resource else pb.Key(kind="Group", name="web")
     )
-    made.time.FromNanoseconds(T0 * 10**9 + round(at * 1e9))
-    if took:
-        made.duration.CopyFrom(duration(took))
-    return made
+    record.time.FromNanoseconds(START_SECONDS * 10**9 + round(at * 1e9))
+    if elapsed:
+        record.duration.CopyFrom(duration(elapsed))
+    return record
 
 
-def lost_node(clock: str = "n3") -> list[pb.Event]:
+def lost_node_events(clock: str = "n3") -> list[pb.Event]:
     """n1 had web and died at 0; a record of each part of the failover, in the order in which it is committed."""
     agent = "agent/n2"
     return [
         event("GroupAssigned", -100, 1, node="n1"),
-        event("ResourceStarted", -99, 1, node="n1", about="web-ip", took=0.1),
+        event("ResourceStarted", -99, 1, node="n1", resource="web-ip", elapsed=0.1),
         event("GroupRunning", -98, 1, node="n1"),
-        event("FailoverStarted", 0.7, took=0.7, cause="n1 is lost: no keep-alive"),
+        event("FailoverStarted", 0.7, elapsed=0.7, cause="n1 is lost: no keep-alive"),
         event("GroupRunning", 1.2, clock=clock),
         event("GroupGranted", 1.0, cause="the lease of n1 is over"),
         event("GroupPermitted", 1.01, actor=agent),
-        event("ResourceStarted", 1.06, about="web-ip", took=0.05, actor=agent),
-        event("FirstAnswer", 1.3, about="web-http", actor=agent),
+        event("ResourceStarted", 1.06, resource="web-ip", elapsed=0.05, actor=agent),
+        event("FirstAnswer", 1.3, resource="web-http", actor=agent),
         event("Fenced", 9.0, 1, node="n1", actor="agent/n1"),
-        event("ResourceRestarted", 30.0, about="web-ip", actor=agent),
+        event("ResourceRestarted", 30.0, resource="web-ip", actor=agent),
         event("GroupDegraded", 40.0),
     ]
 
 
-def failover(events: list[pb.Event]) -> Timeline:
-    (found,) = [line for line in timelines(events) if line.epoch == 2]
-    return found
+def failover_timeline(events: list[pb.Event]) -> Timeline:
+    (matched,) = [timeline for timeline in build_timelines(events) if timeline.epoch == 2]
+    return matched
 
 
-def test_a_failover_counts_from_the_last_sign_of_life_to_the_word_that_it_runs() -> None:
-    line = failover(lost_node())
-    assert (line.what, line.previous, line.node, line.actor) == ("failover", "n1", "n2", "controller")
-    assert (line.begun, round(line.decided, 6)) == (T0 * 10**9, 0.7)
-    assert (round(line.ended or 0, 6), line.well, line.clocks) == (1.2, True, ("n3",))
+def test_failover_lasts_from_last_keepalive_to_group_running() -> None:
+    timeline = failover_timeline(lost_node_events())
+    assert (timeline.kind, timeline.previous, timeline.node, timeline.actor) == ("failover", "n1", "n2", "controller")
+    assert (timeline.start_ns, round(timeline.decided, 6)) == (START_SECONDS * 10**9, 0.7)
+    assert (round(timeline.ended or 0, 6), timeline.succeeded, timeline.clocks) == (1.2, True, ("n3",))
 
 
-def test_each_part_stands_at_its_time_with_the_node_that_saw_it() -> None:
-    told = [(round(m.begin, 6), round(m.lasted, 6), m.node, m.what) for m in failover(lost_node()).marks]
-    assert told == [
+def test_each_phase_has_its_time_and_observing_node() -> None:
+    marks = [
+        (round(m.begin, 6), round(m.duration, 6), m.node, m.label) for m in failover_timeline(lost_node_events()).marks
+    ]
+    assert marks == [
         (0.0, 0.7, "n3", "detected: n1 is lost: no keep-alive"),
         (0.7, 0.0, "n3", "decided: failover from n1 to n2"),
         (1.0, 0.0, "n3", "granted: the lease of n1 is over"),
@@ -68,52 +70,52 @@ def test_each_part_stands_at_its_time_with_the_node_that_saw_it() -> None:
     ]
 
 
-def test_the_order_in_which_reports_arrive_does_not_matter() -> None:
-    assert failover(lost_node()[::-1]) == failover(lost_node())
+def test_timeline_is_independent_of_event_order() -> None:
+    assert failover_timeline(lost_node_events()[::-1]) == failover_timeline(lost_node_events())
 
 
-def test_a_leader_that_changed_in_between_is_named() -> None:
-    assert set(failover(lost_node(clock="n2")).clocks) == {"n3", "n2"}
+def test_timeline_lists_clocks_of_all_leaders_involved() -> None:
+    assert set(failover_timeline(lost_node_events(clock="n2")).clocks) == {"n3", "n2"}
 
 
-def test_an_order_counts_from_the_decision_and_shows_the_stop() -> None:
-    line = failover(
+def test_switchover_starts_at_decision_and_shows_resource_stop() -> None:
+    timeline = failover_timeline(
         [
             event("GroupAssigned", -100, 1, node="n1"),
             event("MoveStarted", 0, cause="switchover by admin", actor="admin"),
-            event("ResourceStopped", 0.3, 1, node="n1", about="web-ip", took=0.2, actor="agent/n1"),
+            event("ResourceStopped", 0.3, 1, node="n1", resource="web-ip", elapsed=0.2, actor="agent/n1"),
             event("GroupGranted", 0.31, cause="n1 released it"),
         ]
     )
-    told = [(round(m.begin, 6), m.what) for m in line.marks]
-    assert told == [
+    marks = [(round(m.begin, 6), m.label) for m in timeline.marks]
+    assert marks == [
         (0.0, "decided: move from n1 to n2: switchover by admin"),
         (0.1, "web-ip stops"),
         (0.31, "granted: n1 released it"),
     ]
-    assert line.ended is None
+    assert timeline.ended is None
 
 
-def test_a_failed_resource_that_caused_the_move_is_where_it_begins() -> None:
-    line = failover(
+def test_timeline_starts_at_resource_failure_that_caused_move() -> None:
+    timeline = failover_timeline(
         [
             event("GroupRunning", -100, 1, node="n1"),
-            event("MonitorFailed", -50, 1, node="n1", about="disk", cause="full", actor="agent/n1"),
-            event("ResourceFailed", -0.2, 1, node="n1", about="app", cause="exit status 1", actor="agent/n1"),
+            event("MonitorFailed", -50, 1, node="n1", resource="disk", cause="full", actor="agent/n1"),
+            event("ResourceFailed", -0.2, 1, node="n1", resource="app", cause="exit status 1", actor="agent/n1"),
             event("MoveStarted", 0, cause="app failed on n1"),
             event("GroupFailed", 1, cause="app failed on n2"),
         ]
     )
-    assert [m.what for m in line.marks] == [
+    assert [m.label for m in timeline.marks] == [
         "app fails: exit status 1", "decided: move from n1 to n2: app failed on n1", "failed: app failed on n2",
     ]  # fmt: skip
-    assert round(line.decided, 6) == 0.2
-    assert line.ended is not None
-    assert not line.well
+    assert round(timeline.decided, 6) == 0.2
+    assert timeline.ended is not None
+    assert not timeline.succeeded
 
 
-def test_events_of_other_groups_and_of_nodes_do_not_mix_in() -> None:
-    other = event("ResourceStarted", 1.0, about="x")
+def test_events_of_other_groups_and_nodes_are_ignored() -> None:
+    other = event("ResourceStarted", 1.0, resource="x")
     other.regarding.group = "db"
     node = pb.Event(reason="NodeLost", node="n1", regarding=pb.Key(kind="Node", name="web"))
-    assert failover([*lost_node(), other, node]) == failover(lost_node())
+    assert failover_timeline([*lost_node_events(), other, node]) == failover_timeline(lost_node_events())

@@ -14,15 +14,15 @@ from hypothesis import strategies as st
 from hasys.api.schema.asked import check_operation
 from hasys.api.schema.deletion import check_deletion
 from hasys.api.schema.flow import find_cycle
-from hasys.api.schema.kinds import Ref, copy, ref_of
+from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.api.schema.voters import check_etcd, check_voters
-from hasys.model.farms import MOST_SEATS
-from hasys.store.machine import Machine
+from hasys.model.farms import MAX_INSTANCES_PER_NODE
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.build import Log, delay, group, operation, vip
+from tests.unit.store.build import CommandLog, delay, group, operation, vip
 
 
 def node(name: str, address: str, role: pb.NodeSpec.Role.ValueType = pb.NodeSpec.Voter) -> pb.Object:
@@ -34,11 +34,11 @@ def node(name: str, address: str, role: pb.NodeSpec.Role.ValueType = pb.NodeSpec
 
 
 @pytest.fixture
-def log() -> Log:
-    log = Log()
+def log() -> CommandLog:
+    log = CommandLog()
     cluster = pb.Object()
     cluster.cluster.metadata.name = "demo"
-    log.must(
+    log.must_put(
         node("n1", "10.77.0.1"),
         node("n2", "10.77.0.2"),
         node("w", "10.77.0.3", pb.NodeSpec.Witness),
@@ -48,91 +48,93 @@ def log() -> Log:
     return log
 
 
-def found(objects: Sequence[pb.Object], machine: Machine, removed: Sequence[Ref] = ()) -> list[tuple[str, str]]:
+def faulty_fields(
+    objects: Sequence[pb.Object], machine: ClusterStateMachine, removed: Sequence[Ref] = ()
+) -> list[tuple[str, str]]:
     """Name and field of each fault."""
     for obj in objects:
         fill_defaults(obj)
     return [(fault.ref.name, fault.field) for fault in check_objects(objects, machine, removed=removed)]
 
 
-def test_a_sound_input_has_no_faults_whatever_its_order(log: Log) -> None:
+def test_valid_input_has_no_faults_in_any_order(log: CommandLog) -> None:
     objects = [delay("b", after=["ip"]), vip(), group("web", "n1", "o")]
-    assert found(objects, log.machine) == []
+    assert faulty_fields(objects, log.machine) == []
 
 
-def test_a_node_that_does_not_exist_a_witness_or_twice_is_refused(log: Log) -> None:
+def test_unknown_witness_or_duplicate_group_node_is_rejected(log: CommandLog) -> None:
     objects = [group("web", "n1", "n9", "w", "n1")]
-    assert found(objects, log.machine) == [("web", f"spec.nodes[{number}].name") for number in (1, 2, 3)]
+    assert faulty_fields(objects, log.machine) == [("web", f"spec.nodes[{number}].name") for number in (1, 2, 3)]
 
 
-def test_a_group_that_does_not_exist_is_refused_and_one_in_the_same_input_is_fine(log: Log) -> None:
-    assert found([delay("a", of="nope")], log.machine) == [("a", "metadata.group")]
-    assert found([delay("a", of="new"), group("new")], log.machine) == []
+def test_resource_group_must_exist_in_store_or_input(log: CommandLog) -> None:
+    assert faulty_fields([delay("a", group_name="nope")], log.machine) == [("a", "metadata.group")]
+    assert faulty_fields([delay("a", group_name="new"), group("new")], log.machine) == []
 
 
-def test_the_same_object_twice_in_one_input_is_refused(log: Log) -> None:
-    assert found([group(), group()], log.machine) == [("web", "metadata.name")]
+def test_duplicate_object_in_input_is_rejected(log: CommandLog) -> None:
+    assert faulty_fields([group(), group()], log.machine) == [("web", "metadata.name")]
 
 
-def test_a_name_is_unique_across_kinds_in_input_and_store(log: Log) -> None:
-    assert found([group(), vip("x"), delay("x")], log.machine) == [("x", "metadata.name")]
-    log.must(group(), vip("x"))
-    assert found([delay("x")], log.machine) == [("x", "metadata.name")]
-    assert found([vip("x")], log.machine) == []
+def test_name_is_unique_across_kinds_in_input_and_store(log: CommandLog) -> None:
+    assert faulty_fields([group(), vip("x"), delay("x")], log.machine) == [("x", "metadata.name")]
+    log.must_put(group(), vip("x"))
+    assert faulty_fields([delay("x")], log.machine) == [("x", "metadata.name")]
+    assert faulty_fields([vip("x")], log.machine) == []
 
 
 @pytest.mark.parametrize("address", ["10.77.0.100/24", "10.77.0.100/16"])
-def test_an_address_in_use_is_refused_in_input_and_store(log: Log, address: str) -> None:
-    assert found([group(), vip("a"), vip("b", address=address)], log.machine) == [("b", "spec.address")]
-    log.must(group("db"), vip("c", "db"))
-    assert found([group(), vip("d", address=address)], log.machine) == [("d", "spec.address")]
+def test_address_in_use_in_input_or_store_is_rejected(log: CommandLog, address: str) -> None:
+    assert faulty_fields([group(), vip("a"), vip("b", address=address)], log.machine) == [("b", "spec.address")]
+    log.must_put(group("db"), vip("c", "db"))
+    assert faulty_fields([group(), vip("d", address=address)], log.machine) == [("d", "spec.address")]
 
 
-def test_an_address_of_a_node_is_refused(log: Log) -> None:
-    assert found([group(), vip(address="10.77.0.2/24")], log.machine) == [("ip", "spec.address")]
+def test_node_address_is_rejected_as_virtual_ip(log: CommandLog) -> None:
+    assert faulty_fields([group(), vip(address="10.77.0.2/24")], log.machine) == [("ip", "spec.address")]
 
 
-def test_two_farms_cannot_have_one_address(log: Log) -> None:
+def test_two_farms_cannot_share_address(log: CommandLog) -> None:
     farms = [group("f1", farm=True), group("f2", farm=True), vip("a", "f1"), vip("b", "f2")]
-    assert found(farms, log.machine) == [("b", "spec.address")]
+    assert faulty_fields(farms, log.machine) == [("b", "spec.address")]
 
 
-def test_immutable_fields_are_named(log: Log) -> None:
-    log.must(group(), vip())
-    assert found([group(farm=True), vip(address="10.77.0.101/24")], log.machine) == [
+def test_changes_to_immutable_fields_are_reported(log: CommandLog) -> None:
+    log.must_put(group(), vip())
+    assert faulty_fields([group(farm=True), vip(address="10.77.0.101/24")], log.machine) == [
         ("web", "spec.mode"), ("ip", "spec.address"),
     ]  # fmt: skip
 
 
-def test_an_interface_per_node_names_every_candidate_and_nobody_unknown(log: Log) -> None:
-    one = vip()
-    one.virtual_ip.spec.interface.Clear()
-    one.virtual_ip.spec.interface.per_node.update({"n1": "eth0", "n7": "eth0"})
-    assert found([group(), one], log.machine) == [("ip", "spec.interface.n7"), ("ip", "spec.interface")]
+def test_per_node_interface_must_list_exactly_the_group_nodes(log: CommandLog) -> None:
+    obj = vip()
+    obj.virtual_ip.spec.interface.Clear()
+    obj.virtual_ip.spec.interface.per_node.update({"n1": "eth0", "n7": "eth0"})
+    assert faulty_fields([group(), obj], log.machine) == [("ip", "spec.interface.n7"), ("ip", "spec.interface")]
 
 
-def test_a_circle_is_named_and_an_arrow_to_nowhere_too(log: Log) -> None:
-    circle = [group(), delay("a", after=["c"]), delay("b", after=["a"]), delay("c", after=["b"])]
-    (fault,) = check_objects(circle, log.machine)
+def test_dependency_cycle_and_dangling_dependency_are_reported(log: CommandLog) -> None:
+    cycle = [group(), delay("a", after=["c"]), delay("b", after=["a"]), delay("c", after=["b"])]
+    (fault,) = check_objects(cycle, log.machine)
     assert (fault.field, "a -> c -> b -> a" in fault.message) == ("spec.after", True)
-    assert found([group(), delay("a", after=["zz"])], log.machine) == [("a", "spec.after[0]")]
+    assert faulty_fields([group(), delay("a", after=["zz"])], log.machine) == [("a", "spec.after[0]")]
 
 
-def test_pruning_what_another_comes_after_is_refused(log: Log) -> None:
-    log.must(group(), delay("a"), delay("b", after=["a"]))
-    gone = Ref("Delay", "web", "a")
-    assert found([delay("b", after=["a"])], log.machine, removed=[gone]) == [("b", "spec.after[0]")]
-    assert found([delay("b")], log.machine, removed=[gone]) == []
+def test_pruning_a_dependency_is_rejected(log: CommandLog) -> None:
+    log.must_put(group(), delay("a"), delay("b", after=["a"]))
+    pruned = Ref("Delay", "web", "a")
+    assert faulty_fields([delay("b", after=["a"])], log.machine, removed=[pruned]) == [("b", "spec.after[0]")]
+    assert faulty_fields([delay("b")], log.machine, removed=[pruned]) == []
 
 
-def test_deleting_what_another_comes_after_is_refused_naming_it(log: Log) -> None:
-    log.must(group(), delay("a"), delay("b", after=["a"]))
+def test_deleting_a_dependency_is_rejected_and_names_dependent(log: CommandLog) -> None:
+    log.must_put(group(), delay("a"), delay("b", after=["a"]))
     (fault,) = check_deletion(Ref("Delay", "web", "a"), log.machine)
     assert "b comes after it" in fault.message
     assert check_deletion(Ref("Delay", "web", "b"), log.machine) == []
 
 
-def test_a_timing_that_contradicts_itself_is_refused_with_both_numbers(log: Log) -> None:
+def test_inconsistent_timing_is_rejected(log: CommandLog) -> None:
     cluster = pb.Object()
     cluster.cluster.metadata.name = "demo"
     cluster.cluster.spec.timing.ttl.FromMilliseconds(300)
@@ -141,8 +143,8 @@ def test_a_timing_that_contradicts_itself_is_refused_with_both_numbers(log: Log)
     assert "must be below" in fault.message
 
 
-def test_kinds_that_hasys_writes_cannot_be_applied(log: Log) -> None:
-    assert found([node("n5", "10.0.0.1"), operation("x")], log.machine) == [("n5", "kind"), ("x", "kind")]
+def test_system_managed_kinds_cannot_be_applied(log: CommandLog) -> None:
+    assert faulty_fields([node("n5", "10.0.0.1"), operation("x")], log.machine) == [("n5", "kind"), ("x", "kind")]
 
 
 @pytest.mark.parametrize(
@@ -160,47 +162,45 @@ def test_kinds_that_hasys_writes_cannot_be_applied(log: Log) -> None:
         (pb.OperationSpec(type=pb.OperationSpec.Pause, group="web", reason="x" * 300), "spec.reason"),
     ],
 )
-def test_an_operation_that_cannot_work_is_refused_naming_the_field(
-    log: Log, spec: pb.OperationSpec, field: str
-) -> None:
-    log.must(group())
+def test_invalid_operation_is_rejected_with_its_field(log: CommandLog, spec: pb.OperationSpec, field: str) -> None:
+    log.must_put(group())
     faults = check_operation(Ref("Operation", "", "x"), spec, log.machine)
     assert [fault.field for fault in faults] == [field]
 
 
-def test_an_operation_that_can_work_is_accepted(log: Log) -> None:
-    log.must(group())
+def test_valid_operation_is_accepted(log: CommandLog) -> None:
+    log.must_put(group())
     spec = pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2", reason="maintenance")
     assert check_operation(Ref("Operation", "", "x"), spec, log.machine) == []
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.binary(max_size=120))
-def test_arbitrary_messages_are_judged_without_an_exception(data: bytes) -> None:
+def test_arbitrary_messages_are_validated_without_exception(data: bytes) -> None:
     obj = pb.Object()
     try:
         obj.group.MergeFromString(data)
     except DecodeError:  # bytes that are no message never come this far
         return
     fill_defaults(obj)
-    check_objects([obj], Machine())
+    check_objects([obj], ClusterStateMachine())
 
 
 names = st.sampled_from("abcd")
-arrows = st.dictionaries(names, st.lists(names, max_size=3), max_size=4)
+dependency_graphs = st.dictionaries(names, st.lists(names, max_size=3), max_size=4)
 
 
-@given(arrows)
-def test_a_circle_is_found_exactly_when_there_is_one(graph: dict[str, list[str]]) -> None:
+@given(dependency_graphs)
+def test_find_cycle_finds_cycle_exactly_when_one_exists(graph: dict[str, list[str]]) -> None:
     def reaches(start: str, goal: str) -> bool:
-        seen, left = set(), [start]
-        while left:
-            for other in graph.get(left.pop(), ()):
+        visited, pending = set(), [start]
+        while pending:
+            for other in graph.get(pending.pop(), ()):
                 if other == goal:
                     return True
-                if other not in seen and other in graph:
-                    seen.add(other)
-                    left.append(other)
+                if other not in visited and other in graph:
+                    visited.add(other)
+                    pending.append(other)
         return False
 
     cycle = find_cycle(graph)
@@ -221,42 +221,48 @@ inputs = st.lists(
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(inputs, max_size=5))
-def test_what_validation_accepts_the_state_machine_accepts_too(history: list[list[pb.Object]]) -> None:
-    log = Log()
-    log.must(node("n1", "10.77.0.1"), node("n2", "10.77.0.2"), node("w", "10.77.0.3", pb.NodeSpec.Witness))
+def test_state_machine_accepts_whatever_validation_accepts(history: list[list[pb.Object]]) -> None:
+    log = CommandLog()
+    log.must_put(node("n1", "10.77.0.1"), node("n2", "10.77.0.2"), node("w", "10.77.0.3", pb.NodeSpec.Witness))
     for objects in history:
         if check_objects(objects, log.machine):
             continue
-        outcome = log.apply(*(Mutation(put_spec=copy(obj)) for obj in in_order(objects)))
+        outcome = log.apply(*(Mutation(put_spec=copy_object(obj)) for obj in groups_first(objects)))
         assert outcome.done, outcome.message
 
 
-def in_order(objects: Sequence[pb.Object]) -> list[pb.Object]:
+def groups_first(objects: Sequence[pb.Object]) -> list[pb.Object]:
     """Groups before their resources, as the server sends them."""
     return sorted(objects, key=lambda obj: ref_of(obj).kind != "Group")
 
 
-def disk(name: str = "disk", of: str = "web", device: str = "/dev/sdb1", point: str = "/srv/data") -> pb.Object:
+def disk(
+    name: str = "disk", group_name: str = "web", device: str = "/dev/sdb1", mount_point: str = "/srv/data"
+) -> pb.Object:
     obj = pb.Object()
     obj.shared_disk.metadata.name = name
-    obj.shared_disk.metadata.group = of
+    obj.shared_disk.metadata.group = group_name
     obj.shared_disk.spec.device = device
-    obj.shared_disk.spec.mount_point = point
+    obj.shared_disk.spec.mount_point = mount_point
     return obj
 
 
-def test_a_device_is_no_two_shared_disks_of_one_node(log: Log) -> None:
-    log.must(group("a", "n1", "n2"), disk("d", "a"))
-    assert found([group("b", "n2", "o"), disk("e", "b", point="/srv/b")], log.machine) == [("e", "spec.device")]
-    assert found([group("b", "o"), disk("e", "b")], log.machine) == []
-    assert found([disk("d", "a")], log.machine) == []
+def test_device_cannot_back_two_shared_disks_on_one_node(log: CommandLog) -> None:
+    log.must_put(group("a", "n1", "n2"), disk("d", "a"))
+    assert faulty_fields([group("b", "n2", "o"), disk("e", "b", mount_point="/srv/b")], log.machine) == [
+        ("e", "spec.device")
+    ]
+    assert faulty_fields([group("b", "o"), disk("e", "b")], log.machine) == []
+    assert faulty_fields([disk("d", "a")], log.machine) == []
 
 
-@pytest.mark.parametrize("point", ["/srv/data", "/srv/data/deeper", "/srv"])
-def test_mount_points_do_not_lie_in_each_others_way(log: Log, point: str) -> None:
-    log.must(group(), disk("d"))
-    assert found([disk("e", device="/dev/sdc1", point=point)], log.machine) == [("e", "spec.mountPoint")]
-    assert found([disk("e", device="/dev/sdc1", point="/srv/data2")], log.machine) == []
+@pytest.mark.parametrize("mount_point", ["/srv/data", "/srv/data/deeper", "/srv"])
+def test_mount_points_must_not_overlap(log: CommandLog, mount_point: str) -> None:
+    log.must_put(group(), disk("d"))
+    assert faulty_fields([disk("e", device="/dev/sdc1", mount_point=mount_point)], log.machine) == [
+        ("e", "spec.mountPoint")
+    ]
+    assert faulty_fields([disk("e", device="/dev/sdc1", mount_point="/srv/data2")], log.machine) == []
 
 
 @pytest.mark.parametrize(
@@ -267,55 +273,57 @@ def test_mount_points_do_not_lie_in_each_others_way(log: Log, point: str) -> Non
         ("mount_point", "/srv/"), ("fs_type", "-x"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_mounted_safely_is_refused(log: Log, field: str, value: str) -> None:
+def test_unsafe_mount_settings_are_rejected(log: CommandLog, field: str, value: str) -> None:
     obj = disk()
     setattr(obj.shared_disk.spec, field, value)
-    spelling = {"mount_point": "mountPoint", "fs_type": "fsType"}.get(field, field)
-    assert found([group(), obj], log.machine) == [("disk", f"spec.{spelling}")]
+    manifest_field = {"mount_point": "mountPoint", "fs_type": "fsType"}.get(field, field)
+    assert faulty_fields([group(), obj], log.machine) == [("disk", f"spec.{manifest_field}")]
 
 
-def test_a_mount_option_is_one_word(log: Log) -> None:
+def test_mount_option_must_be_single_word(log: CommandLog) -> None:
     obj = disk()
     obj.shared_disk.spec.options.extend(["noatime", "rw,suid"])
-    assert found([group(), obj], log.machine) == [("disk", "spec.options[1]")]
+    assert faulty_fields([group(), obj], log.machine) == [("disk", "spec.options[1]")]
 
 
-def volume(name: str = "vol", drbd: str = "r0", device: str = "/dev/drbd0", point: str = "/srv/vol") -> pb.Object:
+def volume(name: str = "vol", drbd: str = "r0", device: str = "/dev/drbd0", mount_point: str = "/srv/vol") -> pb.Object:
     obj = pb.Object()
     obj.replicated_volume.metadata.name = name
     obj.replicated_volume.metadata.group = "web"
     obj.replicated_volume.spec.drbd_resource = drbd
     obj.replicated_volume.spec.device = device
-    obj.replicated_volume.spec.mount_point = point
+    obj.replicated_volume.spec.mount_point = mount_point
     return obj
 
 
-def test_b2_a_resource_of_drbd_is_one_volume_and_none_is_mounted_in_anothers_way(log: Log) -> None:
-    log.must(group(), disk("d"), volume())
-    assert found([volume("w", "r1", "/dev/drbd1", "/srv/w")], log.machine) == []
-    assert found([volume("w", "r0", "/dev/drbd1", "/srv/w")], log.machine) == [("w", "spec.drbdResource")]
-    assert found([volume("w", "r1", "/dev/drbd0", "/srv/w")], log.machine) == [("w", "spec.device")]
-    assert found([volume("w", "r1", "/dev/sdb1", "/srv/w")], log.machine) == [("w", "spec.device")]
-    assert found([volume("w", "r1", "/dev/drbd1", "/srv/data/w")], log.machine) == [("w", "spec.mountPoint")]
-    assert found([disk("e", device="/dev/sdc1", point="/srv/vol/e")], log.machine) == [("e", "spec.mountPoint")]
+def test_b2_volumes_cannot_share_drbd_resource_device_or_mount_point(log: CommandLog) -> None:
+    log.must_put(group(), disk("d"), volume())
+    assert faulty_fields([volume("w", "r1", "/dev/drbd1", "/srv/w")], log.machine) == []
+    assert faulty_fields([volume("w", "r0", "/dev/drbd1", "/srv/w")], log.machine) == [("w", "spec.drbdResource")]
+    assert faulty_fields([volume("w", "r1", "/dev/drbd0", "/srv/w")], log.machine) == [("w", "spec.device")]
+    assert faulty_fields([volume("w", "r1", "/dev/sdb1", "/srv/w")], log.machine) == [("w", "spec.device")]
+    assert faulty_fields([volume("w", "r1", "/dev/drbd1", "/srv/data/w")], log.machine) == [("w", "spec.mountPoint")]
+    assert faulty_fields([disk("e", device="/dev/sdc1", mount_point="/srv/vol/e")], log.machine) == [
+        ("e", "spec.mountPoint")
+    ]
 
 
 @pytest.mark.parametrize("name", ["all", "-r0", "r0/0", "a b", "", "x" * 65])
-def test_b2_a_volume_names_one_resource_of_drbd(log: Log, name: str) -> None:
-    log.must(group())
-    assert found([volume(drbd=name)], log.machine) == [("vol", "spec.drbdResource")]
+def test_b2_volume_must_name_exactly_one_drbd_resource(log: CommandLog, name: str) -> None:
+    log.must_put(group())
+    assert faulty_fields([volume(drbd=name)], log.machine) == [("vol", "spec.drbdResource")]
 
 
-def test_a_farm_has_no_shared_disk(log: Log) -> None:
-    assert found([group("web", farm=True), disk()], log.machine) == [("disk", "kind")]
+def test_shared_disk_is_rejected_in_farm(log: CommandLog) -> None:
+    assert faulty_fields([group("web", farm=True), disk()], log.machine) == [("disk", "kind")]
 
 
-def test_a_command_belongs_to_a_run_on_a_node(log: Log) -> None:
+def test_command_is_valid_only_in_run_operation_on_node(log: CommandLog) -> None:
     def faults(**fields: object) -> list[str]:
         spec = pb.OperationSpec(**fields)  # type: ignore[arg-type]
         return [fault.field for fault in check_operation(Ref("Operation", "", "x"), spec, log.machine)]
 
-    log.must(group())
+    log.must_put(group())
     run = pb.OperationSpec.Run
     assert faults(type=run, node="n1", command=["uptime"]) == []
     assert faults(type=run, node="n1") == ["spec.command"]
@@ -337,10 +345,10 @@ def test_a_command_belongs_to_a_run_on_a_node(log: Log) -> None:
         ({"node": "n7", "role": "agent"}, ["spec.node"]),
     ],
 )
-def test_the_restart_of_a_process_names_a_node_and_one_of_its_processes(
-    log: Log, fields: dict[str, object], faults: list[str]
+def test_restart_process_needs_node_and_valid_role(
+    log: CommandLog, fields: dict[str, object], faults: list[str]
 ) -> None:
-    log.must(group())
+    log.must_put(group())
     spec = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, **fields)  # type: ignore[arg-type]
     assert [fault.field for fault in check_operation(Ref("Operation", "", "x"), spec, log.machine)] == faults
 
@@ -352,29 +360,32 @@ def fencing(name: str, **spec: object) -> pb.Object:
     return obj
 
 
-def test_a_fencing_is_named_like_its_node_and_done_by_others(log: Log) -> None:
-    assert found([fencing("n1", options={"ip": "192.0.2.1"}, secret_file="/etc/n1", nodes=["n2"])], log.machine) == []
-    assert found([fencing("w")], log.machine) == [("w", "metadata.name")]
-    assert found([fencing("n9")], log.machine) == [("n9", "metadata.name")]
-    several = found([fencing("n1", nodes=["n2", "n1", "w"])], log.machine)
+def test_fencing_is_named_after_its_node_and_executed_by_other_nodes(log: CommandLog) -> None:
+    assert (
+        faulty_fields([fencing("n1", options={"ip": "192.0.2.1"}, secret_file="/etc/n1", nodes=["n2"])], log.machine)
+        == []
+    )
+    assert faulty_fields([fencing("w")], log.machine) == [("w", "metadata.name")]
+    assert faulty_fields([fencing("n9")], log.machine) == [("n9", "metadata.name")]
+    several = faulty_fields([fencing("n1", nodes=["n2", "n1", "w"])], log.machine)
     assert several == [("n1", "spec.nodes[1]"), ("n1", "spec.nodes[2]")]
 
 
 @pytest.mark.parametrize("option", ["password", "passwd", "snmp_priv_passwd", "api_token", "community", "action"])
-def test_an_option_of_a_fence_agent_that_is_a_secret_or_the_action_is_refused(log: Log, option: str) -> None:
-    assert found([fencing("n1", options={option: "x"})], log.machine) == [("n1", f"spec.options.{option}")]
+def test_secret_or_action_is_rejected_as_fence_agent_option(log: CommandLog, option: str) -> None:
+    assert faulty_fields([fencing("n1", options={option: "x"})], log.machine) == [("n1", f"spec.options.{option}")]
 
 
 @pytest.mark.parametrize("agent", ["ipmilan", "fence_ipmilan; reboot", "./fence_x", "fence_IPMI", ""])
-def test_what_is_no_fence_agent_is_refused(log: Log, agent: str) -> None:
-    assert found([fencing("n1", agent=agent)], log.machine) == [("n1", "spec.agent")]
+def test_invalid_fence_agent_name_is_rejected(log: CommandLog, agent: str) -> None:
+    assert faulty_fields([fencing("n1", agent=agent)], log.machine) == [("n1", "spec.agent")]
 
 
-def test_an_option_of_several_lines_is_refused(log: Log) -> None:
-    assert found([fencing("n1", options={"ip": "a\naction=on"})], log.machine) == [("n1", "spec.options.ip")]
+def test_multiline_fence_agent_option_is_rejected(log: CommandLog) -> None:
+    assert faulty_fields([fencing("n1", options={"ip": "a\naction=on"})], log.machine) == [("n1", "spec.options.ip")]
 
 
-def test_nobody_but_the_leader_asks_for_a_fence(log: Log) -> None:
+def test_clients_cannot_create_fence_operation(log: CommandLog) -> None:
     spec = pb.OperationSpec(type=pb.OperationSpec.Fence, node="n1", by="n2")
     assert [f.field for f in check_operation(Ref("Operation", "", "x"), spec, log.machine)] == ["spec.type"]
 
@@ -384,48 +395,48 @@ def database(cluster: str = "15/main", **spec: object) -> pb.Object:
     return pb.Object(postgresql=pb.PostgreSQL(metadata=metadata, spec=pb.PostgreSQLSpec(cluster=cluster, **spec)))
 
 
-def test_j4_a_copied_database_needs_a_third_voter_and_a_first_copy_on_its_nodes(log: Log) -> None:
-    log.must(group())
-    assert found([database(first_copy="n1")], log.machine) == []
-    assert found([database(first_copy="n9")], log.machine) == [("db", "spec.firstCopy")]
-    alone = Log()
-    alone.must(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
-    assert [fault.field for fault in check_voters([database()], alone.machine, "safe")] == ["kind"]
+def test_j4_replicated_database_needs_third_voter_and_first_replica_in_group(log: CommandLog) -> None:
+    log.must_put(group())
+    assert faulty_fields([database(first_copy="n1")], log.machine) == []
+    assert faulty_fields([database(first_copy="n9")], log.machine) == [("db", "spec.firstCopy")]
+    two_nodes = CommandLog()
+    two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
+    assert [fault.field for fault in check_voters([database()], two_nodes.machine, "safe")] == ["kind"]
 
 
 @pytest.mark.parametrize(("profile", "refused"), [("fast", True), ("default", True), ("wan", False)])
-def test_on_etcd_a_lease_must_outlast_an_election(profile: str, refused: bool) -> None:
+def test_lease_must_outlast_election_on_etcd(profile: str, refused: bool) -> None:
     cluster = pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="demo"), spec=pb.ClusterSpec(profile=profile)))
     assert [fault.field for fault in check_etcd([group(), cluster])] == ["spec.timing.ttl"] * refused
 
 
-def test_of_two_nodes_a_directory_that_both_may_write_has_to_say_so(log: Log) -> None:
-    alone = Log()
-    alone.must(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
+def test_directory_needs_both_may_write_under_alone_allowed_policy(log: CommandLog) -> None:
+    two_nodes = CommandLog()
+    two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
     for policy in ("safe", "arbiter"):
-        assert not [*check_voters([directory()], alone.machine, policy)]
+        assert not [*check_voters([directory()], two_nodes.machine, policy)]
     assert not [*check_voters([directory()], log.machine, "")]
-    (fault,) = check_voters([directory()], alone.machine, "alone-allowed")
+    (fault,) = check_voters([directory()], two_nodes.machine, "alone-allowed")
     assert fault.field == "spec.bothMayWrite"
-    assert not [*check_voters([directory(both_may_write=True)], alone.machine, "alone-allowed")]
+    assert not [*check_voters([directory(both_may_write=True)], two_nodes.machine, "alone-allowed")]
 
 
 @pytest.mark.parametrize("network", ["192.0.2.0", "192.0.2.7/24", "all", "192.0.2.0/33"])
-def test_a_network_of_clients_is_one_that_pg_hba_can_name(log: Log, network: str) -> None:
-    log.must(group())
-    assert found([database(clients=[network])], log.machine) == [("db", "spec.clients[0]")]
+def test_client_network_must_be_valid_for_pg_hba(log: CommandLog, network: str) -> None:
+    log.must_put(group())
+    assert faulty_fields([database(clients=[network])], log.machine) == [("db", "spec.clients[0]")]
 
 
 def directory(path: str = "/srv/files", group: str = "web", name: str = "data", **spec: object) -> pb.Object:
     metadata = pb.Metadata(name=name, group=group)
-    made = pb.ReplicatedDirectory(metadata=metadata, spec=pb.ReplicatedDirectorySpec(path=path, **spec))
-    return pb.Object(replicated_directory=made)
+    resource = pb.ReplicatedDirectory(metadata=metadata, spec=pb.ReplicatedDirectorySpec(path=path, **spec))
+    return pb.Object(replicated_directory=resource)
 
 
-def test_the_first_copy_of_a_replicated_directory_is_on_its_nodes(log: Log) -> None:
-    log.must(group())
-    assert found([directory(first_copy="n1")], log.machine) == []
-    assert found([directory(first_copy="n9")], log.machine) == [("data", "spec.firstCopy")]
+def test_first_replica_of_directory_must_be_on_group_node(log: CommandLog) -> None:
+    log.must_put(group())
+    assert faulty_fields([directory(first_copy="n1")], log.machine) == []
+    assert faulty_fields([directory(first_copy="n9")], log.machine) == [("data", "spec.firstCopy")]
 
 
 @pytest.mark.parametrize(
@@ -439,21 +450,21 @@ def test_the_first_copy_of_a_replicated_directory_is_on_its_nodes(log: Log) -> N
         ("path", {"path": "/etc"}),
     ],
 )
-def test_a_replicated_directory_says_which_field_is_wrong(log: Log, field: str, value: dict[str, Any]) -> None:
-    log.must(group())
-    assert found([directory(**value)], log.machine) == [("data", f"spec.{field}")]
+def test_invalid_directory_spec_is_reported_with_its_field(log: CommandLog, field: str, value: dict[str, Any]) -> None:
+    log.must_put(group())
+    assert faulty_fields([directory(**value)], log.machine) == [("data", f"spec.{field}")]
 
 
-def test_no_directory_lies_in_another_one_or_under_a_disk(log: Log) -> None:
-    log.must(group())
-    log.must(directory("/srv/files"))
-    assert found([directory("/srv/files/a", name="more")], log.machine) == [("more", "spec.path")]
-    assert found([directory("/srv/film", name="more")], log.machine) == []
+def test_directory_must_not_overlap_other_directory_or_mount_point(log: CommandLog) -> None:
+    log.must_put(group())
+    log.must_put(directory("/srv/files"))
+    assert faulty_fields([directory("/srv/files/a", name="more")], log.machine) == [("more", "spec.path")]
+    assert faulty_fields([directory("/srv/film", name="more")], log.machine) == []
     disk = pb.SharedDisk(
         metadata=pb.Metadata(name="disk", group="web"),
         spec=pb.SharedDiskSpec(device="/dev/disk/by-id/x", mount_point="/srv/files/b"),
     )
-    assert found([pb.Object(shared_disk=disk)], log.machine) == [("disk", "spec.mountPoint")]
+    assert faulty_fields([pb.Object(shared_disk=disk)], log.machine) == [("disk", "spec.mountPoint")]
 
 
 def config_file(path: str = "/etc/my.cnf", name: str = "settings", **spec: object) -> pb.Object:
@@ -461,44 +472,49 @@ def config_file(path: str = "/etc/my.cnf", name: str = "settings", **spec: objec
     return pb.Object(config_file=pb.ConfigFile(metadata=metadata, spec=pb.ConfigFileSpec(path=path, **spec)))
 
 
-def test_a_configuration_file_lies_on_a_disk_and_belongs_to_one_object(log: Log) -> None:
-    log.must(group())
-    assert found([config_file(content="[mysqld]\n")], log.machine) == []
-    assert found([config_file(mode="0640")], log.machine) == []
-    assert found([config_file(mode="rw")], log.machine) == [("settings", "spec.mode")]
-    assert found([config_file(content="x", path="/run/x")], log.machine) == [("settings", "spec.path")]
-    log.must(config_file(content="x"))
-    assert found([config_file(content="y", name="again")], log.machine) == [("again", "spec.path")]
+def test_config_file_needs_valid_mode_and_unique_persistent_path(log: CommandLog) -> None:
+    log.must_put(group())
+    assert faulty_fields([config_file(content="[mysqld]\n")], log.machine) == []
+    assert faulty_fields([config_file(mode="0640")], log.machine) == []
+    assert faulty_fields([config_file(mode="rw")], log.machine) == [("settings", "spec.mode")]
+    assert faulty_fields([config_file(content="x", path="/run/x")], log.machine) == [("settings", "spec.path")]
+    log.must_put(config_file(content="x"))
+    assert faulty_fields([config_file(content="y", name="again")], log.machine) == [("again", "spec.path")]
 
 
-def test_a_share_names_who_may_mount_it(log: Log) -> None:
-    log.must(group())
+def test_share_must_list_its_clients(log: CommandLog) -> None:
+    log.must_put(group())
     share = pb.Share(metadata=pb.Metadata(name="plans", group="web"), spec=pb.ShareSpec(path="/srv/files"))
-    assert found([pb.Object(share=share)], log.machine) == [("plans", "spec.clients")]
+    assert faulty_fields([pb.Object(share=share)], log.machine) == [("plans", "spec.clients")]
     share.spec.clients.append("192.0.2.0/24")
-    assert found([pb.Object(share=share)], log.machine) == []
+    assert faulty_fields([pb.Object(share=share)], log.machine) == []
 
 
-def needing(name: str, *others: str) -> pb.Object:
+def group_needing(name: str, *others: str) -> pb.Object:
     obj = group(name, "n1", "n2")
     obj.group.spec.needs.extend(others)
     return obj
 
 
-def test_groups_need_others_that_exist_and_not_each_other_in_a_circle(log: Log) -> None:
-    assert found([needing("web", "db"), group("db", "n1")], log.machine) == []
-    assert found([needing("web", "db", "web")], log.machine) == [("web", "spec.needs[0]"), ("web", "spec.needs[1]")]
-    assert found([needing("web", "db", "db"), group("db", "n1")], log.machine) == [("web", "spec.needs[1]")]
-    log.must(needing("web", "app"), needing("app", "db"), group("db", "n1"))
-    (fault,) = check_objects([needing("db", "web")], log.machine)
+def test_group_dependencies_must_exist_and_be_acyclic(log: CommandLog) -> None:
+    assert faulty_fields([group_needing("web", "db"), group("db", "n1")], log.machine) == []
+    assert faulty_fields([group_needing("web", "db", "web")], log.machine) == [
+        ("web", "spec.needs[0]"),
+        ("web", "spec.needs[1]"),
+    ]
+    assert faulty_fields([group_needing("web", "db", "db"), group("db", "n1")], log.machine) == [
+        ("web", "spec.needs[1]")
+    ]
+    log.must_put(group_needing("web", "app"), group_needing("app", "db"), group("db", "n1"))
+    (fault,) = check_objects([group_needing("db", "web")], log.machine)
     assert str(fault) == (
         "Group/db: spec.needs: goes round in a circle: app -> db -> web -> app: none of them could start: take one out"
     )
-    assert len(check_objects([needing("a", "b"), needing("b", "a")], log.machine)) == 1
+    assert len(check_objects([group_needing("a", "b"), group_needing("b", "a")], log.machine)) == 1
 
 
-def test_a_group_that_others_need_stays_until_they_go(log: Log) -> None:
-    log.must(needing("web", "db"), group("db", "n1"))
+def test_needed_group_cannot_be_deleted_before_its_dependents(log: CommandLog) -> None:
+    log.must_put(group_needing("web", "db"), group("db", "n1"))
     (fault,) = check_deletion(Ref("Group", "", "db"), log.machine)
     assert fault.message.startswith("web cannot start without it")
     assert check_deletion(Ref("Group", "", "web"), log.machine) == []
@@ -506,10 +522,10 @@ def test_a_group_that_others_need_stays_until_they_go(log: Log) -> None:
     assert check_deletion(Ref("Group", "", "db"), log.machine) == []
 
 
-def test_a_replicated_directory_is_called_as_people_call_it(log: Log) -> None:
-    log.must(group())
+def test_directory_path_allows_spaces_and_unicode_but_no_unsafe_paths(log: CommandLog) -> None:
+    log.must_put(group())
     for path in ("/data/영상 저장", "/srv/files", "/srv/A & B (2026), alt"):
-        assert found([directory(path)], log.machine) == []
+        assert faulty_fields([directory(path)], log.machine) == []
     for path in (
         "/etc",
         "/etc/영상",
@@ -522,7 +538,7 @@ def test_a_replicated_directory_is_called_as_people_call_it(log: Log) -> None:
         "/srv/a\\b",
         "/x" * 999,
     ):
-        assert found([directory(path)], log.machine) == [("data", "spec.path")], path
+        assert faulty_fields([directory(path)], log.machine) == [("data", "spec.path")], path
 
 
 def farm(number: int, *nodes: str) -> pb.Object:
@@ -531,11 +547,11 @@ def farm(number: int, *nodes: str) -> pb.Object:
     return obj
 
 
-def test_a_node_serves_a_bounded_number_of_farms(log: Log) -> None:
-    log.must(*(farm(number, "n1", "n2") for number in range(MOST_SEATS - 1)))
-    last, one_more = farm(MOST_SEATS - 1, "n1"), farm(MOST_SEATS, "n2", "n1")
-    assert found([last], log.machine) == []
-    log.must(last)
-    assert found([one_more], log.machine) == [(f"farm{MOST_SEATS}", "spec.nodes[1].name")]
-    assert found([last], log.machine) == [], "it is there already"
-    assert found([one_more], log.machine, removed=[Ref("Group", "", "farm0")]) == []
+def test_farms_per_node_are_limited(log: CommandLog) -> None:
+    log.must_put(*(farm(number, "n1", "n2") for number in range(MAX_INSTANCES_PER_NODE - 1)))
+    last, one_more = farm(MAX_INSTANCES_PER_NODE - 1, "n1"), farm(MAX_INSTANCES_PER_NODE, "n2", "n1")
+    assert faulty_fields([last], log.machine) == []
+    log.must_put(last)
+    assert faulty_fields([one_more], log.machine) == [(f"farm{MAX_INSTANCES_PER_NODE}", "spec.nodes[1].name")]
+    assert faulty_fields([last], log.machine) == [], "it is there already"
+    assert faulty_fields([one_more], log.machine, removed=[Ref("Group", "", "farm0")]) == []

@@ -9,102 +9,104 @@ import pytest
 from hasys.api.client.auth import ADMIN, Caller
 from hasys.api.schema.convert import duration, seconds
 from hasys.api.schema.errors import Invalid
-from hasys.api.server.calls import Call
-from hasys.api.server.whatif import WhatIf, last_times
+from hasys.api.server.calls import CallContext
+from hasys.api.server.whatif import WhatIfService, last_move_durations
 from hasys.model.errors import NotFound
-from hasys.store.assigned import Assigned
-from hasys.store.status import StatusSource
+from hasys.store.assigned import AssignmentCache
+from hasys.store.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.test_controllers import Bench, bench, config
+from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
 
 pytestmark = pytest.mark.anyio
-CALL = Call(Caller(ADMIN, "bob"), 5.0)
-T = pb.OperationSpec
+CALL = CallContext(Caller(ADMIN, "bob"), 5.0)
+Spec = pb.OperationSpec
 
 
-async def service(b: Bench) -> WhatIf:
+async def make_service(env: ControllerHarness) -> WhatIfService:
     """Of a leader that has led for a while, with a group that n1 has; the witness is away."""
-    await b.apply_group()
-    await b.rest()
-    b.leases.holding["web"] = frozenset({"n1"})
+    await env.apply_group()
+    await env.settle()
+    env.leases.holding["web"] = frozenset({"n1"})
     loop = asyncio.get_running_loop()
 
     def clock() -> float:
         return loop.time() + 60
 
-    source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, clock)
-    return WhatIf(b.machine, source, clock)
+    source = StatusBuilder(
+        config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, clock
+    )
+    return WhatIfService(env.machine, source, clock)
 
 
-async def asked(it: WhatIf, **spec: object) -> api.WhatIfResponse:
-    return await it.ask(api.WhatIfRequest(operation=pb.OperationSpec(**spec)), CALL)  # type: ignore[arg-type]
+async def simulate(service: WhatIfService, **spec: object) -> api.WhatIfResponse:
+    return await service.ask(api.WhatIfRequest(operation=pb.OperationSpec(**spec)), CALL)  # type: ignore[arg-type]
 
 
-async def test_a_switchover_is_foretold_and_nothing_is_written() -> None:
-    async with bench() as b:
-        it = await service(b)
-        before = b.machine.revision
-        answer = await asked(it, type=T.Switchover, group="web")
-        (web,) = answer.groups
-        assert (answer.refused, web.node, web.target) == (False, "n1", "n2")
+async def test_switchover_is_predicted_without_writing() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        before = env.machine.revision
+        response = await simulate(service, type=Spec.Switchover, group="web")
+        (web,) = response.groups
+        assert (response.refused, web.node, web.target) == (False, "n1", "n2")
         assert seconds(web.longest) > 60, "the stop time is in it"
         assert not web.HasField("expected"), "it never moved"
-        await b.rest()
-        assert b.machine.revision == before
+        await env.settle()
+        assert env.machine.revision == before
 
 
-async def test_what_would_be_refused_says_so_in_the_words_of_the_refusal() -> None:
-    async with bench() as b:
-        it = await service(b)
-        b.leases.alive = {"n1"}
-        answer = await asked(it, type=T.Switchover, group="web", node="n2")
-        assert answer.refused
-        assert "n2 cannot take web" in answer.message
-        assert "n2" in answer.groups[0].obstacles
+async def test_predicted_refusal_has_message_of_real_refusal() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        env.leases.alive = {"n1"}
+        response = await simulate(service, type=Spec.Switchover, group="web", node="n2")
+        assert response.refused
+        assert "n2 cannot take web" in response.message
+        assert "n2" in response.groups[0].obstacles
         with pytest.raises(Invalid, match="'shop' does not exist"):
-            await asked(it, type=T.Switchover, group="shop")
+            await simulate(service, type=Spec.Switchover, group="shop")
 
 
-async def test_who_asks_of_nobody_or_of_a_stranger_is_told() -> None:
-    async with bench() as b:
-        it = await service(b)
+async def test_empty_request_and_unknown_node_are_rejected() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
         with pytest.raises(Invalid, match="name an operation, or a node"):
-            await it.ask(api.WhatIfRequest(), CALL)
+            await service.ask(api.WhatIfRequest(), CALL)
         with pytest.raises(NotFound, match="'n9'"):
-            await it.ask(api.WhatIfRequest(lost="n9"), CALL)
+            await service.ask(api.WhatIfRequest(lost="n9"), CALL)
 
 
-async def test_without_a_majority_every_group_would_stop() -> None:
-    async with bench() as b:
-        it = await service(b)
-        (web,) = (await it.ask(api.WhatIfRequest(lost="n1"), CALL)).groups
+async def test_losing_majority_is_predicted_to_stop_every_group() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
+        (web,) = (await service.ask(api.WhatIfRequest(lost="n1"), CALL)).groups
         assert (web.node, web.target) == ("n1", "")
         assert web.reason == "without n1 there would be no majority: n2, w not reached"
 
 
-async def test_an_interface_is_known_by_what_its_node_told_and_the_only_one_cuts_the_node_off() -> None:
-    async with bench() as b:
-        it = await service(b)
+async def test_unplugging_needs_reported_interface_and_only_link_isolates_node() -> None:
+    async with running_controllers() as env:
+        service = await make_service(env)
 
         async def unplugged(interface: str) -> api.WhatIfResponse:
-            place = api.NodeInterface(node="n1", interface=interface)
-            return await it.ask(api.WhatIfRequest(unplugged=place), CALL)
+            node_interface = api.NodeInterface(node="n1", interface=interface)
+            return await service.ask(api.WhatIfRequest(unplugged=node_interface), CALL)
 
-        own = {"10.0.0.1": "eth0", "192.0.2.1": "eth1"}
-        it._status.figures.put("n1", mpb.NodeFigures(addresses=own))
+        addresses = {"10.0.0.1": "eth0", "192.0.2.1": "eth1"}
+        service._status.metrics.put("n1", mpb.NodeFigures(addresses=addresses))
         with pytest.raises(NotFound, match="n1 has no interface 'eth7': eth0, eth1"):
             await unplugged("eth7")
         assert list((await unplugged("eth1")).groups) == [], "no address of a group is there"
         assert (await unplugged("eth0")).groups[0].reason.startswith("without n1 there would be no majority")
 
 
-def event(reason: str, epoch: int, took: float, group: str = "web") -> pb.Event:
-    return pb.Event(reason=reason, epoch=epoch, duration=duration(took), regarding=pb.Key(kind="Group", name=group))
+def event(reason: str, epoch: int, elapsed: float, group: str = "web") -> pb.Event:
+    return pb.Event(reason=reason, epoch=epoch, duration=duration(elapsed), regarding=pb.Key(kind="Group", name=group))
 
 
-async def test_a_move_is_expected_to_take_as_long_as_the_last_one_of_its_kind() -> None:
+async def test_expected_duration_is_that_of_last_move_of_same_kind() -> None:
     oldest_first = [
         event("GroupAssigned", 1, 0), event("GroupRunning", 1, 9),
         event("FailoverStarted", 2, 0.9), event("GroupRunning", 2, 0.3),
@@ -113,4 +115,4 @@ async def test_a_move_is_expected_to_take_as_long_as_the_last_one_of_its_kind() 
         event("MoveStarted", 5, 0), event("GroupFailed", 5, 1),
         event("FailoverStarted", 6, 9, "db"),
     ]  # fmt: skip
-    assert last_times(reversed(oldest_first)) == pytest.approx({("web", False): 1.2, ("web", True): 2.0})
+    assert last_move_durations(reversed(oldest_first)) == pytest.approx({("web", False): 1.2, ("web", True): 2.0})

@@ -16,7 +16,7 @@ Run = Callable[..., Result]
 
 
 @pytest.fixture(autouse=True, scope="session")
-def utc() -> Iterator[None]:
+def utc_timezone() -> Iterator[None]:
     """The zone of the machine that shows times."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "UTC")
@@ -30,7 +30,7 @@ def hasys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
     """Run one command: ``hasys("get", "vip")``. Its home, environment and /etc/hasys are the test's own."""
     monkeypatch.delenv("HASYS_CONTEXT", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    monkeypatch.setattr("hasys.cli.context.BASE", tmp_path / "etc")
+    monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "etc")
 
     def run(*args: object, text: str | None = None) -> Result:
         return CliRunner().invoke(app, [str(a) for a in args], input=text, prog_name="hasys")
@@ -39,7 +39,7 @@ def hasys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
 
 
 @pytest.fixture
-def folders(hasys: Run, tmp_path: Path) -> Path:
+def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
     """The folders of a cluster of two nodes and a witness, all on loopback."""
     out = tmp_path / "cluster"
     nodes = ["--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421", "--witness", "w=127.0.0.1:21431"]

@@ -8,7 +8,7 @@ from typing import Self
 
 import anyio
 
-from hasys.api.schema.kinds import KINDS, Ref, copy, group_of, metadata, ref_of, wrap
+from hasys.api.schema.kinds import KINDS, Ref, copy_object, group_of, metadata, ref_of, wrap
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -21,30 +21,30 @@ class FakeCluster:
 
     objects: dict[Ref, pb.Object] = field(default_factory=dict)
     view: api.StatusResponse = field(default_factory=api.StatusResponse)
-    later: list[api.StatusResponse] = field(default_factory=list)
+    later_views: list[api.StatusResponse] = field(default_factory=list)
     """What ``watch_status`` says after ``view``."""
     changes: list[Callable[[FakeCluster], Sequence[api.Change]]] = field(default_factory=list)
-    asked: list[pb.OperationSpec] = field(default_factory=list)
-    wondered: list[api.WhatIfRequest] = field(default_factory=list)
+    operations: list[pb.OperationSpec] = field(default_factory=list)
+    what_if_requests: list[api.WhatIfRequest] = field(default_factory=list)
     forecasts: dict[str, api.WhatIfResponse] = field(default_factory=dict)
     """Of the loss of a node; under no name: of an operation."""
     applied: list[tuple[list[str], bool, bool]] = field(default_factory=list)
     deleted: list[Ref] = field(default_factory=list)
-    tried: list[tuple[str, str, str, mpb.MonitorSpec | None]] = field(default_factory=list)
-    troubles: dict[str, str] = field(default_factory=dict)
+    tried_monitors: list[tuple[str, str, str, mpb.MonitorSpec | None]] = field(default_factory=list)
+    monitor_errors: dict[str, str] = field(default_factory=dict)
     """What a monitor that is tried finds, by node."""
-    held: list[Ref] = field(default_factory=list)
+    deferred: list[Ref] = field(default_factory=list)
     """An object that the first ``apply`` leaves out, and what it waits for."""
-    fails: Exception | None = None
-    watch_fails: Exception | None = None
+    connect_error: Exception | None = None
+    watch_error: Exception | None = None
     """What a watch ends with after ``changes``: every server was lost once the change was made."""
     ends_watch: bool = False
-    silent_after: bool = False
+    status_watch_hangs: bool = False
     """``watch_status`` goes on without a word when it has said everything, as a lost server does."""
 
     async def __aenter__(self) -> Self:
-        if self.fails:
-            raise self.fails
+        if self.connect_error:
+            raise self.connect_error
         return self
 
     async def __aexit__(self, *_: object) -> None: ...
@@ -58,65 +58,65 @@ class FakeCluster:
         self, objects: Sequence[pb.Object], *, dry_run: bool = False, prune: bool = False, in_steps: bool = False
     ) -> api.ApplyResponse:
         self.applied.append(([str(ref_of(obj)) for obj in objects], dry_run, prune))
-        answer = api.ApplyResponse()
+        response = api.ApplyResponse()
         for obj in objects:
             ref = ref_of(obj)
-            if in_steps and self.held[:1] == [ref]:
-                answer.results.add(key=ref.key(), action="waiting", waits_for=self.held.pop().key())
-                self.held.clear()
+            if in_steps and self.deferred[:1] == [ref]:
+                response.results.add(key=ref.key(), action="waiting", waits_for=self.deferred.pop().key())
+                self.deferred.clear()
                 continue
             action = "configured" if ref in self.objects else "created"
-            answer.results.add(key=ref.key(), action=action)
+            response.results.add(key=ref.key(), action=action)
             if not dry_run:
-                self.objects[ref] = copy(obj)
-        return answer
+                self.objects[ref] = copy_object(obj)
+        return response
 
     async def list(
         self, kind: str = "", group: str = "", *, limit: int = 0, stale: bool = False,
         events: api.EventFilter | None = None, labels: Mapping[str, str] | None = None,
     ) -> api.ListResponse:  # fmt: skip
         """As an older server, which knows no filter and no labels."""
-        found = [
+        matching = [
             obj
             for ref, obj in sorted(self.objects.items())
             if kind in ("", ref.kind) and (not group or group_of(obj) == group)
         ]
-        newest = sorted(found, key=lambda obj: -metadata(obj).resource_version)
-        return api.ListResponse(objects=newest[:limit] if limit else found, resource_version=7)
+        newest = sorted(matching, key=lambda obj: -metadata(obj).resource_version)
+        return api.ListResponse(objects=newest[:limit] if limit else matching, resource_version=7)
 
     async def get(self, kind: str, name: str, group: str = "") -> pb.Object:
-        found = self.objects.get(Ref(kind, group, name))
-        if found is None:
+        obj = self.objects.get(Ref(kind, group, name))
+        if obj is None:
             raise NotFound(f"{kind} {name!r} does not exist")
-        return found
+        return obj
 
     async def watch(
         self, kinds: Sequence[str] = (), group: str = "", *, events: api.EventFilter | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> AsyncIterator[api.WatchResponse]:  # fmt: skip
-        if self.watch_fails and not self.changes:
-            raise self.watch_fails
-        first = [
+        if self.watch_error and not self.changes:
+            raise self.watch_error
+        initial = [
             api.Change(type=api.WatchResponse.ADDED, object=obj)
             for ref, obj in sorted(self.objects.items())
             if ref.kind in (kinds or KINDS) and (not group or group_of(obj) == group)
         ]
-        yield api.WatchResponse(changes=[*first, api.Change(type=api.WatchResponse.SYNCED)])
+        yield api.WatchResponse(changes=[*initial, api.Change(type=api.WatchResponse.SYNCED)])
         for change in self.changes:
             yield api.WatchResponse(changes=change(self))
-        if self.watch_fails:
-            raise self.watch_fails
+        if self.watch_error:
+            raise self.watch_error
         if not self.ends_watch:
             await anyio.sleep_forever()
 
     async def try_monitor(
         self, node: str, group: str, name: str, spec: mpb.MonitorSpec | None = None
     ) -> api.TryMonitorResponse:
-        self.tried.append((node, group, name, spec))
-        trouble = self.troubles.get(node, "")
-        answer = api.TryMonitorResponse(node=node, trouble=trouble, detail="" if trouble else "12 ms")
-        answer.took.FromMilliseconds(20)
-        return answer
+        self.tried_monitors.append((node, group, name, spec))
+        error = self.monitor_errors.get(node, "")
+        response = api.TryMonitorResponse(node=node, trouble=error, detail="" if error else "12 ms")
+        response.took.FromMilliseconds(20)
+        return response
 
     async def delete(self, ref: Ref) -> api.DeleteResponse:
         if ref not in self.objects:
@@ -125,7 +125,7 @@ class FakeCluster:
         return api.DeleteResponse()
 
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
-        self.asked.append(spec)
+        self.operations.append(spec)
         operation = pb.Operation(spec=spec)
         operation.metadata.name = "op-1"
         operation.metadata.resource_version = 5
@@ -133,7 +133,7 @@ class FakeCluster:
         return operation
 
     async def what_if(self, request: api.WhatIfRequest) -> api.WhatIfResponse:
-        self.wondered.append(request)
+        self.what_if_requests.append(request)
         return self.forecasts.get(request.lost or request.unplugged.node, api.WhatIfResponse())
 
     async def status(self, group: str = "", *, timeout: float = 0) -> api.StatusResponse:
@@ -141,17 +141,19 @@ class FakeCluster:
 
     async def watch_status(self, group: str = "") -> AsyncIterator[api.StatusResponse]:
         yield self.view
-        for view in self.later:
+        for view in self.later_views:
             yield view
-        if self.silent_after:
+        if self.status_watch_hangs:
             await anyio.sleep_forever()
 
 
-def ended(state: str, message: str = "", milliseconds: int = 0) -> Callable[[FakeCluster], Sequence[api.Change]]:
+def operation_ends(
+    state: str, message: str = "", milliseconds: int = 0
+) -> Callable[[FakeCluster], Sequence[api.Change]]:
     """The change that brings the one operation to its end."""
 
     def change(cluster: FakeCluster) -> Sequence[api.Change]:
-        operation = pb.Operation(spec=cluster.asked[-1])
+        operation = pb.Operation(spec=cluster.operations[-1])
         operation.metadata.name = "op-1"
         operation.status.state, operation.status.message = state, message
         if milliseconds:
@@ -161,12 +163,12 @@ def ended(state: str, message: str = "", milliseconds: int = 0) -> Callable[[Fak
     return change
 
 
-def now(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
+def modified(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
     """The change that an object looks like this now."""
     return lambda _: [api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message))]
 
 
-def gone(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
+def deleted(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
     """The change that an object is gone."""
     return lambda _: [api.Change(type=api.WatchResponse.DELETED, object=wrap(message))]
 
@@ -209,4 +211,4 @@ def contract_view() -> api.StatusResponse:
     return view
 
 
-__all__ = ["FakeCluster", "contract_view", "ended", "gone", "now", "web_group", "web_ip"]
+__all__ = ["FakeCluster", "contract_view", "deleted", "modified", "operation_ends", "web_group", "web_ip"]

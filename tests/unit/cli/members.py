@@ -11,12 +11,12 @@ from pathlib import Path
 
 from click.testing import Result
 
-from tests.chaos.cluster import subnet
+from tests.chaos.cluster import random_subnet
 from tests.unit.cli.conftest import Run
-from tests.warm import Process, warm
+from tests.warm import Process, shared_fork_server
 
 STORES = ("n1", "n2", "w")
-PATIENCE = 20.0
+TIMEOUT_SECONDS = 20.0
 """Seconds that any change may take before it counts as stuck."""
 
 
@@ -25,11 +25,11 @@ class RealCluster:
     """``n1`` and ``n2`` are nodes, ``w`` a witness; later members get the next addresses."""
 
     hasys: Run
-    folder: Path
-    network: str = field(default_factory=subnet)
+    directory: Path
+    network: str = field(default_factory=random_subnet)
     processes: dict[str, Process] = field(default_factory=dict)
     names: list[str] = field(default_factory=lambda: list(STORES))
-    options: tuple[object, ...] = ()
+    init_options: tuple[object, ...] = ()
     """More words for ``hasys init``."""
 
     def address(self, name: str) -> str:
@@ -41,18 +41,18 @@ class RealCluster:
     def init(self, stores: Sequence[str] = STORES) -> None:
         """Folders as ``hasys init`` writes them, all started, the first election over."""
         options = [w for n in stores for w in ("--witness" if n == "w" else "--node", f"{n}={self.address(n)}")]
-        self.ok("init", "--cluster", "real", *options, *self.options, "--out", self.folder)
+        self.run_ok("init", "--cluster", "real", *options, *self.init_options, "--out", self.directory)
         self.start(stores)
-        self.until(lambda: self.states().get("n1") in ("Leader", "Follower"), "a leader")
+        self.wait_until(lambda: self.states().get("n1") in ("Leader", "Follower"), "a leader")
 
     def start(self, names: Iterable[str]) -> None:
         """Start these stores."""
         for name in names:
-            config = self.folder / name / "node.yaml"
+            config = self.directory / name / "node.yaml"
             if "runDir" not in config.read_text():
                 with config.open("a") as settings:
-                    settings.write(f"runDir: {self.folder / name / 'run'}\n")
-            self.processes[name] = warm().store(config, self.folder / f"{name}.log")
+                    settings.write(f"runDir: {self.directory / name / 'run'}\n")
+            self.processes[name] = shared_fork_server().start_store(config, self.directory / f"{name}.log")
 
     def kill(self, *names: str) -> None:
         """SIGKILL, all before waiting for any."""
@@ -64,35 +64,35 @@ class RealCluster:
 
     def wipe(self, name: str) -> None:
         """The disk of a stopped member is lost."""
-        shutil.rmtree(self.folder / name / "data")
+        shutil.rmtree(self.directory / name / "data")
 
     def close(self) -> None:
         self.kill(*self.processes)
 
-    def run(self, *words: object, text: str | None = None) -> Result:
+    def run(self, *args: object, text: str | None = None) -> Result:
         """One command as administrator."""
-        return self.hasys("--context", self.folder / "client" / "client.yaml", *words, text=text)
+        return self.hasys("--context", self.directory / "client" / "client.yaml", *args, text=text)
 
-    def ok(self, *words: object, text: str | None = None) -> str:
+    def run_ok(self, *args: object, text: str | None = None) -> str:
         """One that must succeed; its output."""
-        result = self.hasys(*words) if words[0] == "init" else self.run(*words, text=text)
+        result = self.hasys(*args) if args[0] == "init" else self.run(*args, text=text)
         assert result.exit_code == 0, result.output
         return result.stdout
 
-    def refused(self, *words: object) -> str:
+    def run_refused(self, *args: object) -> str:
         """One that must be refused with exit status 1 and one line; the line."""
-        result = self.run(*words)
+        result = self.run(*args)
         assert result.exit_code == 1, result.output
         assert result.stderr.count("\n") == 1, result.stderr
         return result.stderr
 
-    def add(self, name: str, *words: object) -> tuple[object, ...]:
+    def add_args(self, name: str, *args: object) -> tuple[object, ...]:
         """The words that add this member."""
-        return ("member", "add", name, *self.where(name), *words)
+        return ("member", "add", name, *self.member_options(name), *args)
 
-    def where(self, name: str) -> tuple[object, ...]:
+    def member_options(self, name: str) -> tuple[object, ...]:
         """The options that say where a newcomer is and who vouches for it."""
-        return ("--address", self.address(name), "--ca", self.folder / "ca", "--out", self.folder)
+        return ("--address", self.address(name), "--ca", self.directory / "ca", "--out", self.directory)
 
     def states(self) -> dict[str, str]:
         """``hasys member list``; empty while nobody answers."""
@@ -102,19 +102,23 @@ class RealCluster:
     def leader(self) -> str:
         return next(name for name, state in self.states().items() if state == "Leader")
 
-    def until(self, condition: Callable[[], object], what: str) -> None:
+    def wait_until(self, condition: Callable[[], object], description: str) -> None:
         """Ask again until it holds."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not condition():
             if time.monotonic() > deadline:
-                raise AssertionError(f"not within {PATIENCE:g} s: {what}; now {self.states()}\n{self.logs()}")
+                raise AssertionError(
+                    f"not within {TIMEOUT_SECONDS:g} s: {description}; now {self.states()}\n{self.logs()}"
+                )
             time.sleep(0.02)
 
-    def until_votes(self, name: str) -> None:
-        self.until(lambda: self.states().get(name) in ("Leader", "Follower"), f"{name} votes")
+    def wait_until_voter(self, name: str) -> None:
+        self.wait_until(lambda: self.states().get(name) in ("Leader", "Follower"), f"{name} votes")
 
     def log(self, name: str) -> str:
-        return (self.folder / f"{name}.log").read_text()
+        return (self.directory / f"{name}.log").read_text()
 
     def logs(self) -> str:
-        return "\n".join(f"--- {file.name}\n{file.read_text()[-1500:]}" for file in sorted(self.folder.glob("*.log")))
+        return "\n".join(
+            f"--- {file.name}\n{file.read_text()[-1500:]}" for file in sorted(self.directory.glob("*.log"))
+        )

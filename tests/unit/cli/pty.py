@@ -20,51 +20,51 @@ class Terminal:
     own time limit ends it otherwise."""
 
     def __init__(
-        self, words: Sequence[str], environment: Mapping[str, str], folder: Path, prefix: Sequence[str] = ()
+        self, args: Sequence[str], environment: Mapping[str, str], cwd: Path, prefix: Sequence[str] = ()
     ) -> None:
         """``prefix``: what stands before the command, as of nsenter."""
-        self._own, other = pty.openpty()
-        fcntl.ioctl(other, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
+        self._master_fd, slave_fd = pty.openpty()
+        fcntl.ioctl(slave_fd, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
         self.process = subprocess.Popen(
-            [*prefix, sys.executable, "-m", "hasys", *words], stdin=other, stdout=other, stderr=other, cwd=folder,
+            [*prefix, sys.executable, "-m", "hasys", *args], stdin=slave_fd, stdout=slave_fd, stderr=slave_fd, cwd=cwd,
             env={**os.environ, "TERM": "xterm-256color", **environment}, start_new_session=True,
             preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
         )  # fmt: skip
-        os.close(other)
-        self.printed, self.everything = b"", b""
+        os.close(slave_fd)
+        self.pending, self.transcript = b"", b""
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.process.kill()
         self.process.wait()
-        os.close(self._own)
+        os.close(self._master_fd)
 
     def press(self, keys: str) -> None:
         """Type."""
-        os.write(self._own, keys.encode())
+        os.write(self._master_fd, keys.encode())
 
-    def until(self, words: str) -> None:
+    def expect(self, text: str) -> None:
         """Read until these words were printed since the last call; an end before that is a failure."""
-        while words.encode() not in self.printed:
-            assert self._read(), f"ended before it printed {words!r}: {self.printed.decode(errors='replace')}"
-        self.printed = self.printed[self.printed.index(words.encode()) + len(words.encode()) :]
+        while text.encode() not in self.pending:
+            assert self._read(), f"ended before it printed {text!r}: {self.pending.decode(errors='replace')}"
+        self.pending = self.pending[self.pending.index(text.encode()) + len(text.encode()) :]
 
-    def rest(self) -> str:
+    def read_to_end(self) -> str:
         """Everything until the end of the command."""
         while self._read():
             pass
         self.process.wait()
-        return self.printed.decode(errors="replace")
+        return self.pending.decode(errors="replace")
 
     def _read(self) -> bool:
         try:
-            more = os.read(self._own, 65536)
+            chunk = os.read(self._master_fd, 65536)
         except OSError:  # EIO: the other end is closed
             return False
-        self.printed += more
-        self.everything += more
-        return bool(more)
+        self.pending += chunk
+        self.transcript += chunk
+        return bool(chunk)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from hasys.api.server import ApiServer
 from hasys.config import Member, NodeConfig
 from hasys.config.reading import load
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2
 from tests.memory import MemoryEngine
@@ -17,20 +17,20 @@ from tests.unit.api.cluster import seed
 
 
 async def serve(config: NodeConfig) -> None:
-    machine = Machine()
+    machine = ClusterStateMachine()
     engine = MemoryEngine(machine, name=config.name)
     engine.elect(config.name)
     seed(engine, machine, tuple(Member(name, "Voter", (f"10.77.0.{i}",)) for i, name in enumerate(("n1", "n2"), 1)))
     server = ApiServer(config, engine, machine, WatchHub(machine), _status)
-    serving = asyncio.ensure_future(server.run())
-    while not server.bound and not serving.done():  # noqa: ASYNC110  it has no event for this
+    server_task = asyncio.ensure_future(server.run())
+    while not server.bound and not server_task.done():  # noqa: ASYNC110  it has no event for this
         await asyncio.sleep(0)
     print("serving", flush=True)
-    await serving
+    await server_task
 
 
-def _status(answer: api_pb2.StatusResponse, group: str) -> Iterator[None]:
-    answer.cluster.name = "demo"
+def _status(response: api_pb2.StatusResponse, group: str) -> Iterator[None]:
+    response.cluster.name = "demo"
     yield
 
 

@@ -10,91 +10,95 @@ from typing import NamedTuple
 import hasys
 
 ROOT = Path(hasys.__file__).parent
-REFUSALS = frozenset({
+ERROR_CALLABLES = frozenset({
     "Refused", "ConfigRefused", "NotFound", "Conflict", "Unavailable", "NoMajority", "Unreached", "Unknown", "TimedOut",
     "UsageError", "BadParameter", "ClickException", "Invalid", "TimingRefused", "fail",
 })  # fmt: skip
 """What ends a command with a line on stderr."""
 
 
-class Spoken(NamedTuple):
+class SourceMessage(NamedTuple):
     """A sentence and where it stands."""
 
-    place: str
+    location: str
     text: str
 
 
-def sentences(*places: str) -> Iterator[Spoken]:
+def find_messages(*paths: str) -> Iterator[SourceMessage]:
     """Every text of several words that functions of these files and folders make, but those about the code itself."""
-    for file in _files(places):
+    for file in _source_files(paths):
         tree = ast.parse(file.read_text())
-        about_code = {id(part) for node in ast.walk(tree) if _is_about_code(node) for part in ast.walk(node)}
+        developer_nodes = {id(part) for node in ast.walk(tree) if _is_for_developers(node) for part in ast.walk(node)}
         functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
-        for node in {id(node): node for function in functions for node in _outermost(function)}.values():
-            if id(node) not in about_code and " " in (text := _text(node)).strip():
-                yield Spoken(f"{file.relative_to(ROOT)}:{node.lineno}", text)
+        for node in {id(node): node for function in functions for node in _outermost_strings(function)}.values():
+            if id(node) not in developer_nodes and " " in (text := _render(node)).strip():
+                yield SourceMessage(f"{file.relative_to(ROOT)}:{node.lineno}", text)
 
 
-def refusals(*places: str) -> Iterator[Spoken]:
+def find_error_messages(*paths: str) -> Iterator[SourceMessage]:
     """The texts of errors that are raised there."""
-    for file in _files(places):
+    for file in _source_files(paths):
         for node in ast.walk(ast.parse(file.read_text())):
-            if isinstance(node, ast.Call) and _name(node.func) in REFUSALS and node.args:
+            if isinstance(node, ast.Call) and _last_name(node.func) in ERROR_CALLABLES and node.args:
                 for text in _variants(node.args[0]):
-                    yield Spoken(f"{file.relative_to(ROOT)}:{node.lineno}", text)
+                    yield SourceMessage(f"{file.relative_to(ROOT)}:{node.lineno}", text)
 
 
-def _files(places: tuple[str, ...]) -> Iterator[Path]:
-    for place in places:
-        yield from sorted((ROOT / place).rglob("*.py")) if (ROOT / place).is_dir() else [ROOT / place]
+def _source_files(paths: tuple[str, ...]) -> Iterator[Path]:
+    for path in paths:
+        yield from sorted((ROOT / path).rglob("*.py")) if (ROOT / path).is_dir() else [ROOT / path]
 
 
-def _outermost(tree: ast.AST) -> Iterator[ast.expr]:
+def _outermost_strings(tree: ast.AST) -> Iterator[ast.expr]:
     """Strings that are no part of a longer one."""
     for node in ast.iter_child_nodes(tree):
         if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
             yield node
         if not isinstance(node, ast.JoinedStr):
-            yield from _outermost(node)
+            yield from _outermost_strings(node)
 
 
-def _is_about_code(node: ast.AST) -> bool:
+def _is_for_developers(node: ast.AST) -> bool:
     """Docstrings, assertions, logs and programming errors."""
     if isinstance(node, ast.Expr):
         return isinstance(node.value, ast.Constant) or (
             isinstance(node.value, ast.Call)
-            and _name(node.value.func) in ("info", "warning", "error", "exception", "debug")
+            and _last_name(node.value.func) in ("info", "warning", "error", "exception", "debug")
         )
     if isinstance(node, ast.keyword):
         return node.arg in ("help", "short_help")
     return isinstance(node, ast.Assert) or (
-        isinstance(node, ast.Raise) and isinstance(node.exc, ast.Call) and _name(node.exc.func) not in REFUSALS
+        isinstance(node, ast.Raise)
+        and isinstance(node.exc, ast.Call)
+        and _last_name(node.exc.func) not in ERROR_CALLABLES
     )
 
 
 def _variants(node: ast.expr) -> list[str]:
     if isinstance(node, ast.IfExp):
         return [*_variants(node.body), *_variants(node.orelse)]
-    text = _text(node)
+    text = _render(node)
     return [text] if " " in text else []
 
 
-def _text(node: ast.expr) -> str:
+def _render(node: ast.expr) -> str:
     if isinstance(node, ast.Constant):
         return node.value if isinstance(node.value, str) else ""
     if isinstance(node, ast.JoinedStr):
-        return "".join(f"{{{_name(v.value)}}}" if isinstance(v, ast.FormattedValue) else _text(v) for v in node.values)
+        return "".join(
+            f"{{{_last_name(v.value)}}}" if isinstance(v, ast.FormattedValue) else _render(v) for v in node.values
+        )
     if isinstance(node, ast.BinOp):
-        return _text(node.left) + _text(node.right)
+        return _render(node.left) + _render(node.right)
     return ""
 
 
-def _name(node: ast.expr) -> str:
+def _last_name(node: ast.expr) -> str:
     """The last word of an expression."""
     if isinstance(node, ast.Attribute):
         return node.attr
     if isinstance(node, ast.Call):
-        return _name(node.func)
+        return _last_name(node.func)
     if isinstance(node, ast.Subscript):
-        return _name(node.value)
+        return _last_name(node.value)
     return node.id if isinstance(node, ast.Name) else "it"

@@ -6,7 +6,7 @@ import json
 import sys
 from pathlib import Path
 
-from hasys.cli.supervisor import Plan, Role, Supervisor
+from hasys.cli.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
 
 def main() -> int:
@@ -14,11 +14,11 @@ def main() -> int:
     run_dir = Path(settings["run_dir"])
     child = [sys.executable, str(Path(__file__).with_name("tiny_child.py")), str(run_dir)]
     roles = [
-        Role(name, [*child, name, *settings["modes"].get(name, [])], 0.3, **settings.get("more", {}).get(name, {}))
+        RoleSpec(name, [*child, name, *settings["modes"].get(name, [])], 0.3, **settings.get("more", {}).get(name, {}))
         for name in settings["roles"]
     ]
     hand_over = [*child, "hand-over", *settings["modes"]["hand-over"]] if "hand-over" in settings["modes"] else []
-    return Supervisor(Plan(roles, run_dir, hand_over)).run()
+    return Supervisor(SupervisorConfig(roles, run_dir, hand_over)).run()
 
 
 if __name__ == "__main__":

@@ -11,22 +11,22 @@ import pytest
 class FakeSystemctl:
     """A systemctl that keeps what it is asked, and fails at one word."""
 
-    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._asked, self._folder = folder / "asked", folder
-        monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
-        monkeypatch.setattr("hasys.cli.systemd.BOOTED", folder)
-        monkeypatch.setattr("hasys.cli.remains.clear", lambda config: True)  # of the machine that runs the tests
-        self.fails_at("never")
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._call_log, self._directory = directory / "asked", directory
+        monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
+        monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", directory)
+        monkeypatch.setattr("hasys.cli.remains.clean_up", lambda config: True)  # of the machine that runs the tests
+        self.fail_on("never")
 
-    def fails_at(self, word: str) -> None:
+    def fail_on(self, subcommand: str) -> None:
         """When asked for this."""
-        program = self._folder / "systemctl"
+        program = self._directory / "systemctl"
         program.write_text(
-            f'#!/bin/sh\necho "$@" >>{self._asked}\n[ "$1" != {word} ] || {{ echo no way >&2; exit 1; }}\n'
+            f'#!/bin/sh\necho "$@" >>{self._call_log}\n[ "$1" != {subcommand} ] || {{ echo no way >&2; exit 1; }}\n'
         )
         program.chmod(0o755)
 
     @property
-    def asked(self) -> list[str]:
+    def calls(self) -> list[str]:
         """What it was asked so far."""
-        return self._asked.read_text().splitlines() if self._asked.exists() else []
+        return self._call_log.read_text().splitlines() if self._call_log.exists() else []

@@ -16,15 +16,15 @@ from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
 
-SILENCE = NoMajority("no majority: 1 of 3 voters see each other (this one)")
+NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
 
 
 @pytest.fixture
-def alone_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, folders: Path, cluster: FakeCluster) -> Path:
+def no_quorum(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster_dir: Path, cluster: FakeCluster) -> Path:
     """No majority, on the very node, as root; returns the run directory."""
-    cluster.fails = SILENCE
+    cluster.connect_error = NO_MAJORITY
     (tmp_path / "guard.sock").touch()
-    monkeypatch.setenv("HASYS_CONTEXT", str(folders / "client"))
+    monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client"))
     monkeypatch.setenv("HASYS_RUN", str(tmp_path))
     monkeypatch.setattr("hasys.cli.alone.os.geteuid", lambda: 0)
     return tmp_path
@@ -33,27 +33,27 @@ def alone_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, folders: Path, c
 RESOLVE = ("resolve", "web", "--node", "n1", "--role", "active")
 
 
-def test_on_another_machine_it_says_where_to_type_it(hasys: Run, alone_here: Path) -> None:
-    (alone_here / "guard.sock").unlink()
+def test_override_on_another_machine_names_the_node_to_run_it_on(hasys: Run, no_quorum: Path) -> None:
+    (no_quorum / "guard.sock").unlink()
     result = hasys("failover", "web", "--force", "--to", "n1", "--yes")
     assert result.exit_code == 1
     assert "can only be moved on n1 itself" in result.stderr
 
 
-def test_no_server_at_all_stays_status_3_away_from_the_node(hasys: Run, alone_here: Path, cluster: FakeCluster) -> None:
-    (alone_here / "guard.sock").unlink()
-    cluster.fails = Unreached("no server reached")
+def test_unreachable_cluster_exits_with_3_on_another_machine(hasys: Run, no_quorum: Path, cluster: FakeCluster) -> None:
+    (no_quorum / "guard.sock").unlink()
+    cluster.connect_error = Unreached("no server reached")
     assert hasys(*RESOLVE, "--yes").exit_code == 3
 
 
-def test_only_root_may(hasys: Run, alone_here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_override_requires_root(hasys: Run, no_quorum: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.cli.alone.os.geteuid", lambda: 1000)
     result = hasys(*RESOLVE, "--yes")
     assert result.exit_code == 1
     assert "works as root only" in result.stderr
 
 
-def test_without_a_terminal_it_wants_a_yes_and_names_the_risk(hasys: Run, alone_here: Path) -> None:
+def test_override_without_terminal_requires_yes_and_warns_of_the_risk(hasys: Run, no_quorum: Path) -> None:
     result = hasys(*RESOLVE)
     assert result.exit_code == 1
     assert "WARNING: there is no majority" in result.stderr
@@ -61,79 +61,81 @@ def test_without_a_terminal_it_wants_a_yes_and_names_the_risk(hasys: Run, alone_
     assert "nothing was done" in result.stderr
 
 
-def test_a_guard_that_does_not_answer_is_named(hasys: Run, alone_here: Path) -> None:
+def test_override_reports_unresponsive_guard(hasys: Run, no_quorum: Path) -> None:
     result = hasys(*RESOLVE, "--yes")
     assert result.exit_code == 1
     assert "is 'hasys guard run' running?" in result.stderr
 
 
-@pytest.mark.parametrize("words", ["pause web", "switchover web", "drain n1", "apply -f -"])
-def test_everything_else_is_refused_with_one_line(hasys: Run, alone_here: Path, words: str) -> None:
+@pytest.mark.parametrize("command", ["pause web", "switchover web", "drain n1", "apply -f -"])
+def test_other_commands_are_refused_in_one_line_without_quorum(hasys: Run, no_quorum: Path, command: str) -> None:
     group = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}]}\n"
-    result = hasys(*words.split(), text=group)
+    result = hasys(*command.split(), text=group)
     assert result.exit_code == 1
     assert result.stderr.startswith("hasys: no majority: ")
     assert result.stderr.count("\n") == 1
 
 
-@pytest.mark.parametrize("silence", [SILENCE, Unreached("no server reached")])
-@pytest.mark.parametrize("words", [RESOLVE, ("failover", "web", "--force", "--to", "n1")])
-def test_an_operation_that_is_stored_is_not_done_alone_as_well(
+@pytest.mark.parametrize("error", [NO_MAJORITY, Unreached("no server reached")])
+@pytest.mark.parametrize("args", [RESOLVE, ("failover", "web", "--force", "--to", "n1")])
+def test_override_is_not_started_when_operation_was_stored(
     hasys: Run,
-    alone_here: Path,
+    no_quorum: Path,
     cluster: FakeCluster,
     monkeypatch: pytest.MonkeyPatch,
-    words: tuple[str, ...],
-    silence: HasysError,
+    args: tuple[str, ...],
+    error: HasysError,
 ) -> None:
-    alone: list[object] = []
-    monkeypatch.setattr("hasys.cli.alone.act_alone", lambda wanted, _: alone.append(wanted))
-    cluster.fails, cluster.watch_fails = None, silence
-    result = hasys(*words, "--yes")
-    assert len(cluster.asked) == 1
+    overrides: list[object] = []
+    monkeypatch.setattr("hasys.cli.alone.override_quorum", lambda request, _: overrides.append(request))
+    cluster.connect_error, cluster.watch_error = None, error
+    result = hasys(*args, "--yes")
+    assert len(cluster.operations) == 1
     assert result.exit_code == 4
-    assert not alone
-    cluster.fails = silence
-    hasys(*words, "--yes")
-    assert len(cluster.asked) == len(alone) == 1, "one that could not be stored is"
+    assert not overrides
+    cluster.connect_error = error
+    hasys(*args, "--yes")
+    assert len(cluster.operations) == len(overrides) == 1, "one that could not be stored is"
 
 
-class FarmGuard:
+class FakeFarmGuard:
     """Of a node that has its seat of ``web``, and perhaps answers for the farm."""
 
     def __init__(self, *held: str) -> None:
-        self.held, self.sworn = {*held}, list[str]()
+        self.held, self.overridden = {*held}, list[str]()
 
     async def status(self) -> dict[str, object]:
-        groups = [{"group": group, "permitted": True} for group in sorted({*self.held, *self.sworn})]
-        return {"groups": groups, "oaths": [{"group": group} for group in self.sworn], "reports": []}
+        groups = [{"group": group, "permitted": True} for group in sorted({*self.held, *self.overridden})]
+        return {"groups": groups, "oaths": [{"group": group} for group in self.overridden], "reports": []}
 
     async def swear(self, group: str, epoch: int, cause: str) -> int:
         if group not in self.held:
-            self.sworn.append(group)
+            self.overridden.append(group)
         return epoch
 
     async def tell(self, request: Forswear) -> None:
-        self.sworn.remove(request.group)
+        self.overridden.remove(request.group)
 
 
 @pytest.mark.anyio
 @pytest.mark.parametrize(
-    ("held", "sworn", "said"),
+    ("held", "overridden", "message"),
     [
         ((), ["web@n1", "web"], "n1 holds web on your word"),
         (("web@n1",), ["web"], "n1 holds web on your word"),
         (("web@n1", "web"), [], "n1 serves all clients of web on your word"),
     ],
 )
-async def test_a_farm_is_sworn_with_the_nodes_own_part_of_it(
-    held: tuple[str, ...], sworn: list[str], said: str, monkeypatch: pytest.MonkeyPatch
+async def test_farm_override_includes_the_nodes_own_instance(
+    held: tuple[str, ...], overridden: list[str], message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     farm = pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(mode=pb.GroupSpec.Farm))
-    monkeypatch.setattr(alone, "_last_known", lambda wanted, config: farm)
-    guard, wanted = FarmGuard(*held), alone.Wanted("web", "n1", True, "", True, 1.0)
-    assert (await alone._hold(wanted, cast("GuardClient", guard), cast("NodeConfig", None))).startswith(said)
-    assert guard.sworn == sworn
-    if sworn:
-        assert await alone._let_go(wanted, cast("GuardClient", guard)) == "n1 holds web no longer"
-    assert guard.sworn == []
+    monkeypatch.setattr(alone, "_load_cached_group", lambda request, config: farm)
+    guard, request = FakeFarmGuard(*held), alone.OverrideRequest("web", "n1", True, "", True, 1.0)
+    assert (await alone._start_override(request, cast("GuardClient", guard), cast("NodeConfig", None))).startswith(
+        message
+    )
+    assert guard.overridden == overridden
+    if overridden:
+        assert await alone._end_override(request, cast("GuardClient", guard)) == "n1 holds web no longer"
+    assert guard.overridden == []

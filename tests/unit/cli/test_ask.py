@@ -15,7 +15,7 @@ from tests.unit.cli.systemctl import FakeSystemctl
 
 @pytest.fixture
 def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.cli.init._on_terminal", lambda: True)
+    monkeypatch.setattr("hasys.cli.init._is_interactive", lambda: True)
 
 
 def _answers(*lines: object) -> str:
@@ -23,7 +23,7 @@ def _answers(*lines: object) -> str:
 
 
 @pytest.mark.usefixtures("terminal")
-def test_two_servers_are_asked_for_a_witness_and_the_folders_load(hasys: Run, tmp_path: Path) -> None:
+def test_two_node_cluster_prompts_for_witness_and_writes_loadable_config(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "shop"
     text = _answers(
         "shop", "2", "n1", "10.0.0.1", "10.1.0.1", "n2", "10.0.0.2,10.1.0.2", "y", "w", "10.0.0.3", "none", "fast",
@@ -44,7 +44,7 @@ def test_two_servers_are_asked_for_a_witness_and_the_folders_load(hasys: Run, tm
 
 
 @pytest.mark.usefixtures("terminal")
-def test_two_servers_without_a_witness_get_the_policy_safe(hasys: Run, tmp_path: Path) -> None:
+def test_two_nodes_without_witness_get_safe_policy(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "shop"
     text = _answers("shop", "2", "n1", "10.0.0.1", "", "n2", "10.0.0.2", "", "n", "safe", "default", "", out, "y")
     result = hasys("init", text=text)
@@ -54,7 +54,7 @@ def test_two_servers_without_a_witness_get_the_policy_safe(hasys: Run, tmp_path:
 
 
 @pytest.mark.usefixtures("terminal")
-def test_a_wrong_answer_is_explained_and_asked_again(hasys: Run, tmp_path: Path) -> None:
+def test_invalid_answer_is_explained_and_prompted_again(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "shop"
     (tmp_path / "used" / "ca").mkdir(parents=True)
     text = _answers(
@@ -64,18 +64,18 @@ def test_a_wrong_answer_is_explained_and_asked_again(hasys: Run, tmp_path: Path)
     )  # fmt: skip
     result = hasys("init", text=text)
     assert result.exit_code == 0, result.output
-    for why in (
+    for message in (
         "'Shop!' is no DNS label", "'ca' cannot be a node's name", "'server.example' is no IP address",
         "n1: the same address twice", "two members are named 'n1'", "n1 and n2 both use 10.1.0.1:7411",
         "'maybe' is not", "'slow' is not", "10.0.0.1 is n1's own", "n1, n2: no address in 10.9.0.0/24",
         "spec.interface", "metadata.name", "exists: nothing is overwritten",
     ):  # fmt: skip
-        assert why in result.stdout, why
+        assert message in result.stdout, message
     assert node_config.load(out / "n1").me.addresses == ("10.0.0.1", "10.1.0.1")
 
 
 @pytest.mark.usefixtures("terminal")
-def test_what_the_options_said_is_not_asked_again(hasys: Run, tmp_path: Path) -> None:
+def test_values_given_as_options_are_not_prompted_for(hasys: Run, tmp_path: Path) -> None:
     options = ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--witness", "w=10.0.0.3", "--profile", "wan"]
     result = hasys("init", *options, "--out", tmp_path / "c", text=_answers("shop", "none", "y"))
     assert result.exit_code == 0, result.output
@@ -84,7 +84,7 @@ def test_what_the_options_said_is_not_asked_again(hasys: Run, tmp_path: Path) ->
 
 
 @pytest.mark.usefixtures("terminal")
-def test_a_wrong_option_is_refused_before_anything_is_asked(hasys: Run) -> None:
+def test_invalid_option_is_refused_before_any_prompt(hasys: Run) -> None:
     result = hasys("init", "--node", "n1=10.0.0.1", "--node", "n1=10.0.0.2", text="shop\n")
     assert (result.exit_code, result.stdout) == (1, "")
     assert "two members are named 'n1'" in result.stderr
@@ -92,7 +92,7 @@ def test_a_wrong_option_is_refused_before_anything_is_asked(hasys: Run) -> None:
 
 @pytest.mark.usefixtures("terminal")
 @pytest.mark.parametrize("end", [["n"], []])
-def test_a_no_and_the_end_of_input_write_nothing(hasys: Run, tmp_path: Path, end: list[str]) -> None:
+def test_nothing_is_written_when_declined_or_input_ends(hasys: Run, tmp_path: Path, end: list[str]) -> None:
     out = tmp_path / "shop"
     result = hasys("init", text=_answers("shop", "1", "n1", "10.0.0.1", "", "default", "", out, *end))
     assert result.exit_code == 1
@@ -102,7 +102,7 @@ def test_a_no_and_the_end_of_input_write_nothing(hasys: Run, tmp_path: Path, end
 
 @pytest.mark.usefixtures("terminal")
 @pytest.mark.parametrize("answer", ["y", "n"])
-def test_on_a_member_with_systemd_it_goes_on_to_a_running_service(
+def test_init_offers_to_start_service_on_member_with_systemd(
     hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
@@ -113,17 +113,17 @@ def test_on_a_member_with_systemd_it_goes_on_to_a_running_service(
     assert result.exit_code == 0, result.output
     assert "This machine is n1. Install its service and start it now" in result.stdout
     assert ("hasys-shop-n1.service runs" in result.stdout) == (answer == "y")
-    assert systemctl.asked[1:2] == (["enable --now hasys-shop-n1.service"] if answer == "y" else [])
+    assert systemctl.calls[1:2] == (["enable --now hasys-shop-n1.service"] if answer == "y" else [])
 
 
-def test_without_a_terminal_nothing_is_asked(hasys: Run) -> None:
+def test_init_does_not_prompt_without_terminal(hasys: Run) -> None:
     result = hasys("init", text="shop\n")
     assert result.exit_code == 2
     assert "--cluster, --node and --out are needed" in result.stderr
 
 
 @pytest.mark.slow
-def test_a_real_terminal_is_asked_step_by_step(tmp_path: Path) -> None:
+def test_init_prompts_step_by_step_on_real_terminal(tmp_path: Path) -> None:
     dialogue = [
         ("Name of the cluster [demo]: ", "shop"), ("How many servers run the service [2]: ", ""),
         ("Name of the server [n1]: ", ""), ("Address of n1 (IP, or IP:PORT): ", "240.0.0.1"),
@@ -137,12 +137,12 @@ def test_a_real_terminal_is_asked_step_by_step(tmp_path: Path) -> None:
     ]  # fmt: skip
     with Terminal(["init"], {}, tmp_path) as terminal:
         for question, answer in dialogue:
-            terminal.until(question)
+            terminal.expect(question)
             if answer is not None:
                 terminal.press(f"{answer}\r")
         assert list(tmp_path.iterdir()) == []
         terminal.press("y\r")
-        said = terminal.rest()
-        assert terminal.process.returncode == 0, said
-    assert "then: hasys apply -f shop/service.yaml --wait" in said
+        output = terminal.read_to_end()
+        assert terminal.process.returncode == 0, output
+    assert "then: hasys apply -f shop/service.yaml --wait" in output
     assert node_config.load(tmp_path / "shop" / "n2").me.addresses == ("240.0.0.2",)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from hasys.cli.caveats import caveats
+from hasys.cli.caveats import find_warnings
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake import web_group
 
 
-def test_a_stop_that_may_outlast_a_shutdown_is_told() -> None:
+def test_warns_when_stop_timeout_may_outlast_shutdown() -> None:
     short, long = web_group(), web_group()
     long.spec.failover.stop_timeout.FromSeconds(2400)
-    [line] = caveats([pb.Object(group=short), pb.Object(group=long)])
+    [line] = find_warnings([pb.Object(group=short), pb.Object(group=long)])
     assert line.startswith("note: group web: stopTimeout 40m: when its node shuts down")

@@ -12,7 +12,9 @@ from hasys.v1 import api_pb2 as api
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
 
-GUIDELINE = re.compile(r"HASYS (OK|WARNING|CRITICAL|UNKNOWN) - [^|\n]+( \| groups=\d+;;;0;\d+ nodes=\d+;;;0;\d+)?\n")
+PLUGIN_OUTPUT = re.compile(
+    r"HASYS (OK|WARNING|CRITICAL|UNKNOWN) - [^|\n]+( \| groups=\d+;;;0;\d+ nodes=\d+;;;0;\d+)?\n"
+)
 
 
 @pytest.fixture
@@ -26,7 +28,7 @@ def view(cluster: FakeCluster) -> api.StatusResponse:
     return cluster.view
 
 
-def test_all_is_well(hasys: Run, view: api.StatusResponse) -> None:
+def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
     result = hasys("check")
     assert (result.exit_code, result.stdout) == (
         0,
@@ -35,7 +37,7 @@ def test_all_is_well(hasys: Run, view: api.StatusResponse) -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "status", "said"),
+    ("change", "status", "message"),
     [
         (lambda v: setattr(v.groups[0], "phase", "Failed"), 2, "web is Failed"),
         (lambda v: setattr(v.groups[0], "phase", "Degraded"), 1, "web is Degraded"),
@@ -45,44 +47,44 @@ def test_all_is_well(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),
         (lambda v: setattr(v.nodes[1], "message", "not reached at 10.0.1.2"), 1, "n2: not reached at 10.0.1.2"),
         (lambda v: v.nodes[0].certificate_ends.FromSeconds(0), 1, "the certificate of n1 ends on 1970-01-01"),
-        (lambda v: _far(v, age=22 * 86400), 1, "the copy of web on dr1 is 528h old: its node is lost"),
-        (lambda v: _far(v, age=300), 0, "OK"),
-        (lambda v: _far(v, state="Broken"), 1, "the copy of web on dr1 is of no use: its node is lost"),
+        (lambda v: _add_remote_replica(v, age=22 * 86400), 1, "the copy of web on dr1 is 528h old: its node is lost"),
+        (lambda v: _add_remote_replica(v, age=300), 0, "OK"),
+        (lambda v: _add_remote_replica(v, state="Broken"), 1, "the copy of web on dr1 is of no use: its node is lost"),
         (lambda v: v.groups[0].monitors.add(name="page", node="n1", state="Failed", message="a|b\nc"), 1, "a/b c"),
     ],
 )
-def test_what_is_wrong_is_said_in_one_line(
-    hasys: Run, view: api.StatusResponse, change: object, status: int, said: str
+def test_problem_is_reported_in_one_line(
+    hasys: Run, view: api.StatusResponse, change: object, status: int, message: str
 ) -> None:
     assert callable(change)
     change(view)
     result = hasys("check")
-    assert (result.exit_code, said in result.stdout) == (status, True), result.stdout
-    assert GUIDELINE.fullmatch(result.stdout)
+    assert (result.exit_code, message in result.stdout) == (status, True), result.stdout
+    assert PLUGIN_OUTPUT.fullmatch(result.stdout)
 
 
-def _far(view: api.StatusResponse, state: str = "Following", age: int = 0) -> None:
+def _add_remote_replica(view: api.StatusResponse, state: str = "Following", age: int = 0) -> None:
     """The group survives the loss of its node; of its site, there is this copy."""
-    copy = view.groups[0].resources.add(name="files").copies.add(node="dr1", state=state, why="its node is lost")
-    copy.age.FromSeconds(age)
+    replica = view.groups[0].resources.add(name="files").copies.add(node="dr1", state=state, why="its node is lost")
+    replica.age.FromSeconds(age)
 
 
-def test_the_worst_comes_first_and_a_group_that_somebody_stopped_is_well(hasys: Run, view: api.StatusResponse) -> None:
+def test_worst_problem_comes_first_and_stopped_group_is_not_a_problem(hasys: Run, view: api.StatusResponse) -> None:
     view.groups.add(name="old", phase="Stopped", stopped=True)
     view.groups[0].phase, view.nodes[1].state = "Blocked", "Lost"
     assert hasys("check").stdout.startswith("HASYS CRITICAL - web is Blocked; n2 is Lost |")
 
 
-def test_a_cluster_that_does_not_answer_is_critical(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.fails = Unavailable("no leader")
+def test_unresponsive_cluster_is_critical(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.connect_error = Unavailable("no leader")
     result = hasys("check")
     assert (result.exit_code, result.stdout[:17]) == (2, "HASYS CRITICAL - ")
-    assert GUIDELINE.fullmatch(result.stdout)
+    assert PLUGIN_OUTPUT.fullmatch(result.stdout)
 
 
 @pytest.mark.usefixtures("view")
-@pytest.mark.parametrize("words", [("--group", "nothing"), ("--timeout", "soon"), ("-w", "5")])
-def test_a_mistake_in_the_call_is_unknown(hasys: Run, words: tuple[str, ...]) -> None:
-    result = hasys("check", *words)
+@pytest.mark.parametrize("args", [("--group", "nothing"), ("--timeout", "soon"), ("-w", "5")])
+def test_usage_error_is_unknown(hasys: Run, args: tuple[str, ...]) -> None:
+    result = hasys("check", *args)
     assert (result.exit_code, result.stdout[:16]) == (3, "HASYS UNKNOWN - ")
-    assert GUIDELINE.fullmatch(result.stdout)
+    assert PLUGIN_OUTPUT.fullmatch(result.stdout)

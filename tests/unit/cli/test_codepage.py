@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.codepage import typed
+from hasys.cli.codepage import decode_argument
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
 from tests.unit.cli.pty import Terminal
@@ -23,15 +23,15 @@ from tests.unit.cli.pty import Terminal
         ({"LC_ALL": "ko_KR.UTF-8"}, "utf-8"),
     ],
 )
-def test_a_terminal_gets_its_own_code_page(environment: dict[str, str], codec: str, tmp_path: Path) -> None:
+def test_output_uses_the_terminals_encoding(environment: dict[str, str], codec: str, tmp_path: Path) -> None:
     with Terminal(["nope"], environment, tmp_path) as terminal:
-        terminal.rest()
-        assert "없는 명령입니다" in terminal.everything.decode(codec)
+        terminal.read_to_end()
+        assert "없는 명령입니다" in terminal.transcript.decode(codec)
 
 
-def test_a_reason_typed_in_an_old_code_page_is_kept_as_it_was_meant(hasys: Run, cluster: FakeCluster) -> None:
-    bytes_that_python_got = os.fsdecode("점검".encode("euc_kr"))
-    assert typed(None, None, bytes_that_python_got) == "점검"
-    hasys("pause", "web", "--reason", bytes_that_python_got, "--timeout", "1ms")
+def test_reason_typed_in_legacy_encoding_is_decoded(hasys: Run, cluster: FakeCluster) -> None:
+    raw_argument = os.fsdecode("점검".encode("euc_kr"))
+    assert decode_argument(None, None, raw_argument) == "점검"
+    hasys("pause", "web", "--reason", raw_argument, "--timeout", "1ms")
     hasys("pause", "web", "--reason", "점검", "--timeout", "1ms")
-    assert [spec.reason for spec in cluster.asked] == ["점검", "점검"]
+    assert [spec.reason for spec in cluster.operations] == ["점검", "점검"]

@@ -13,11 +13,11 @@ import pytest
 
 from hasys import cgroup
 from hasys.cli import context, machine
-from hasys.cli.doctor import keeps_copies
-from hasys.cli.farroom import rounds
+from hasys.cli.doctor import has_directory_replica
+from hasys.cli.farroom import check_batch_space
 from hasys.cli.machine import BAD, GOOD, WARN, Finding
-from hasys.cli.nameservers import names
-from hasys.cli.owners import owners
+from hasys.cli.nameservers import check_dns_names
+from hasys.cli.owners import check_file_owners
 from hasys.config.reading import load
 from hasys.guard import arbiter
 from hasys.guard.nft import NftError
@@ -28,8 +28,8 @@ from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
 
 
-def test_every_finding_that_is_not_fine_says_how_to_mend_it(hasys: Run, folders: Path) -> None:
-    findings = json.loads(hasys("doctor", "--config", folders / "n1", "-o", "json").stdout)
+def test_every_problem_comes_with_a_fix(hasys: Run, cluster_dir: Path) -> None:
+    findings = json.loads(hasys("doctor", "--config", cluster_dir / "n1", "-o", "json").stdout)
     assert {"root", "kernel", "nftables", "cgroup v2", "ports", "node certificate", "durable writes"} <= {
         finding["check"] for finding in findings
     }
@@ -37,127 +37,129 @@ def test_every_finding_that_is_not_fine_says_how_to_mend_it(hasys: Run, folders:
         assert finding["state"] == GOOD or finding["mend"], finding
 
 
-def test_on_a_member_its_own_settings_are_checked_without_naming_them(hasys: Run, folders: Path) -> None:
-    shutil.copytree(folders / "n1", context.BASE / "demo" / "n1")
+def test_members_own_config_is_checked_by_default(hasys: Run, cluster_dir: Path) -> None:
+    shutil.copytree(cluster_dir / "n1", context.CLUSTERS_DIR / "demo" / "n1")
     findings = json.loads(hasys("doctor", "-o", "json").stdout)
     assert "n1 of demo, 3 members" in [finding["found"] for finding in findings]
 
 
-def test_the_status_is_1_exactly_when_something_is_bad(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exit_status_is_1_only_when_a_finding_is_bad(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     for state, status in ((GOOD, 0), (WARN, 0), (BAD, 1)):
         finding = Finding(state, "kernel", "Linux", "mend it")
-        monkeypatch.setattr("hasys.cli.doctor.examine", lambda _path, finding=finding: [finding])
+        monkeypatch.setattr("hasys.cli.doctor.run_checks", lambda _path, finding=finding: [finding])
         result = hasys("doctor")
         assert result.exit_code == status
         assert "mend it" in result.stdout
 
 
-def test_of_several_cgroup_mounts_the_one_that_guard_and_agent_use_is_looked_at(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_cgroup_check_uses_the_same_mount_as_guard_and_agent(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     mounts = tmp_path / "mounts"
-    mounts.write_text(f"none /srv/chroot/cgroup cgroup2 rw 0 0\nnone {cgroup.USUAL} cgroup2 rw 0 0\n")
-    used = cgroup.mount(mounts)
-    monkeypatch.setattr(cgroup, "mount", lambda: used)
-    assert machine.cgroups().found.startswith(cgroup.USUAL)
+    mounts.write_text(f"none /srv/chroot/cgroup cgroup2 rw 0 0\nnone {cgroup.DEFAULT_MOUNT_POINT} cgroup2 rw 0 0\n")
+    used = cgroup.mount_point(mounts)
+    monkeypatch.setattr(cgroup, "mount_point", lambda: used)
+    assert machine.check_cgroups().detail.startswith(cgroup.DEFAULT_MOUNT_POINT)
 
 
 @pytest.mark.parametrize(("name", "state"), [("root", GOOD), ("mysql", BAD)])
-def test_files_that_would_belong_to_somebody_else_after_a_failover_are_found(
-    folders: Path, name: str, state: str
-) -> None:
-    config = load(folders / "n1")
-    assert owners(config) is None
-    copies = {"n2": pb.CopyStatus(directory=pb.DirectoryCopy(owners={"user 0": name}))}
-    data = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=copies))
-    kept = api_pb2.ListResponse(objects=[pb.Object(replicated_directory=data)])
-    path = lastknown.path_of(config)
+def test_files_whose_owner_would_change_after_failover_are_reported(cluster_dir: Path, name: str, state: str) -> None:
+    config = load(cluster_dir / "n1")
+    assert check_file_owners(config) is None
+    replicas = {"n2": pb.CopyStatus(directory=pb.DirectoryCopy(owners={"user 0": name}))}
+    data = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=replicas))
+    cached = api_pb2.ListResponse(objects=[pb.Object(replicated_directory=data)])
+    path = lastknown.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(kept.SerializeToString())
-    found = owners(config)
-    assert found is not None
-    assert found.state == state
-    assert name in found.found
+    path.write_bytes(cached.SerializeToString())
+    finding = check_file_owners(config)
+    assert finding is not None
+    assert finding.state == state
+    assert name in finding.detail
 
 
-def test_a_name_that_this_node_could_not_write_is_found(folders: Path) -> None:
-    config = load(folders / "n1")
-    spec = pb.DnsNameSpec(name="shop.example.com", servers=["127.0.0.1"], key_file=str(folders / "none.key"))
+def test_dns_name_that_this_node_cannot_update_is_reported(cluster_dir: Path) -> None:
+    config = load(cluster_dir / "n1")
+    spec = pb.DnsNameSpec(name="shop.example.com", servers=["127.0.0.1"], key_file=str(cluster_dir / "none.key"))
     group = pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
-    kept = [pb.Object(group=group), pb.Object(dns_name=pb.DnsName(metadata=pb.Metadata(group="web"), spec=spec))]
-    path = lastknown.path_of(config)
+    cached = [pb.Object(group=group), pb.Object(dns_name=pb.DnsName(metadata=pb.Metadata(group="web"), spec=spec))]
+    path = lastknown.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(api_pb2.ListResponse(objects=kept).SerializeToString())
-    (found,) = names(config)
-    assert (found.state, found.found) == (WARN, f"{folders}/none.key: No such file or directory")
+    path.write_bytes(api_pb2.ListResponse(objects=cached).SerializeToString())
+    (finding,) = check_dns_names(config)
+    assert (finding.state, finding.detail) == (WARN, f"{cluster_dir}/none.key: No such file or directory")
 
 
-def test_on_another_site_the_room_for_a_round_is_looked_at(
-    folders: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_free_space_for_a_batch_is_checked_at_remote_site(
+    cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    config, directory = load(folders / "n1"), pb.ReplicatedDirectory()
+    config, directory = load(cluster_dir / "n1"), pb.ReplicatedDirectory()
     directory.spec.path = str(tmp_path)
-    writer = directory.status.copies["n2"].directory.others["n1"]
-    path = lastknown.path_of(config)
+    peer_status = directory.status.copies["n2"].directory.others["n1"]
+    path = lastknown.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
-    for far, free, state in ((False, 1, None), (True, 10, WARN), (True, 100, GOOD)):
-        writer.far = far
+    for remote, free_gib, state in ((False, 1, None), (True, 10, WARN), (True, 100, GOOD)):
+        peer_status.far = remote
         path.write_bytes(api_pb2.ListResponse(objects=[pb.Object(replicated_directory=directory)]).SerializeToString())
-        monkeypatch.setattr(shutil, "disk_usage", lambda _, free=free: SimpleNamespace(free=free << 30, used=100 << 30))
-        assert [found.state for found in rounds(config)] == ([state] if state else [])
+        monkeypatch.setattr(
+            shutil, "disk_usage", lambda _, free_gib=free_gib: SimpleNamespace(free=free_gib << 30, used=100 << 30)
+        )
+        assert [finding.state for finding in check_batch_space(config)] == ([state] if state else [])
 
 
-def test_a_port_that_another_program_has_is_found(folders: Path) -> None:
-    config = load(folders / "n1")
+def test_port_in_use_by_another_program_is_reported(cluster_dir: Path) -> None:
+    config = load(cluster_dir / "n1")
     with socket.create_server(("127.0.0.1", config.me.api_port)):
-        finding = machine.ports(config)
+        finding = machine.check_ports(config)
     assert finding.state == BAD
-    assert f"127.0.0.1:{config.me.api_port}" in finding.found
-    assert machine.ports(config).state == GOOD
+    assert f"127.0.0.1:{config.me.api_port}" in finding.detail
+    assert machine.check_ports(config).state == GOOD
 
 
-def test_a_proxy_that_cannot_listen_on_the_standby_is_told_of_the_setting(
+def test_nonlocal_bind_is_suggested_when_proxy_cannot_listen_on_standby(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     setting, process = tmp_path / "ip_nonlocal_bind", tmp_path / "17"
     process.mkdir()
     monkeypatch.setattr(machine, "_NONLOCAL_BIND", setting)
-    monkeypatch.setattr(machine, "_PROCESSES", tmp_path)
+    monkeypatch.setattr(machine, "_PROC_DIR", tmp_path)
     setting.write_text("0\n")
-    assert machine.binding().state == GOOD
+    assert machine.check_nonlocal_bind().state == GOOD
     (process / "comm").write_text("haproxy\n")
     (process / "cgroup").write_text("0::/system.slice/haproxy.service\n")
-    found = machine.binding()
-    assert (found.state, "haproxy" in found.found, "net.ipv4.ip_nonlocal_bind = 1" in found.mend) == (WARN, True, True)
+    finding = machine.check_nonlocal_bind()
+    assert (finding.state, "haproxy" in finding.detail, "net.ipv4.ip_nonlocal_bind = 1" in finding.fix) == (
+        WARN,
+        True,
+        True,
+    )
     (process / "cgroup").write_text("0::/hasys.shop-n1/groups/web/proxy\n")
-    assert machine.binding().state == GOOD
+    assert machine.check_nonlocal_bind().state == GOOD
     (process / "cgroup").write_text("0::/system.slice/haproxy.service\n")
     setting.write_text("1\n")
-    assert machine.binding().state == GOOD
+    assert machine.check_nonlocal_bind().state == GOOD
 
 
-def test_an_address_of_another_machine_is_found(hasys: Run, tmp_path: Path) -> None:
+def test_address_of_another_machine_is_reported(hasys: Run, tmp_path: Path) -> None:
     hasys("init", "--cluster", "c", "--node", "n1=192.0.2.77", "--out", tmp_path / "c")
-    assert machine.addresses(load(tmp_path / "c" / "n1")).state == BAD
+    assert machine.check_addresses(load(tmp_path / "c" / "n1")).state == BAD
 
 
-def test_settings_that_cannot_be_read_are_a_finding_not_an_accident(hasys: Run, folders: Path) -> None:
-    (folders / "n1" / "node.key").chmod(0o644)
-    result = hasys("doctor", "--config", folders / "n1")
+def test_unloadable_config_is_a_finding_and_not_a_crash(hasys: Run, cluster_dir: Path) -> None:
+    (cluster_dir / "n1" / "node.key").chmod(0o644)
+    result = hasys("doctor", "--config", cluster_dir / "n1")
     assert result.exit_code == 1
     assert "chmod 600" in result.stdout
 
 
 @pytest.mark.parametrize(("release", "state"), [("6.1.0-13-amd64", GOOD), ("5.15.0", WARN), ("4.19.0", BAD)])
-def test_kernels_without_the_hooks_are_told(release: str, state: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kernel_without_required_hooks_is_reported(release: str, state: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("platform.release", lambda: release)
-    assert machine.kernel().state == state
+    assert machine.check_kernel().state == state
 
 
-def test_a_kernel_that_refuses_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_kernel_that_rejects_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyPatch) -> None:
     """Before Linux 5.16 there is no egress hook, and the guard takes no address."""
 
-    class Old:
+    class OldKernelNft:
         def run(self, commands: str) -> str:
             assert "hook egress" in commands
             raise NftError("Could not process rule: Operation not supported")
@@ -165,63 +167,63 @@ def test_a_kernel_that_refuses_the_guards_rules_is_bad(monkeypatch: pytest.Monke
         def close(self) -> None: ...
 
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr(machine, "Nft", Old)
-    finding = machine.nftables()
-    assert (finding.state, "not supported" in finding.found, "5.16" in finding.mend) == (BAD, True, True)
+    monkeypatch.setattr(machine, "Nft", OldKernelNft)
+    finding = machine.check_nftables()
+    assert (finding.state, "not supported" in finding.detail, "5.16" in finding.fix) == (BAD, True, True)
 
 
-def test_a_slow_disk_is_told_with_its_figures(tmp_path: Path) -> None:
-    assert machine.disk(tmp_path, bound=0.0).state == WARN
-    assert "worst" in machine.disk(tmp_path, bound=60.0).found
+def test_slow_disk_is_reported_with_its_latency(tmp_path: Path) -> None:
+    assert machine.check_fsync_latency(tmp_path, limit=0.0).state == WARN
+    assert "worst" in machine.check_fsync_latency(tmp_path, limit=60.0).detail
 
 
-def test_the_arbiters_disk_is_read_and_what_is_wrong_with_it_is_said(hasys: Run, tmp_path: Path) -> None:
+def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path: Path) -> None:
     disk, out = tmp_path / "disk", tmp_path / "c"
-    disk.write_bytes(bytes(arbiter.SIZE))
-    made = hasys(
+    disk.write_bytes(bytes(arbiter.MIN_DISK_BYTES))
+    result = hasys(
         "init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--policy", "arbiter",
         "--arbiter", disk, "--out", out,
     )  # fmt: skip
-    assert made.exit_code == 0, made.output
+    assert result.exit_code == 0, result.output
     config = load(out / "n1")
     assert (config.policy, config.arbiter) == ("arbiter", disk)
-    seat = arbiter.seat_of(config)
-    assert seat is not None
-    good = machine.arbiter(seat, 5.0)
+    slot = arbiter.slot_from_config(config)
+    assert slot is not None
+    good = machine.check_arbiter_disk(slot, 5.0)
     assert good.state in (GOOD, WARN)
-    assert "n1 has not written yet, n2 has not written yet" in good.found
-    disk.write_bytes(b"x" * arbiter.SIZE)
-    bad = machine.arbiter(seat, 5.0)
+    assert "n1 has not written yet, n2 has not written yet" in good.detail
+    disk.write_bytes(b"x" * arbiter.MIN_DISK_BYTES)
+    bad = machine.check_arbiter_disk(slot, 5.0)
     assert bad.state == BAD
-    assert "holds something else" in bad.found
-    listed = json.loads(hasys("doctor", "--config", out / "n1", "-o", "json").stdout)
-    assert ("arbiter's disk", BAD) in [(finding["check"], finding["state"]) for finding in listed]
+    assert "holds something else" in bad.detail
+    findings = json.loads(hasys("doctor", "--config", out / "n1", "-o", "json").stdout)
+    assert ("arbiter's disk", BAD) in [(finding["check"], finding["state"]) for finding in findings]
 
 
 @pytest.mark.parametrize(
-    ("line", "says"),
+    ("line", "message"),
     [("", "arbiter: policy arbiter needs the disk"), ("arbiter: sdx", "arbiter: 'sdx': write the whole path")],
 )
-def test_an_arbiter_without_its_disk_is_refused_on_load(hasys: Run, tmp_path: Path, line: str, says: str) -> None:
+def test_arbiter_policy_without_valid_disk_is_refused_on_load(
+    hasys: Run, tmp_path: Path, line: str, message: str
+) -> None:
     hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--out", tmp_path / "c")
     file = tmp_path / "c" / "n1" / "node.yaml"
     file.write_text(file.read_text().replace("policy: safe", "policy: arbiter\n" + line))
-    with pytest.raises(ConfigRefused, match=says):
+    with pytest.raises(ConfigRefused, match=message):
         load(file.parent)
 
 
-def test_ports_of_directories_are_looked_at_before_the_first_copy_has_come(folders: Path, tmp_path: Path) -> None:
-    config = replace(load(folders / "n1"), data_dir=tmp_path / "data", run_dir=tmp_path / "run")
-    assert not keeps_copies(config)
+def test_directory_replication_ports_are_checked_before_first_resync(cluster_dir: Path, tmp_path: Path) -> None:
+    config = replace(load(cluster_dir / "n1"), data_dir=tmp_path / "data", run_dir=tmp_path / "run")
+    assert not has_directory_replica(config)
     (tmp_path / "run" / "directories").mkdir(parents=True)  # its worker waits for a writer
-    assert keeps_copies(config)
+    assert has_directory_replica(config)
 
 
-def test_a_cgroup_hierarchy_that_systemd_does_not_use_is_pointed_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("hasys.cgroup.mount", lambda: tmp_path)
-    monkeypatch.setattr("hasys.cli.systemd.BOOTED", tmp_path)
-    assert machine.cgroups().state == machine.WARN
+def test_cgroup_hierarchy_not_used_by_systemd_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.cgroup.mount_point", lambda: tmp_path)
+    monkeypatch.setattr("hasys.cli.systemd.RUNTIME_DIR", tmp_path)
+    assert machine.check_cgroups().state == machine.WARN
     (tmp_path / "init.scope").mkdir()
-    assert machine.cgroups().state == machine.GOOD
+    assert machine.check_cgroups().state == machine.GOOD

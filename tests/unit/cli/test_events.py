@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from hasys.cli.moments import read
+from hasys.cli.moments import parse_time_argument
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
@@ -16,7 +16,7 @@ NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
 
 
 @pytest.mark.parametrize(
-    ("text", "ahead", "found"),
+    ("text", "future", "expected"),
     [
         ("06:00", True, "2026-12-25T06:00:00"),
         ("06:00", False, "2026-12-24T06:00:00"),
@@ -26,25 +26,25 @@ NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
         ("1h30m", False, "2026-12-24T12:30:00"),
     ],
 )
-def test_a_time_of_day_is_the_next_or_the_last_one(
-    text: str, ahead: bool, found: str, monkeypatch: pytest.MonkeyPatch
+def test_time_of_day_means_next_or_previous_occurrence(
+    text: str, future: bool, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    then = read(text, NOW, ahead=ahead)
-    assert then is not None
-    assert then.replace(tzinfo=None) == datetime.fromisoformat(found)
+    parsed = parse_time_argument(text, NOW, future=future)
+    assert parsed is not None
+    assert parsed.replace(tzinfo=None) == datetime.fromisoformat(expected)
 
 
-def test_a_whole_date_keeps_its_zone() -> None:
-    assert read("2026-12-24 06:00+09:00", NOW, ahead=True) == NOW - timedelta(hours=8)
+def test_full_date_keeps_its_time_zone() -> None:
+    assert parse_time_argument("2026-12-24 06:00+09:00", NOW, future=True) == NOW - timedelta(hours=8)
 
 
 @pytest.mark.parametrize("text", ["25:00", "tomorrow", "", "5", "2026-13-01", "99999999999h"])
-def test_what_is_no_time_is_refused(text: str) -> None:
-    assert read(text, NOW, ahead=True) is None
+def test_invalid_time_is_rejected(text: str) -> None:
+    assert parse_time_argument(text, NOW, future=True) is None
 
 
 @pytest.fixture
-def past(cluster: FakeCluster) -> FakeCluster:
+def cluster_with_events(cluster: FakeCluster) -> FakeCluster:
     for number, (kind, node) in enumerate([("Normal", "n1"), ("Warning", "n1"), ("Warning", "n2")], 1):
         event = pb.Event(type=kind, reason="X", message=f"cable {number}", node=node)
         event.metadata.name, event.metadata.resource_version = f"e{number}", number
@@ -54,7 +54,7 @@ def past(cluster: FakeCluster) -> FakeCluster:
 
 
 @pytest.mark.parametrize(
-    ("words", "found"),
+    ("args", "expected"),
     [
         (["--type", "warning"], ["e2", "e3"]),
         (["--node", "n1"], ["e1", "e2"]),
@@ -66,25 +66,25 @@ def past(cluster: FakeCluster) -> FakeCluster:
     ],
     ids=str,
 )
-def test_events_are_found_by_what_is_known_of_them(
-    hasys: Run, past: FakeCluster, words: list[str], found: list[str]
+def test_events_are_filtered_by_options(
+    hasys: Run, cluster_with_events: FakeCluster, args: list[str], expected: list[str]
 ) -> None:
-    rows = json.loads(hasys("events", "-o", "json", *words).stdout)
-    assert [row["name"] for row in rows] == found
+    rows = json.loads(hasys("events", "-o", "json", *args).stdout)
+    assert [row["name"] for row in rows] == expected
 
 
-def test_a_time_that_is_none_is_refused_with_the_way_to_write_it(hasys: Run, past: FakeCluster) -> None:
+def test_invalid_time_option_is_refused_with_format_hint(hasys: Run, cluster_with_events: FakeCluster) -> None:
     result = hasys("events", "--since", "yesterday")
     assert result.exit_code == 2
     assert "write 06:00, 2h" in result.stderr
 
 
-@pytest.mark.parametrize(("wanted", "found"), [("warning", ["e2", "e3", "e4"]), ("critical", ["e4"])])
-def test_asking_for_warnings_shows_critical_events_too(
-    hasys: Run, past: FakeCluster, wanted: str, found: list[str]
+@pytest.mark.parametrize(("severity", "expected"), [("warning", ["e2", "e3", "e4"]), ("critical", ["e4"])])
+def test_warning_filter_includes_critical_events(
+    hasys: Run, cluster_with_events: FakeCluster, severity: str, expected: list[str]
 ) -> None:
     event = pb.Event(type="Critical", reason="X", message="fire", node="n1")
     event.metadata.name, event.metadata.resource_version = "e4", 4
     event.time.FromJsonString("2026-01-04T00:00:00Z")
-    past.put(event)
-    assert [row["name"] for row in json.loads(hasys("events", "-o", "json", "--type", wanted).stdout)] == found
+    cluster_with_events.put(event)
+    assert [row["name"] for row in json.loads(hasys("events", "-o", "json", "--type", severity).stdout)] == expected

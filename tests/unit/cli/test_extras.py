@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.extras import LIBRARIES
+from hasys.cli.extras import MODULES_BY_EXTRA
 
-_WITHOUT = """\
+_SCRIPT_WITHOUT_EXTRAS = """\
 import sys
 for name in {names!r}: sys.modules[name] = None
 from hasys.cli.main import app
@@ -24,21 +24,21 @@ app({words!r}, prog_name="hasys")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("extra", "words"), [("top", ["top"]), ("telemetry", ["telemetry", "run", "--config", "none"])]
-)
-def test_a_missing_library_is_named_by_what_installs_it(extra: str, words: list[str]) -> None:
-    program = _WITHOUT.format(names=[name for names in LIBRARIES.values() for name in names], words=words)
-    done = subprocess.run(
+@pytest.mark.parametrize(("extra", "args"), [("top", ["top"]), ("telemetry", ["telemetry", "run", "--config", "none"])])
+def test_missing_library_error_names_the_extra_to_install(extra: str, args: list[str]) -> None:
+    program = _SCRIPT_WITHOUT_EXTRAS.format(
+        names=[name for names in MODULES_BY_EXTRA.values() for name in names], words=args
+    )
+    result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, env={"TERM": "xterm"}, check=False
     )
-    assert (done.returncode, done.stderr) == (
+    assert (result.returncode, result.stderr) == (
         1,
         f"hasys: hasys {extra} needs libraries that are not installed: "
         f"{sys.executable} -m pip install 'hasys[{extra}]'\n",
     )
 
 
-def test_the_extras_are_those_of_the_project() -> None:
+def test_extras_match_pyproject() -> None:
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text("utf-8"))["project"]
-    assert set(project["optional-dependencies"]) == set(LIBRARIES)
+    assert set(project["optional-dependencies"]) == set(MODULES_BY_EXTRA)

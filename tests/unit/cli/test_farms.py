@@ -7,10 +7,10 @@ import json
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view, ended, web_group, web_ip
+from tests.unit.cli.fake import FakeCluster, contract_view, operation_ends, web_group, web_ip
 
 
-def seats(cluster: FakeCluster) -> None:
+def add_farm(cluster: FakeCluster) -> None:
     """The farm ``web`` with its part on n2."""
     cluster.put(web_group(), web_ip())
     group, address = pb.Group(), pb.VirtualIP()
@@ -21,8 +21,8 @@ def seats(cluster: FakeCluster) -> None:
     cluster.put(group, address)
 
 
-def test_what_hasys_made_for_a_farm_shows_only_when_it_is_named(hasys: Run, cluster: FakeCluster) -> None:
-    seats(cluster)
+def test_farm_instances_are_listed_only_when_named(hasys: Run, cluster: FakeCluster) -> None:
+    add_farm(cluster)
     assert hasys("get", "groups", "-o", "name").stdout == "Group/web\n"
     assert hasys("get", "all", "-o", "name").stdout.count("VirtualIP") == 1
     assert hasys("get", "group", "web@n2", "-o", "name").stdout == "Group/web@n2\n"
@@ -30,7 +30,7 @@ def test_what_hasys_made_for_a_farm_shows_only_when_it_is_named(hasys: Run, clus
     assert hasys("describe", "vip/web-ip").exit_code == 0
 
 
-def test_status_shows_a_farm_with_each_nodes_part_of_the_clients(hasys: Run, cluster: FakeCluster) -> None:
+def test_status_shows_each_nodes_share_of_farm_clients(hasys: Run, cluster: FakeCluster) -> None:
     view = contract_view()
     farm = view.groups[0]
     farm.nodes["n1"] = farm.nodes["n2"] = "Active"
@@ -38,21 +38,25 @@ def test_status_shows_a_farm_with_each_nodes_part_of_the_clients(hasys: Run, clu
     farm.seats.add(node="n2", phase="Running", percent=50)
     farm.seats.add(node="n3", phase="Failed", why="nginx is Failed: no config")
     cluster.view = view
-    page = hasys("status").stdout
+    output = hasys("status").stdout
     for text in ("2 of 3", "clients: 50 %", "answers for the others", "nginx is Failed: no config"):
-        assert text in page
-    (found,) = json.loads(hasys("status", "-o", "json").stdout)["groups"]
-    assert [(seat["node"], seat["percent"]) for seat in found["seats"]] == [("n1", 50), ("n2", 50), ("n3", 0)]
+        assert text in output
+    (group,) = json.loads(hasys("status", "-o", "json").stdout)["groups"]
+    assert [(instance["node"], instance["percent"]) for instance in group["seats"]] == [
+        ("n1", 50),
+        ("n2", 50),
+        ("n3", 0),
+    ]
 
 
-def test_a_restart_tells_how_far_it_is_and_how_to_end_it(hasys: Run, cluster: FakeCluster) -> None:
-    def under_way(cluster: FakeCluster) -> list[api.Change]:
-        (change,) = ended("Running", "1 of 3 nodes restarted")(cluster)
+def test_restart_reports_progress_and_how_to_cancel(hasys: Run, cluster: FakeCluster) -> None:
+    def in_progress(cluster: FakeCluster) -> list[api.Change]:
+        (change,) = operation_ends("Running", "1 of 3 nodes restarted")(cluster)
         return [change]
 
-    cluster.changes = [under_way, ended("Succeeded", "n1, n2, n3 restarted")]
+    cluster.changes = [in_progress, operation_ends("Succeeded", "n1, n2, n3 restarted")]
     result = hasys("restart", "web")
-    assert cluster.asked[-1].type == pb.OperationSpec.Restart
+    assert cluster.operations[-1].type == pb.OperationSpec.Restart
     assert result.stdout.splitlines() == [
         "1 of 3 nodes restarted: 'hasys cancel op-1' spares the rest",
         "restart of web done: n1, n2, n3 restarted",

@@ -8,30 +8,30 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.home import present, wait_until_home
+from hasys.cli.home import filter_local_addresses, wait_for_own_address
 from hasys.config import NodeConfig
 from hasys.config.reading import load
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
 
 
-class Machine:
+class FakeMachine:
     """Its addresses at each look; what was said, and how often it was looked at."""
 
-    def __init__(self, *looks: set[str]) -> None:
-        self.looks = list(looks)
-        self.said: list[str] = []
-        self.slept = 0
+    def __init__(self, *address_sets: set[str]) -> None:
+        self.address_sets = list(address_sets)
+        self.messages: list[str] = []
+        self.sleeps = 0
 
-    def look(self, addresses: Iterable[str]) -> list[str]:
-        here = self.looks.pop(0)
-        return [a for a in addresses if a in here]
+    def filter_local(self, addresses: Iterable[str]) -> list[str]:
+        local = self.address_sets.pop(0)
+        return [a for a in addresses if a in local]
 
     def sleep(self, _seconds: float) -> None:
-        self.slept += 1
+        self.sleeps += 1
 
     def wait(self, config: NodeConfig) -> None:
-        wait_until_home(config, self.said.append, self.look, self.sleep)
+        wait_for_own_address(config, self.messages.append, self.filter_local, self.sleep)
 
 
 @pytest.fixture
@@ -45,41 +45,41 @@ def config(hasys: Run, tmp_path: Path) -> NodeConfig:
 
 
 @proves("T56")
-def test_a_copy_on_another_machine_waits_and_says_once_why(config: NodeConfig) -> None:
-    machine = Machine({"192.0.2.9"}, {"192.0.2.9"}, {"192.0.2.9"}, {"192.0.2.9", "198.51.100.1"})
+def test_cloned_config_on_another_machine_waits_and_logs_reason_once(config: NodeConfig) -> None:
+    machine = FakeMachine({"192.0.2.9"}, {"192.0.2.9"}, {"192.0.2.9"}, {"192.0.2.9", "198.51.100.1"})
     machine.wait(config)
-    assert machine.slept == 3
-    (line,) = machine.said
+    assert machine.sleeps == 3
+    (line,) = machine.messages
     assert "none of its addresses (192.0.2.1, 198.51.100.1)" in line
     assert "copy" in line
     assert "NAT" in line
 
 
-def test_one_address_is_enough(config: NodeConfig) -> None:
-    machine = Machine({"198.51.100.1"})
+def test_one_local_address_is_enough(config: NodeConfig) -> None:
+    machine = FakeMachine({"198.51.100.1"})
     machine.wait(config)
-    assert (machine.said, machine.slept) == ([], 0)
+    assert (machine.messages, machine.sleeps) == ([], 0)
 
 
-def test_a_node_that_lost_its_networks_later_goes_on(config: NodeConfig) -> None:
-    Machine({"192.0.2.1"}).wait(config)
-    Machine().wait(config)  # not even looked at
+def test_node_starts_again_after_losing_its_networks(config: NodeConfig) -> None:
+    FakeMachine({"192.0.2.1"}).wait(config)
+    FakeMachine().wait(config)  # not even looked at
 
 
-def test_what_was_seen_before_a_boot_does_not_count(config: NodeConfig) -> None:
+def test_marker_from_previous_boot_is_ignored(config: NodeConfig) -> None:
     (config.run_dir / "at-home").write_text("another boot")
-    machine = Machine(set(), {"192.0.2.1"})
+    machine = FakeMachine(set(), {"192.0.2.1"})
     machine.wait(config)
-    assert machine.slept == 1
+    assert machine.sleeps == 1
 
 
-def test_where_the_kernel_may_not_be_asked_an_address_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_addresses_are_probed_when_netlink_is_denied(monkeypatch: pytest.MonkeyPatch) -> None:
     def refused() -> None:
         raise PermissionError("no netlink here")
 
-    monkeypatch.setattr("hasys.cli.home.Route", refused)
-    assert present(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]
+    monkeypatch.setattr("hasys.cli.home.RouteNetlink", refused)
+    assert filter_local_addresses(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]
 
 
-def test_addresses_are_found_however_they_are_written() -> None:
-    assert present(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]
+def test_local_addresses_are_recognized() -> None:
+    assert filter_local_addresses(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]

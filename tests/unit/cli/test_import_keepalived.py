@@ -15,11 +15,11 @@ from hasys.cli.main import app
 from hasys.importing import keepalived
 from hasys.importing.keepalived import lines
 from hasys.importing.keepalived.blocks import parse
-from hasys.importing.result import Imported
-from tests.unit.cli.imported import accepted, specs
+from hasys.importing.result import ImportResult
+from tests.unit.cli.imported import specs, validation_errors
 
 NODES = ["n1", "n2"]
-WHOLE = """
+FULL_CONFIG = """
 ! a comment
 global_defs { router_id LVS_1 }
 vrrp_sync_group BOTH { group { VI_1
@@ -48,28 +48,28 @@ vrrp_instance alone { state BACKUP
 """
 
 
-def instance(body: str, before: str = "", nodes: list[str] = NODES) -> Imported:
+def import_instance(body: str, before: str = "", nodes: list[str] = NODES) -> ImportResult:
     """One instance with an address, and these lines in it."""
     text = f"{before}\nvrrp_instance VI_1 {{\ninterface eth0\nvirtual_ipaddress {{ 192.0.2.10/24 }}\n{body}\n}}\n"
     return keepalived.translate(text, nodes)
 
 
-def test_instances_become_groups_with_addresses_and_scripts_become_a_command_with_its_undo() -> None:
-    made = keepalived.translate(WHOLE, NODES)
-    found = specs(made)
-    assert found["Group/both"] == {"nodes": [{"name": "n1", "priority": 150}, {"name": "n2", "priority": 100}]}
-    assert found["Group/alone"] == {"nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 150}]}
-    assert found["Command/notify"] == {
+def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -> None:
+    result = keepalived.translate(FULL_CONFIG, NODES)
+    imported = specs(result)
+    assert imported["Group/both"] == {"nodes": [{"name": "n1", "priority": 150}, {"name": "n2", "priority": 100}]}
+    assert imported["Group/alone"] == {"nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 150}]}
+    assert imported["Command/notify"] == {
         "run": {"command": ["/etc/keepalived/up.sh", "now"]},
         "undo": {"command": ["/etc/keepalived/down.sh"]},
         "onStartFailure": "Continue",
         "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # the addresses are there when it runs
     }
-    assert found["VirtualIP/ip-192-0-2-10"] == {"address": "192.0.2.10/24", "interface": "ens4"}
-    assert found["VirtualIP/ip-192-0-2-11"]["address"] == "192.0.2.11/32"
-    assert found["VirtualIP/ip-2001-db8-5"] == {"address": "2001:db8::5/64", "interface": "ens5"}
-    assert accepted(made) == []
-    assert made.left == [
+    assert imported["VirtualIP/ip-192-0-2-10"] == {"address": "192.0.2.10/24", "interface": "ens4"}
+    assert imported["VirtualIP/ip-192-0-2-11"]["address"] == "192.0.2.11/32"
+    assert imported["VirtualIP/ip-2001-db8-5"] == {"address": "2001:db8::5/64", "interface": "ens5"}
+    assert validation_errors(result) == []
+    assert result.skipped == [
         "line 3: global_defs: router_id LVS_1: settings of keepalived itself",
         "line 10: virtual_router_id 51: VRRP is not spoken: nothing to set",
         "line 12: authentication: auth_type PASS: members know each other by certificates",
@@ -78,12 +78,12 @@ def test_instances_become_groups_with_addresses_and_scripts_become_a_command_wit
 
 
 # ---------------------------------------------------------------- the text
-def read(text: str, host: str = "n1") -> list[str]:
-    return [line.text for line in lines.read(text, host).counting]
+def preprocess(text: str, host: str = "n1") -> list[str]:
+    return [line.text for line in lines.preprocess(text, host).effective]
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("a b#c", ["a b"]),
         ("a!b", ["a"]),
@@ -100,20 +100,20 @@ def read(text: str, host: str = "n1") -> list[str]:
         ("a ${_HASH} ${_INSTANCE}", ["a # n1"]),
     ],
 )
-def test_comments_definitions_and_conditions_are_those_of_keepalived(text: str, found: list[str]) -> None:
-    assert read(text) == found
+def test_comments_definitions_and_conditionals_follow_keepalived(text: str, expected: list[str]) -> None:
+    assert preprocess(text) == expected
 
 
 @pytest.mark.parametrize("text", ["$A=$A\n$A", "$A=${A}${A}\n$A", "$A= \\\n$B \\\n$B\n$B= \\\n$A \\\n$A\n$A"])
-def test_definitions_of_each_other_end(text: str) -> None:
-    found = lines.read(text, "n1")
-    assert any("goes on without end" in why for _, why in found.left)
-    assert len(found.left) < 50_000
+def test_recursive_definitions_terminate(text: str) -> None:
+    preprocessed = lines.preprocess(text, "n1")
+    assert any("goes on without end" in reason for _, reason in preprocessed.skipped)
+    assert len(preprocessed.skipped) < 50_000
 
 
-def test_quotes_of_both_kinds_and_braces_without_blanks_are_read() -> None:
-    entries, faults = parse(lines.read("""a "b c" 'd e'{f{g}h}i "j {""", "n1").counting)
-    assert [(e.words, [i.words for i in e.inside]) for e in entries] == [
+def test_both_quote_styles_and_braces_without_spaces_are_parsed() -> None:
+    entries, faults = parse(lines.preprocess("""a "b c" 'd e'{f{g}h}i "j {""", "n1").effective)
+    assert [(e.words, [i.words for i in e.children]) for e in entries] == [
         (("a", "b c", "d e"), [("f",), ("h",)]), (("i", '"j {'), []),
     ]  # fmt: skip
     assert faults == []
@@ -139,9 +139,9 @@ def test_quotes_of_both_kinds_and_braces_without_blanks_are_read() -> None:
         ("vrrp_sync_group G { group { A }\nnotify_master /x }", "line 2: notify_master /x: there is no instance left"),
     ],
 )
-def test_what_cannot_be_read_is_told_line_by_line(text: str, fault: str) -> None:
-    left = keepalived.translate(text, ["n1"]).left
-    assert [line for line in left if line.startswith(fault)], left
+def test_unparsable_input_is_reported_with_line_number(text: str, fault: str) -> None:
+    skipped = keepalived.translate(text, ["n1"]).skipped
+    assert [line for line in skipped if line.startswith(fault)], skipped
 
 
 # ---------------------------------------------------------------- scripts
@@ -158,25 +158,25 @@ def test_what_cannot_be_read_is_told_line_by_line(text: str, fault: str) -> None
         ("\"/x.sh 'a;b'\"", {"command": ["/x.sh", "a;b"]}),
     ],
 )
-def test_behind_a_script_stand_its_user_and_group_and_quotes_hold_its_arguments(setting: str, run: Any) -> None:
-    assert specs(instance(f"notify_master {setting}"))["Command/notify"]["run"] == run
+def test_script_is_followed_by_user_and_group_and_quotes_enclose_arguments(setting: str, run: Any) -> None:
+    assert specs(import_instance(f"notify_master {setting}"))["Command/notify"]["run"] == run
 
 
-def test_a_lone_script_of_a_backup_and_scripts_of_a_sync_group_are_carried_over() -> None:
-    assert specs(instance("notify_backup /down.sh"))["Command/notify"]["undo"] == {"command": ["/down.sh"]}
+def test_lone_notify_backup_and_sync_group_scripts_are_translated() -> None:
+    assert specs(import_instance("notify_backup /down.sh"))["Command/notify"]["undo"] == {"command": ["/down.sh"]}
     sync = "vrrp_sync_group G { group { VI_1 }\nnotify_master /up.sh\nnotify_backup /down.sh\nnotify /any.sh }"
-    made = instance("notify_master /first.sh", sync)
-    found = specs(made)
-    assert [found[f"Command/notify{n}"]["run"]["command"] for n in ("", "-2", "-3")] == [
+    result = import_instance("notify_master /first.sh", sync)
+    imported = specs(result)
+    assert [imported[f"Command/notify{n}"]["run"]["command"] for n in ("", "-2", "-3")] == [
         ["/first.sh"], ["/up.sh"], ["/any.sh", "GROUP", "G", "MASTER", "100"],
     ]  # fmt: skip
-    assert found["Command/notify-3"]["undo"] == {"command": ["/any.sh", "GROUP", "G", "BACKUP", "100"]}
-    assert accepted(made) == []
+    assert imported["Command/notify-3"]["undo"] == {"command": ["/any.sh", "GROUP", "G", "BACKUP", "100"]}
+    assert validation_errors(result) == []
 
 
-def test_the_script_of_any_change_is_told_which_and_runs_as_the_user_of_all_scripts() -> None:
-    made = instance("priority 120\nnotify '/any.sh x'", "global_defs { script_user ops }")
-    assert specs(made)["Command/notify"] == {
+def test_generic_notify_script_gets_state_and_runs_as_script_user() -> None:
+    result = import_instance("priority 120\nnotify '/any.sh x'", "global_defs { script_user ops }")
+    assert specs(result)["Command/notify"] == {
         "run": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "MASTER", "120"], "user": "ops"},
         "undo": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "BACKUP", "120"], "user": "ops"},
         "onStartFailure": "Continue",
@@ -184,10 +184,10 @@ def test_the_script_of_any_change_is_told_which_and_runs_as_the_user_of_all_scri
     }
 
 
-def test_of_several_scripts_for_the_same_the_first_one_counts_as_in_keepalived() -> None:
-    made = instance("notify_master /a\nnotify_master /b")
-    assert specs(made)["Command/notify"]["run"] == {"command": ["/a"]}
-    assert made.left == ["line 6: notify_master /b: keepalived takes the one on line 5 alone"]
+def test_first_duplicate_notify_script_wins_as_in_keepalived() -> None:
+    result = import_instance("notify_master /a\nnotify_master /b")
+    assert specs(result)["Command/notify"]["run"] == {"command": ["/a"]}
+    assert result.skipped == ["line 6: notify_master /b: keepalived takes the one on line 5 alone"]
 
 
 # ---------------------------------------------------------------- who is preferred
@@ -201,32 +201,32 @@ def test_of_several_scripts_for_the_same_the_first_one_counts_as_in_keepalived()
         ("@n1 priority 90\n@n2 priority 120\nstate BACKUP\npreempt", [90, 120], "1s"),
     ],
 )
-def test_priority_state_and_preemption_say_who_is_preferred_and_whether_it_gets_the_group_back(
+def test_priority_state_and_preemption_determine_preferred_node_and_failback(
     body: str, priorities: list[int], failback: str | None
 ) -> None:
-    made = instance(body)
-    group = specs(made)["Group/vi-1"]
+    result = import_instance(body)
+    group = specs(result)["Group/vi-1"]
     assert [node["priority"] for node in group["nodes"]] == priorities
     assert group.get("failover") == (None if failback is None else {"failback": {"quiet": failback}})
-    told = [note for note in made.notes if "goes back to the preferred node" in note]
-    assert bool(told) == (failback is None and "nopreempt" not in body)
-    assert made.left == []
-    assert accepted(made) == []
+    notes = [note for note in result.notes if "goes back to the preferred node" in note]
+    assert bool(notes) == (failback is None and "nopreempt" not in body)
+    assert result.skipped == []
+    assert validation_errors(result) == []
 
 
 # ---------------------------------------------------------------- addresses, routes, rules
-def test_what_an_address_has_beside_interface_and_length_is_named() -> None:
-    made = instance("""virtual_ipaddress {
+def test_address_options_other_than_interface_and_prefix_are_reported() -> None:
+    result = import_instance("""virtual_ipaddress {
         192.0.2.11/24 dev eth1 label eth1:1 scope global
         192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2
         192.0.2.10
         192.0.2.255/24
         ${VIP}/24
     }""")
-    found = specs(made)
-    assert found["VirtualIP/ip-192-0-2-11"]["interface"] == "eth1"
-    assert found["VirtualIP/ip-192-0-2-12"]["interface"] == "eth2"
-    assert [line.partition(": virtual_ipaddress: ")[2] for line in made.left] == [
+    imported = specs(result)
+    assert imported["VirtualIP/ip-192-0-2-11"]["interface"] == "eth1"
+    assert imported["VirtualIP/ip-192-0-2-12"]["interface"] == "eth2"
+    assert [line.partition(": virtual_ipaddress: ")[2] for line in result.skipped] == [
         "192.0.2.11/24 dev eth1 label eth1:1 scope global: carried over without label eth1:1",
         "192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2: carried over without noprefixroute, home, -nodad,"
         " use_vmac",
@@ -236,30 +236,30 @@ def test_what_an_address_has_beside_interface_and_length_is_named() -> None:
     ]
 
 
-def test_an_interface_with_another_name_on_another_node_is_one_for_each() -> None:
-    made = instance("@n1 interface ens3\n@n2 interface ens5\n@n2 notify_master /x\n@main advert_int 1")
-    assert specs(made)["VirtualIP/ip-192-0-2-10"]["interface"] == {"n1": "ens3", "n2": "ens5"}
-    assert [line for line in made.left if "@" in line] == [
+def test_interface_name_can_differ_per_node() -> None:
+    result = import_instance("@n1 interface ens3\n@n2 interface ens5\n@n2 notify_master /x\n@main advert_int 1")
+    assert specs(result)["VirtualIP/ip-192-0-2-10"]["interface"] == {"n1": "ens3", "n2": "ens5"}
+    assert [line for line in result.skipped if "@" in line] == [
         "line 7: @n2 notify_master /x: it is for n2 alone, and a group is the same on every node",
         "line 8: @main advert_int 1: it is for a machine that keepalived calls main: write @n1 there if n1 is meant",
     ]
 
 
-def test_routes_and_rules_become_commands_of_ip_with_an_undo() -> None:
-    made = instance("""virtual_routes {
+def test_routes_and_rules_become_ip_commands_with_undo() -> None:
+    result = import_instance("""virtual_routes {
         src 192.0.2.10 to 198.51.100.0/24 gw 192.0.2.1 dev eth0 no_track
         2001:db8:1::/48 via 2001:db8::1
         198.51.101.0/24 via 192.0.2.1 or 192.0.2.2
     }
     virtual_rules { to 192.0.2.0/24 table 1 }""")
-    found = specs(made)
+    imported = specs(result)
     route = ["src", "192.0.2.10", "198.51.100.0/24", "via", "192.0.2.1", "dev", "eth0"]
-    assert found["Command/route"]["run"]["command"] == ["ip", "route", "replace", *route]
-    assert found["Command/route"]["undo"]["command"] == ["ip", "route", "del", *route]
-    assert found["Command/route-2"]["run"]["command"][:4] == ["ip", "-6", "route", "replace"]
-    assert found["Command/rule"]["run"]["command"] == ["ip", "rule", "add", "to", "192.0.2.0/24", "table", "1"]
-    assert len(made.left) == 1
-    assert accepted(made) == []
+    assert imported["Command/route"]["run"]["command"] == ["ip", "route", "replace", *route]
+    assert imported["Command/route"]["undo"]["command"] == ["ip", "route", "del", *route]
+    assert imported["Command/route-2"]["run"]["command"][:4] == ["ip", "-6", "route", "replace"]
+    assert imported["Command/rule"]["run"]["command"] == ["ip", "rule", "add", "to", "192.0.2.0/24", "table", "1"]
+    assert len(result.skipped) == 1
+    assert validation_errors(result) == []
 
 
 # ---------------------------------------------------------------- what is tracked
@@ -274,28 +274,30 @@ vrrp_script chk { script "killall -0 nginx"
 vrrp_track_process proxy { process /usr/sbin/haproxy
  quorum 2 }
 vrrp_script idle { script /bin/true }"""
-    made = instance("track_script { chk\n lost }\ntrack_process { proxy }\ntrack_interface { eth0\n eth2 }", before)
-    found = specs(made)
-    acting = {"on": "All", "action": "Failover"}
-    assert found["Monitor/chk"] == {
+    result = import_instance(
+        "track_script { chk\n lost }\ntrack_process { proxy }\ntrack_interface { eth0\n eth2 }", before
+    )
+    imported = specs(result)
+    failover_action = {"on": "All", "action": "Failover"}
+    assert imported["Monitor/chk"] == {
         "script": {"command": ["killall", "-0", "nginx"], "user": "nobody"},
-        "interval": "2s", "timeout": "1s", "failures": 3, **acting,
+        "interval": "2s", "timeout": "1s", "failures": 3, **failover_action,
     }  # fmt: skip
-    assert found["Monitor/proxy"]["processCount"] == {"name": "haproxy", "minimum": 2}
-    assert found["Monitor/eth2"]["network"] == {"interfaces": ["eth2"]}
-    assert "Monitor/eth0" not in found, "the interface of an address is watched anyway"
-    assert [line.partition(": ")[2] for line in made.left] == [
+    assert imported["Monitor/proxy"]["processCount"] == {"name": "haproxy", "minimum": 2}
+    assert imported["Monitor/eth2"]["network"] == {"interfaces": ["eth2"]}
+    assert "Monitor/eth0" not in imported, "the interface of an address is watched anyway"
+    assert [line.partition(": ")[2] for line in result.skipped] == [
         "vrrp_script idle: no instance tracks it: keepalived does not look either",
         "script /bin/true: no instance tracks it: keepalived does not look either",
         "track_script: lost: nothing in this file has that name: keepalived ignores it",
     ]
-    line = next(note for note in made.notes if "weights are not added up" in note).partition(":")[0]
+    line = next(note for note in result.notes if "weights are not added up" in note).partition(":")[0]
     assert line == "line 14"  # where it is tracked
-    assert accepted(made) == []
+    assert validation_errors(result) == []
 
 
 # ---------------------------------------------------------------- virtual servers
-SHOP = """virtual_server 192.0.2.10 443 {
+VIRTUAL_SERVER = """virtual_server 192.0.2.10 443 {
     delay_loop 6
     lb_algo rr
     lb_kind DR
@@ -324,10 +326,10 @@ SHOP = """virtual_server 192.0.2.10 443 {
 }"""
 
 
-def test_a_virtual_server_becomes_a_balancer_before_its_address() -> None:
-    made = instance("}\nvrrp_instance other {", SHOP)
-    found = specs(made)
-    assert found["LoadBalancer/balancer-443"] == {
+def test_virtual_server_becomes_load_balancer_that_starts_before_its_address() -> None:
+    result = import_instance("}\nvrrp_instance other {", VIRTUAL_SERVER)
+    imported = specs(result)
+    assert imported["LoadBalancer/balancer-443"] == {
         "address": "192.0.2.10",
         "port": 443,
         "scheduler": "rr",
@@ -344,12 +346,12 @@ def test_a_virtual_server_becomes_a_balancer_before_its_address() -> None:
             "http": {"path": "/healthz", "statuses": [200], "tls": True},
         },
     }
-    assert found["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-443"]
-    assert [line.partition(": ")[2] for line in made.left] == [
+    assert imported["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-443"]
+    assert [line.partition(": ")[2] for line in result.skipped] == [
         "sorry_server 127.0.0.1 443: when no server is well, clients get no answer",
         "SSL_GET: delay_before_retry 3: each server is looked at where the group runs, always after the same time",
     ]
-    assert accepted(made) == []
+    assert validation_errors(result) == []
 
 
 @pytest.mark.parametrize(
@@ -364,23 +366,23 @@ def test_a_virtual_server_becomes_a_balancer_before_its_address() -> None:
         ),
     ],
 )
-def test_each_checker_of_keepalived_becomes_a_check(checker: str, check: dict[str, object]) -> None:
+def test_each_keepalived_checker_becomes_a_check(checker: str, check: dict[str, object]) -> None:
     server = f"virtual_server 192.0.2.10 80 {{\n real_server 192.0.2.60 80 {{\n {checker}\n }}\n }}"
-    made = instance("}\nvrrp_instance other {", server)
-    assert specs(made)["LoadBalancer/balancer-80"]["check"] == check
-    assert (made.left, accepted(made)) == ([], [])
+    result = import_instance("}\nvrrp_instance other {", server)
+    assert specs(result)["LoadBalancer/balancer-80"]["check"] == check
+    assert (result.skipped, validation_errors(result)) == ([], [])
 
 
-def test_a_group_of_virtual_servers_becomes_a_balancer_for_each_port() -> None:
-    listed = "virtual_server_group web { 192.0.2.10 80\n 192.0.2.10 443\n }"
+def test_virtual_server_group_becomes_one_load_balancer_per_port() -> None:
+    server_group = "virtual_server_group web { 192.0.2.10 80\n 192.0.2.10 443\n }"
     server = "virtual_server group web {\n real_server 192.0.2.60 0 {\n }\n }"
-    made = instance("}\nvrrp_instance other {", f"{listed}\n{server}")
-    assert specs(made)["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-80", "balancer-443"]
-    assert (made.left, accepted(made)) == ([], [])
+    result = import_instance("}\nvrrp_instance other {", f"{server_group}\n{server}")
+    assert specs(result)["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-80", "balancer-443"]
+    assert (result.skipped, validation_errors(result)) == ([], [])
 
 
 @pytest.mark.parametrize(
-    ("server", "why"),
+    ("server", "reason"),
     [
         ("fwmark 3 {\n real_server 192.0.2.60 80 { }\n }", "its address and port"),
         ("192.0.2.10 80 {\n protocol SCTP\n real_server 192.0.2.60 80 { }\n }", "neither TCP nor UDP"),
@@ -389,48 +391,50 @@ def test_a_group_of_virtual_servers_becomes_a_balancer_for_each_port() -> None:
         ("192.0.2.10 80 {\n }", "its real servers"),
     ],
 )
-def test_what_is_no_load_balancer_stays_with_keepalived(server: str, why: str) -> None:
-    made = instance("", f"virtual_server {server}")
-    (balancer,) = [one for one in made.objects if one["kind"] == "Application"]
+def test_untranslatable_virtual_server_keeps_running_under_keepalived(server: str, reason: str) -> None:
+    result = import_instance("", f"virtual_server {server}")
+    (balancer,) = [obj for obj in result.objects if obj["kind"] == "Application"]
     assert balancer["metadata"]["group"] == "vi-1"
     assert balancer["spec"]["run"]["command"][0] == "keepalived"
-    assert any(why in note for note in made.notes)
-    assert accepted(made) == []
+    assert any(reason in note for note in result.notes)
+    assert validation_errors(result) == []
 
 
-def test_a_director_without_vrrp_gets_a_group_that_has_its_addresses() -> None:
-    made = keepalived.translate(SHOP + "\n" + SHOP.replace(" 443", " 80"), NODES)
-    found = specs(made)
-    assert found["Group/load-balancer"] == {"nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 50}]}
-    assert found["VirtualIP/ip-192-0-2-10"] == {
+def test_director_without_vrrp_gets_a_group_with_its_addresses() -> None:
+    result = keepalived.translate(VIRTUAL_SERVER + "\n" + VIRTUAL_SERVER.replace(" 443", " 80"), NODES)
+    imported = specs(result)
+    assert imported["Group/load-balancer"] == {
+        "nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 50}]
+    }
+    assert imported["VirtualIP/ip-192-0-2-10"] == {
         "address": "192.0.2.10/32",
         "interface": "eth0",
         "after": ["balancer-443", "balancer-80"],
     }
-    assert len([note for note in made.notes if "Take it out of the machines' own network settings" in note]) == 1
-    assert accepted(made) == []
+    assert len([note for note in result.notes if "Take it out of the machines' own network settings" in note]) == 1
+    assert validation_errors(result) == []
 
 
-def test_what_keepalived_put_on_the_machine_itself_moves_with_the_group() -> None:
+def test_static_address_moves_with_the_group() -> None:
     static = "static_ipaddress {\n 192.0.2.10/24 dev ens3 scope global\n }"
-    listed = "virtual_server_group web {\n 192.0.2.10 80\n }"
+    server_group = "virtual_server_group web {\n 192.0.2.10 80\n }"
     server = "virtual_server group web {\n real_server 192.0.2.60 80 {\n }\n }"
-    made = keepalived.translate("\n".join((static, listed, server)), NODES)
-    ip = specs(made)["VirtualIP/ip-192-0-2-10"]
+    result = keepalived.translate("\n".join((static, server_group, server)), NODES)
+    ip = specs(result)["VirtualIP/ip-192-0-2-10"]
     assert (ip["address"], ip["interface"]) == ("192.0.2.10/24", "ens3")
-    assert (made.left, accepted(made)) == ([], [])
+    assert (result.skipped, validation_errors(result)) == ([], [])
 
 
-def test_a_virtual_server_without_any_address_says_in_one_line_what_to_add() -> None:
-    made = keepalived.translate("virtual_server fwmark 3 {\n real_server 192.0.2.60 80 {\n weight 1 } }", NODES)
-    (line,) = made.left
+def test_virtual_server_without_address_is_reported_with_advice() -> None:
+    result = keepalived.translate("virtual_server fwmark 3 {\n real_server 192.0.2.60 80 {\n weight 1 } }", NODES)
+    (line,) = result.skipped
     assert line.endswith("add a vrrp_instance with the one that clients use, and import again")
-    assert made.objects == []
+    assert result.objects == []
 
 
 # ---------------------------------------------------------------- the other settings
 @pytest.mark.parametrize(
-    ("body", "told"),
+    ("body", "reason"),
     [
         ("advert_int 1", "the cluster's profile"),
         ("smtp_alert", "events tell of it"),
@@ -449,16 +453,16 @@ def test_a_virtual_server_without_any_address_says_in_one_line_what_to_add() -> 
         ("track_interface { eth2 weight 5 reverse }", "eth2 weight 5 reverse: 'reverse' cannot be said"),
     ],
 )
-def test_what_keepalived_says_and_hasys_has_not_is_named_with_its_line_and_the_reason(body: str, told: str) -> None:
-    (line,) = instance(body).left
+def test_unsupported_setting_is_reported_with_line_and_reason(body: str, reason: str) -> None:
+    (line,) = import_instance(body).skipped
     assert line.startswith("line 5: ")
-    assert told in line
+    assert reason in line
 
 
-def test_lost_interfaces_and_announcements_follow_the_file() -> None:
-    found = specs(instance("dont_track_primary\ngarp_master_refresh 60"))
-    assert found["Group/vi-1"]["network"] == {"lost": "Never"}
-    assert found["VirtualIP/ip-192-0-2-10"]["announceInterval"] == "60s"
+def test_interface_tracking_and_arp_refresh_are_translated() -> None:
+    imported = specs(import_instance("dont_track_primary\ngarp_master_refresh 60"))
+    assert imported["Group/vi-1"]["network"] == {"lost": "Never"}
+    assert imported["VirtualIP/ip-192-0-2-10"]["announceInterval"] == "60s"
 
 
 # ---------------------------------------------------------------- any input
@@ -475,44 +479,44 @@ settings_ = st.sampled_from([
 ])  # fmt: skip
 
 
-def block(of: tuple[str, list[str]]) -> str:
-    return "\n".join((f"{of[0]} {{", *of[1], "}"))
+def render_block(name_and_lines: tuple[str, list[str]]) -> str:
+    return "\n".join((f"{name_and_lines[0]} {{", *name_and_lines[1], "}"))
 
 
-blocks = st.recursive(settings_, lambda inner: st.tuples(names, st.lists(inner, max_size=6)).map(block))
+blocks = st.recursive(settings_, lambda inner: st.tuples(names, st.lists(inner, max_size=6)).map(render_block))
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.one_of(st.text(max_size=200), st.lists(blocks, max_size=8).map("\n".join)))
 @example("vrrp_instance web { track_interface { { } } }")
-def test_any_keepalived_conf_becomes_a_manifest_that_can_be_read(text: str) -> None:
-    made = keepalived.translate(text, NODES)
-    if made.objects:
-        assert len(load([("made", made.manifest(text))]).objects) == len(made.objects)
+def test_any_input_becomes_a_loadable_manifest(text: str) -> None:
+    result = keepalived.translate(text, NODES)
+    if result.objects:
+        assert len(load([("made", result.render_manifest(text))]).objects) == len(result.objects)
 
 
 @settings(max_examples=50, deadline=None)
 @given(st.lists(blocks, max_size=8))
-def test_no_line_vanishes(parts: list[str]) -> None:
+def test_no_line_is_silently_dropped(parts: list[str]) -> None:
     """A setting that nobody knows is put behind each line: wherever it lands, it is named."""
     text = "\n".join(parts).replace("virtual_server", "other")  # which is carried over whole
-    for sign in "#\"'":  # would take the rest of a line
-        text = text.replace(sign, "")
+    for char in "#\"'":  # would take the rest of a line
+        text = text.replace(char, "")
     marked = "".join(f"{line}\nzz{number}.\n" for number, line in enumerate(text.split("\n")))
-    told = keepalived.translate(marked, NODES).manifest("x")
-    assert [number for number in range(text.count("\n") + 1) if f"zz{number}." not in told] == []
+    manifest = keepalived.translate(marked, NODES).render_manifest("x")
+    assert [number for number in range(text.count("\n") + 1) if f"zz{number}." not in manifest] == []
 
 
-def test_the_command_prints_the_manifest_and_names_on_stderr_what_is_left(tmp_path: Path) -> None:
+def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: Path) -> None:
     file = tmp_path / "keepalived.conf"
-    file.write_text(WHOLE, "utf-16")
-    done = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
-    assert done.exit_code == 0
-    assert "not translated: line 3: global_defs: router_id LVS_1: settings of keepalived itself" in done.stderr
-    assert "kind: VirtualIP" in done.stdout
-    done = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "N_1"])
-    assert done.exit_code == 2
+    file.write_text(FULL_CONFIG, "utf-16")
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
+    assert result.exit_code == 0
+    assert "not translated: line 3: global_defs: router_id LVS_1: settings of keepalived itself" in result.stderr
+    assert "kind: VirtualIP" in result.stdout
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "N_1"])
+    assert result.exit_code == 2
     file.write_text("#" * (256 * 1024 + 1))
-    done = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
-    assert done.exit_code == 1
-    assert "expected one settings file of at most 256 KiB" in done.stderr
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
+    assert result.exit_code == 1
+    assert "expected one settings file of at most 256 KiB" in result.stderr

@@ -4,54 +4,56 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.joining.token import ALPHABET, DOOR_PORT, Token, create, parse
+from hasys.joining.token import ALPHABET, JOIN_PORT, JoinToken, create_token, parse_token
 from hasys.model.errors import ConfigRefused
 from tests.proofs import proves
 
 SECRET = "KX94TB2MRWQ06SEDN"
-TOKENS = [Token(address, port, SECRET) for address in ("192.0.2.11", "fd00::1") for port in (DOOR_PORT, 7500, 65535)]
+TOKENS = [
+    JoinToken(address, port, SECRET) for address in ("192.0.2.11", "fd00::1") for port in (JOIN_PORT, 7500, 65535)
+]
 
 
 @pytest.mark.parametrize("token", TOKENS, ids=lambda token: f"{token.address}-{token.port}")
-def test_a_token_is_read_however_it_is_typed(token: Token) -> None:
+def test_token_parses_regardless_of_case_spaces_and_hyphens(token: JoinToken) -> None:
     text = str(token)
-    port = "" if token.port == DOOR_PORT else f"{token.port}-"
+    port = "" if token.port == JOIN_PORT else f"{token.port}-"
     assert text.startswith(f"{token.address}-{port}")
     assert len(f"hasys join {text}") <= 60
     bare = text[len(token.address) :].replace("-", "")
     for typed in (text.lower(), text.upper(), f" {text} ", f"{token.address}-{bare}"):
-        assert parse(typed) == token
+        assert parse_token(typed) == token
 
 
-def test_letters_that_look_like_digits_are_read_as_those() -> None:
+def test_letters_resembling_digits_are_parsed_as_digits() -> None:
     secret = "0101010101" + "A" * 7
-    text = str(Token("10.0.0.2", DOOR_PORT, secret))
+    text = str(JoinToken("10.0.0.2", JOIN_PORT, secret))
     address, _, code = text.partition("-")
-    assert parse(f"{address}-{code.replace('0', 'O').replace('1', 'l')}").secret == secret
+    assert parse_token(f"{address}-{code.replace('0', 'O').replace('1', 'l')}").secret == secret
     assert not set("ILOU") & set(ALPHABET)
 
 
-def test_the_secret_has_more_than_80_bits_and_is_another_one_each_time() -> None:
-    made = {create("10.0.0.2").secret for _ in range(100)}
-    assert len(made) == 100
-    assert {len(secret) * 5 for secret in made} == {85}
+def test_secret_is_unique_and_has_more_than_80_bits() -> None:
+    generated = {create_token("10.0.0.2").secret for _ in range(100)}
+    assert len(generated) == 100
+    assert {len(secret) * 5 for secret in generated} == {85}
 
 
 @proves("T41")
-def test_one_wrong_character_anywhere_is_found_and_the_secret_is_not_repeated() -> None:
+def test_any_single_typo_is_detected_without_echoing_secret() -> None:
     token = TOKENS[0]
-    text, said = str(token), set()
-    wrong = {text[:at] + other + text[at + 1 :] for at in range(len(text)) for other in ALPHABET} - {text}
+    text, messages = str(token), set()
+    wrong = {text[:index] + char + text[index + 1 :] for index in range(len(text)) for char in ALPHABET} - {text}
     for typed in wrong:
         with pytest.raises(ConfigRefused) as refused:
-            parse(typed)
-        said.add(str(refused.value))
+            parse_token(typed)
+        messages.add(str(refused.value))
     assert len(wrong) > 900
-    assert not [line for line in said if SECRET[:5] in line]
+    assert not [line for line in messages if SECRET[:5] in line]
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("", "does not begin with an IP address"),
         ("7F3KQ-M2PXA-9WTRD-HB4NC", "does not begin with an IP address"),
@@ -61,7 +63,7 @@ def test_one_wrong_character_anywhere_is_found_and_the_secret_is_not_repeated() 
         ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC", "typed wrong"),
     ],
 )
-def test_what_is_no_token_is_told_in_one_line(text: str, says: str) -> None:
-    with pytest.raises(ConfigRefused, match=says) as refused:
-        parse(text)
+def test_malformed_token_is_reported_in_one_line(text: str, message: str) -> None:
+    with pytest.raises(ConfigRefused, match=message) as refused:
+        parse_token(text)
     assert "\n" not in str(refused.value)

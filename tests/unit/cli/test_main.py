@@ -11,13 +11,13 @@ import click
 import pytest
 
 from hasys.cli import exits
-from hasys.cli.lazy import Lazy, LazyGroup
+from hasys.cli.lazy import LazyCommand, LazyGroup
 from hasys.cli.main import COMMANDS, app
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
 from tests.unit.cli.conftest import Run
 
 
-class _Failing(Lazy):
+class _FailingCommand(LazyCommand):
     """A command that ends with an error."""
 
     error: BaseException
@@ -30,8 +30,8 @@ class _Failing(Lazy):
         return fail
 
 
-def _failing(error: BaseException) -> LazyGroup:
-    lazy = _Failing("", "", "", "")
+def _failing_app(error: BaseException) -> LazyGroup:
+    lazy = _FailingCommand("", "", "", "")
     object.__setattr__(lazy, "error", error)
     return LazyGroup(table={"fail": lazy})
 
@@ -44,42 +44,42 @@ def _failing(error: BaseException) -> LazyGroup:
         (PermissionError(13, "Permission denied", "/x"), 1),
     ],
 )  # fmt: skip
-def test_each_error_ends_with_the_status_of_the_contract(
+def test_each_error_exits_with_documented_status(
     error: BaseException, status: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
-        _failing(error).main(["fail"], prog_name="hasys")
-    assert ended.value.code == status
+    with pytest.raises(SystemExit) as exit_info:
+        _failing_app(error).main(["fail"], prog_name="hasys")
+    assert exit_info.value.code == status
     captured = capsys.readouterr()
     assert len(captured.err.strip().splitlines()) == 1
     assert "Traceback" not in captured.err
 
 
-def test_ctrl_c_ends_quietly_as_shells_count_it(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        _failing(KeyboardInterrupt()).main(["fail"], prog_name="hasys")
-    assert ended.value.code == 130
+def test_ctrl_c_exits_quietly_with_130(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as exit_info:
+        _failing_app(KeyboardInterrupt()).main(["fail"], prog_name="hasys")
+    assert exit_info.value.code == 130
     assert capsys.readouterr().err.strip() == ""
 
 
-def test_wrong_usage_is_status_2(hasys: Run) -> None:
-    for words in (["nonsense"], ["get"], ["get", "pods"], ["status", "--colour"], ["switchover"], ["init"]):
-        result = hasys(*words)
-        assert result.exit_code == exits.USAGE, words
+def test_usage_error_exits_with_2(hasys: Run) -> None:
+    for args in (["nonsense"], ["get"], ["get", "pods"], ["status", "--colour"], ["switchover"], ["init"]):
+        result = hasys(*args)
+        assert result.exit_code == exits.USAGE, args
 
 
-def test_a_mistyped_command_names_the_nearest(hasys: Run) -> None:
+def test_mistyped_command_suggests_closest_match(hasys: Run) -> None:
     assert "did you mean 'switchover'?" in hasys("swichover").stderr
 
 
-def test_every_command_loads_and_explains_itself(hasys: Run) -> None:
+def test_every_command_loads_and_has_help(hasys: Run) -> None:
     for name in COMMANDS:
         result = hasys(name, "--help")
         assert result.exit_code == 0, (name, result.output)
         assert "Usage: hasys " + name in result.output
 
 
-def test_commands_are_those_of_the_contract_and_few_more() -> None:
+def test_commands_are_the_contract_plus_known_additions() -> None:
     contract = (
         "init node witness store agent guard install apply get describe delete status events history switchover "
         "failover resolve fence-confirm pause resume retry drain undrain doctor demo cert completion version"
@@ -92,34 +92,34 @@ def test_commands_are_those_of_the_contract_and_few_more() -> None:
     assert set(COMMANDS) == set(contract.split()) | set(additions.split())
 
 
-@pytest.mark.parametrize("words", [["version"], ["--help"], ["init", "--help"]])
-def test_commands_that_need_no_cluster_import_no_grpc(words: list[str]) -> None:
+@pytest.mark.parametrize("args", [["version"], ["--help"], ["init", "--help"]])
+def test_offline_commands_do_not_import_grpc(args: list[str]) -> None:
     code = (
         "import sys; from hasys.cli.main import app\n"
         "try: app(sys.argv[1:], prog_name='hasys')\n"
         "except SystemExit: pass\n"
         "assert not {'grpc', 'google.protobuf'} & set(sys.modules)"
     )
-    done = subprocess.run([sys.executable, "-c", code, *words], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    process = subprocess.run([sys.executable, "-c", code, *args], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
 
 
-def test_the_supervisor_imports_neither_grpc_nor_asyncio() -> None:
+def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
     code = (
         "import sys, hasys.cli.run, hasys.cli.supervisor\n"
         "assert not {'grpc', 'google.protobuf', 'asyncio', 'rich', 'cryptography'} & set(sys.modules)"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
 
 
-def test_the_library_of_the_full_screen_is_loaded_by_it_alone() -> None:
+def test_textual_is_imported_only_when_top_runs() -> None:
     code = (
         "import sys, hasys.cli.status, hasys.cli.top.command, hasys.cli.operate, hasys.cli.get\n"
         "assert 'textual' not in sys.modules"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
@@ -134,37 +134,37 @@ def test_completion_knows_commands_and_kinds(typed: str, word: str) -> None:
     position = str(typed.count(" "))
     environment = {**os.environ, "_HASYS_COMPLETE": "bash_complete", "COMP_WORDS": typed, "COMP_CWORD": position}
     command = [sys.executable, "-m", "hasys"]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert word in done.stdout
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert word in process.stdout
 
 
-def test_the_context_may_stand_before_or_after_the_command(hasys: Run, tmp_path: Path) -> None:
+def test_context_option_is_accepted_before_or_after_command(hasys: Run, tmp_path: Path) -> None:
     missing = tmp_path / "missing.yaml"
-    for words in (["--context", missing, "status"], ["status", "--context", missing]):
-        result = hasys(*words)
+    for args in (["--context", missing, "status"], ["status", "--context", missing]):
+        result = hasys(*args)
         assert result.exit_code == 1
         assert str(missing) in result.stderr
 
 
-def test_without_settings_the_error_names_the_file_that_was_looked_for(
+def test_missing_settings_error_names_expected_file(
     hasys: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     (tmp_path / "shop" / "client").mkdir(parents=True)
     (tmp_path / "shop" / "client" / "client.yaml").touch()
     monkeypatch.chdir(tmp_path)
-    said = hasys("status").stderr
-    assert str(tmp_path / "config" / "hasys" / "client.yaml") in said
-    assert f"export HASYS_CONTEXT={tmp_path}/shop/client/client.yaml" in said
+    stderr = hasys("status").stderr
+    assert str(tmp_path / "config" / "hasys" / "client.yaml") in stderr
+    assert f"export HASYS_CONTEXT={tmp_path}/shop/client/client.yaml" in stderr
     monkeypatch.setenv("HASYS_CONTEXT", "/nowhere/else.yaml")
     assert "/nowhere/else.yaml" in hasys("status").stderr
 
 
 def test_every_error_class_has_a_status() -> None:
-    statuses = {kind: exits.status_of(kind("x")) for kind in HasysError.__subclasses__()}
-    of_unknown_outcome = {kind for kind, status in statuses.items() if status == exits.TIMED_OUT}
-    assert of_unknown_outcome == {Unknown}
+    statuses = {kind: exits.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
+    unknown_outcome = {kind for kind, status in statuses.items() if status == exits.TIMED_OUT}
+    assert unknown_outcome == {Unknown}
     assert set(statuses.values()) == {exits.REFUSED, exits.TIMED_OUT}  # the third is of a subclass
 
 
-def test_the_root_command_is_lazy() -> None:
+def test_root_command_is_lazy() -> None:
     assert isinstance(app, LazyGroup)

@@ -46,20 +46,22 @@ spec: {person: 김철수, role: Operator, labels: {team: a}}
 
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path, doors_end: object) -> Iterator[RealCluster]:
-    made = RealCluster(hasys, tmp_path / "c")
-    made.init()
-    yield made
-    made.close()
+    real_cluster = RealCluster(hasys, tmp_path / "c")
+    real_cluster.init()
+    yield real_cluster
+    real_cluster.close()
 
 
 @proves("F9", "F10", "F16")
-def test_a_manager_acts_for_a_person_until_it_is_revoked(cluster: RealCluster, tmp_path: Path) -> None:
-    cluster.until(lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level")
-    said = cluster.ok("manager", "invite", "office", "--door-port", free_port())
-    folder = asyncio.run(join_manager(said.splitlines()[-1], tmp_path / "clusters" / "real"))
+def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_path: Path) -> None:
+    cluster.wait_until(
+        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level"
+    )
+    output = cluster.run_ok("manager", "invite", "office", "--door-port", free_port())
+    directory = asyncio.run(join_manager(output.splitlines()[-1], tmp_path / "clusters" / "real"))
 
-    async def use() -> None:
-        async with Client(load_context(folder)) as office:
+    async def use_manager() -> None:
+        async with Client(load_context(directory)) as office:
             assert {group.name for group in (await office.status()).groups} == {"web", "db"}
             kim = office.on_behalf("김철수")
             status = await kim.status()
@@ -69,23 +71,25 @@ def test_a_manager_acts_for_a_person_until_it_is_revoked(cluster: RealCluster, t
                 await kim.create_operation(pb.OperationSpec(type=pb.OperationSpec.Pause, group="db"))
             watch = kim.watch(["Group"])
             assert (await anext(watch)).changes
-            whole = office.context.servers
-            office.set_servers(whole[:1])  # as if the others had come later
-            await keep_servers(office, folder)
-            assert set(load_context(folder).servers) == set(office.context.servers) == set(whole)
-            await asyncio.to_thread(shut_out)
+            all_servers = office.context.servers
+            office.set_servers(all_servers[:1])  # as if the others had come later
+            await keep_servers(office, directory)
+            assert set(load_context(directory).servers) == set(office.context.servers) == set(all_servers)
+            await asyncio.to_thread(revoke)
             with pytest.raises(Denied, match="'office' is not let in here, or not any more"):
-                await asyncio.wait_for(_to_the_end(watch), 5)
+                await asyncio.wait_for(_drain(watch), 5)
 
-    def shut_out() -> None:
-        cluster.until(lambda: re.search(r"office +Operator +\d{4}-", cluster.ok("manager", "list")), "it was seen")
-        cluster.ok("manager", "revoke", "office")
+    def revoke() -> None:
+        cluster.wait_until(
+            lambda: re.search(r"office +Operator +\d{4}-", cluster.run_ok("manager", "list")), "it was seen"
+        )
+        cluster.run_ok("manager", "revoke", "office")
 
-    asyncio.run(use())
-    assert "김철수 via office" in cluster.ok("history")
+    asyncio.run(use_manager())
+    assert "김철수 via office" in cluster.run_ok("history")
 
 
-def test_a_manager_knows_the_server_at_another_site_which_alone_answers_when_the_first_one_is_lost(
+def test_manager_learns_remote_site_server_as_last_endpoint(
     tmp_path: Path,
 ) -> None:
     """It comes last: as long as there is another one, that is asked."""
@@ -95,35 +99,37 @@ def test_a_manager_knows_the_server_at_another_site_which_alone_answers_when_the
         api_pb2.MemberView(name="n2", role="Observer", addresses=["192.0.2.12"], api_port=7411),
     ]
 
-    async def told() -> api_pb2.ListMembersResponse:
+    async def list_members() -> api_pb2.ListMembersResponse:
         return api_pb2.ListMembersResponse(members=members)
 
-    now: list[Sequence[str]] = []
+    server_lists: list[Sequence[str]] = []
     (tmp_path / "client.yaml").write_text("cluster: demo\nservers: [192.0.2.11:7411]\n")
     context = SimpleNamespace(servers=("192.0.2.11:7411",))
-    client: Any = SimpleNamespace(members=told, context=context, set_servers=now.append)
+    client: Any = SimpleNamespace(members=list_members, context=context, set_servers=server_lists.append)
     asyncio.run(keep_servers(client, tmp_path))
-    assert now == [("192.0.2.11:7411", "198.51.100.7:7411")]
+    assert server_lists == [("192.0.2.11:7411", "198.51.100.7:7411")]
     assert "198.51.100.7:7411" in (tmp_path / "client.yaml").read_text()
 
 
-def test_a_person_uses_the_command_line_with_his_own_certificate(cluster: RealCluster, tmp_path: Path) -> None:
-    cluster.until(lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level")
-    cluster.ok("cert", "issue", "김철수", "--person", "--ca", cluster.folder / "ca", "--out", tmp_path / "own")
+def test_user_runs_cli_with_personal_certificate(cluster: RealCluster, tmp_path: Path) -> None:
+    cluster.wait_until(
+        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level"
+    )
+    cluster.run_ok("cert", "issue", "김철수", "--person", "--ca", cluster.directory / "ca", "--out", tmp_path / "own")
 
-    def own(*words: object) -> Result:
-        return cluster.hasys("--context", tmp_path / "own" / "client.yaml", *words)
+    def run_as_user(*args: object) -> Result:
+        return cluster.hasys("--context", tmp_path / "own" / "client.yaml", *args)
 
-    for words in (("status",), ("get", "groups"), ("events",), ("history",), ("get", "access"), ("pause", "web")):
-        result = own(*words)
+    for args in (("status",), ("get", "groups"), ("events",), ("history",), ("get", "access"), ("pause", "web")):
+        result = run_as_user(*args)
         assert (result.exit_code, "db" in result.output) == (0, False), result.output
-    refused = own("pause", "db")
+    refused = run_as_user("pause", "db")
     assert (refused.exit_code, refused.stderr) == (
         1, "hasys: 김철수 may not pause groups: it takes the role Operator in group db\n"
     )  # fmt: skip
-    assert own("run", "n1", "--", "id").exit_code == 1
+    assert run_as_user("run", "n1", "--", "id").exit_code == 1
 
 
-async def _to_the_end(watch: AsyncIterator[object]) -> None:
+async def _drain(watch: AsyncIterator[object]) -> None:
     async for _ in watch:
         pass

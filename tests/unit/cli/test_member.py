@@ -25,168 +25,168 @@ spec: {{nodes: [{{name: {node}}}], failover: {{mode: Manual}}}}
 
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
-    made = RealCluster(hasys, tmp_path / "c")
-    made.init()
-    yield made
-    made.close()
+    real_cluster = RealCluster(hasys, tmp_path / "c")
+    real_cluster.init()
+    yield real_cluster
+    real_cluster.close()
 
 
-def groups(cluster: RealCluster) -> set[str]:
-    return {line.split()[0] for line in cluster.ok("get", "groups").splitlines()[1:]}
+def group_names(cluster: RealCluster) -> set[str]:
+    return {line.split()[0] for line in cluster.run_ok("get", "groups").splitlines()[1:]}
 
 
-def store(cluster: RealCluster, name: str, node: str = "n1") -> None:
-    cluster.ok("apply", "-f", "-", text=GROUP.format(name=name, node=node))
+def apply_group(cluster: RealCluster, name: str, node: str = "n1") -> None:
+    cluster.run_ok("apply", "-f", "-", text=GROUP.format(name=name, node=node))
 
 
-def test_a_dead_voter_is_replaced_by_one_command_and_the_next_may_die(cluster: RealCluster) -> None:
-    store(cluster, "before")
+def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealCluster) -> None:
+    apply_group(cluster, "before")
     cluster.kill("n2")
-    words = ["member", "replace", "n2", "n4", *cluster.where("n4"), "--timeout", "30s"]
-    argv = [sys.executable, "-P", "-m", "hasys", "--context", cluster.folder / "client" / "client.yaml", *words]
+    args = ["member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "30s"]
+    argv = [sys.executable, "-P", "-m", "hasys", "--context", cluster.directory / "client" / "client.yaml", *args]
     with subprocess.Popen(list(map(str, argv)), stdout=subprocess.PIPE, text=True) as replacing:
-        cluster.until((cluster.folder / "n4" / "node.yaml").exists, "the newcomer's folder")
-        cluster.until(lambda: cluster.states().get("n4") == "Joining", "n4 is expected")
+        cluster.wait_until((cluster.directory / "n4" / "node.yaml").exists, "the newcomer's folder")
+        cluster.wait_until(lambda: cluster.states().get("n4") == "Joining", "n4 is expected")
         cluster.start(["n4"])
-        said, _ = replacing.communicate(timeout=40)
+        output, _ = replacing.communicate(timeout=40)
     assert replacing.returncode == 0
-    assert "n2 is replaced by n4" in said
+    assert "n2 is replaced by n4" in output
     assert cluster.states().keys() == {"n1", "n4", "w"}
     cluster.kill("w")  # two of the three of today are left, one of the three of yesterday
-    store(cluster, "after")
-    assert groups(cluster) == {"before", "after"}
+    apply_group(cluster, "after")
+    assert group_names(cluster) == {"before", "after"}
 
 
-def test_a_replacement_that_does_not_come_removes_nobody_and_the_same_command_goes_on(cluster: RealCluster) -> None:
-    words = ("member", "replace", "n2", "n4", *cluster.where("n4"), "--timeout", "100ms")
-    result = cluster.run(*words)
+def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(cluster: RealCluster) -> None:
+    args = ("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
+    result = cluster.run(*args)
     assert result.exit_code == 4
     assert "n4 does not vote yet (Joining); nothing was removed" in result.stderr
     assert cluster.states().keys() == {"n1", "n2", "n4", "w"}
     cluster.start(["n4"])
-    cluster.until_votes("n4")
-    assert "n2 is replaced by n4" in cluster.ok(*words)
+    cluster.wait_until_voter("n4")
+    assert "n2 is replaced by n4" in cluster.run_ok(*args)
 
 
-def test_voters_are_added_one_at_a_time_and_a_removed_one_says_so_and_ceases_to_dial(cluster: RealCluster) -> None:
-    said = cluster.ok(*cluster.add("n4"))
-    assert "hasys node run --config n4/node.yaml" in said
+def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:
+    output = cluster.run_ok(*cluster.add_args("n4"))
+    assert "hasys node run --config n4/node.yaml" in output
     assert cluster.states()["n4"] == "Joining"
-    assert "n4 has not caught up yet: one change at a time" in cluster.refused(*cluster.add("n5"))
-    assert not (cluster.folder / "n5").exists(), "a refused change leaves no folder"
+    assert "n4 has not caught up yet: one change at a time" in cluster.run_refused(*cluster.add_args("n5"))
+    assert not (cluster.directory / "n5").exists(), "a refused change leaves no folder"
     cluster.start(["n4"])
-    cluster.until_votes("n4")
-    said = cluster.ok("member", "remove", "n4")
-    assert "n4 is no member any more: stop hasys there" in said
+    cluster.wait_until_voter("n4")
+    output = cluster.run_ok("member", "remove", "n4")
+    assert "n4 is no member any more: stop hasys there" in output
     for name in ("n1", "n2", "w"):
-        cluster.until(lambda name=name: f"{name} says that n4 is no member" in cluster.log("n4"), "n4 knows")  # type: ignore[misc]
+        cluster.wait_until(lambda name=name: f"{name} says that n4 is no member" in cluster.log("n4"), "n4 knows")  # type: ignore[misc]
     assert cluster.states().keys() == {"n1", "n2", "w"}
 
 
-def test_a_leader_that_is_removed_hands_over_first(cluster: RealCluster) -> None:
-    cluster.ok(*cluster.add("n4"))
+def test_removed_leader_transfers_leadership_first(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("n4"))
     cluster.start(["n4"])
-    cluster.until_votes("n4")
+    cluster.wait_until_voter("n4")
     leader = cluster.leader()
-    cluster.ok("member", "remove", leader)
+    cluster.run_ok("member", "remove", leader)
     assert leader not in cluster.states()
-    store(cluster, "after", "n1" if leader != "n1" else "n2")
+    apply_group(cluster, "after", "n1" if leader != "n1" else "n2")
 
 
-def test_observers_come_and_go_without_a_word_in_elections(cluster: RealCluster) -> None:
-    cluster.ok(*cluster.add("eye", "--role", "Observer"))
+def test_observers_are_added_and_removed_without_voting(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("eye", "--role", "Observer"))
     assert cluster.states()["eye"] == "Observer"
-    assert not (cluster.folder / "eye" / "lease.secret").exists(), "it grants nothing"
-    cluster.ok(*cluster.add("ear", "--role", "Observer"))
-    cluster.ok("member", "remove", "eye")
+    assert not (cluster.directory / "eye" / "lease.secret").exists(), "it grants nothing"
+    cluster.run_ok(*cluster.add_args("ear", "--role", "Observer"))
+    cluster.run_ok("member", "remove", "eye")
     assert cluster.states().keys() == {"n1", "n2", "w", "ear"}
 
 
 @proves("S2")
-def test_what_is_unsafe_is_refused_with_the_reason(cluster: RealCluster, hasys: Run, tmp_path: Path) -> None:
-    store(cluster, "web", "n2")
-    assert "group 'web' can run on n2" in cluster.refused("member", "remove", "n2")
-    assert "'n9' is no member of this cluster" in cluster.refused("member", "remove", "n9")
-    assert "no DNS label" in cluster.refused(*cluster.add("N4"))
-    assert "n2 is a Voter: remove it before it returns as a Witness" in cluster.refused(
-        *cluster.add("n2", "--role", "Witness")
+def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster, hasys: Run, tmp_path: Path) -> None:
+    apply_group(cluster, "web", "n2")
+    assert "group 'web' can run on n2" in cluster.run_refused("member", "remove", "n2")
+    assert "'n9' is no member of this cluster" in cluster.run_refused("member", "remove", "n9")
+    assert "no DNS label" in cluster.run_refused(*cluster.add_args("N4"))
+    assert "n2 is a Voter: remove it before it returns as a Witness" in cluster.run_refused(
+        *cluster.add_args("n2", "--role", "Witness")
     )
-    taken = ("member", "add", "n4", "--address", cluster.address("n2"), *cluster.where("n4")[2:])
-    assert f"n2 uses {cluster.address('n2')} with one of these ports already" in cluster.refused(*taken)
+    taken = ("member", "add", "n4", "--address", cluster.address("n2"), *cluster.member_options("n4")[2:])
+    assert f"n2 uses {cluster.address('n2')} with one of these ports already" in cluster.run_refused(*taken)
     assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", tmp_path / "o").exit_code == 0
     foreign = ("member", "add", "n4", "--address", cluster.address("n4"), "--ca", tmp_path / "o" / "ca")
-    assert "the authority of another cluster" in cluster.refused(*foreign, "--out", cluster.folder)
+    assert "the authority of another cluster" in cluster.run_refused(*foreign, "--out", cluster.directory)
     cluster.kill("n2")
-    cluster.until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
-    for living in ("n1", "w"):  # one of them leads
-        said = cluster.refused("member", "remove", living)
-        assert f"cannot remove {living}" in said
-        assert "a majority of 2 is needed" in said
+    cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
+    for survivor in ("n1", "w"):  # one of them leads
+        output = cluster.run_refused("member", "remove", survivor)
+        assert f"cannot remove {survivor}" in output
+        assert "a majority of 2 is needed" in output
     assert cluster.states().keys() == {"n1", "n2", "w"}, "nothing of all that changed anything"
 
 
-def test_the_last_voter_stays(hasys: Run, tmp_path: Path) -> None:
+def test_last_voter_cannot_be_removed(hasys: Run, tmp_path: Path) -> None:
     cluster = RealCluster(hasys, tmp_path / "c")
     try:
         cluster.init(["n1"])
-        assert "cannot remove n1: it is the only voter" in cluster.refused("member", "remove", "n1")
+        assert "cannot remove n1: it is the only voter" in cluster.run_refused("member", "remove", "n1")
     finally:
         cluster.close()
 
 
-def test_a_wiped_voter_returns_as_a_new_incarnation_with_everything_that_was_acknowledged(
+def test_wiped_voter_rejoins_as_new_incarnation_with_all_acknowledged_writes(
     cluster: RealCluster,
 ) -> None:
-    store(cluster, "before")
+    apply_group(cluster, "before")
     lost = next(name for name, state in cluster.states().items() if state == "Follower")
     cluster.kill(lost)
     cluster.wipe(lost)
-    store(cluster, "meanwhile")
+    apply_group(cluster, "meanwhile")
     cluster.start([lost])
-    cluster.until_votes(lost)
+    cluster.wait_until_voter(lost)
     other = next(name for name in ("n1", "n2", "w") if name not in (lost, cluster.leader()))
     cluster.kill(other)
-    store(cluster, "with-its-vote")
-    assert groups(cluster) == {"before", "meanwhile", "with-its-vote"}
+    apply_group(cluster, "with-its-vote")
+    assert group_names(cluster) == {"before", "meanwhile", "with-its-vote"}
 
 
 @proves("S2")
-def test_a_wiped_voter_counts_for_nothing_while_another_one_is_down(cluster: RealCluster) -> None:
+def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: RealCluster) -> None:
     """Two that would agree, one of which has forgotten everything: no majority."""
-    store(cluster, "before")
+    apply_group(cluster, "before")
     states = cluster.states()
     lost = next(name for name, state in states.items() if state == "Follower")
     leader = next(name for name, state in states.items() if state == "Leader")
     cluster.kill(lost, leader)
     cluster.wipe(lost)
     cluster.start([lost])
-    cluster.until(lambda: "term" in cluster.log(lost), "it runs")
+    cluster.wait_until(lambda: "term" in cluster.log(lost), "it runs")
     result = cluster.run("apply", "-f", "-", text=GROUP.format(name="lost", node="n1"))
     assert result.exit_code != 0
     cluster.start([leader])
-    cluster.until_votes(lost)
-    assert groups(cluster) == {"before"}
+    cluster.wait_until_voter(lost)
+    assert group_names(cluster) == {"before"}
 
 
-def test_a_backup_is_restored_on_one_member_and_the_others_copy_it(cluster: RealCluster) -> None:
-    store(cluster, "kept")
-    file = cluster.folder / "backup"
-    assert "cluster real at version" in cluster.ok("backup", file)
+def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: RealCluster) -> None:
+    apply_group(cluster, "kept")
+    file = cluster.directory / "backup"
+    assert "cluster real at version" in cluster.run_ok("backup", file)
     assert file.stat().st_mode & 0o777 == 0o600
-    store(cluster, "lost")
-    restore = ("restore", file, "--config", cluster.folder / "n1" / "node.yaml")
-    assert "still runs: stop hasys on every member first" in cluster.refused(*restore)
+    apply_group(cluster, "lost")
+    restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
+    assert "still runs: stop hasys on every member first" in cluster.run_refused(*restore)
     cluster.kill("n1", "n2", "w")
-    assert "is not empty" in cluster.refused(*restore)
+    assert "is not empty" in cluster.run_refused(*restore)
     for name in ("n1", "n2", "w"):
         cluster.wipe(name)
-    assert "start n1 first: alone it leads" in cluster.ok(*restore)
+    assert "start n1 first: alone it leads" in cluster.run_ok(*restore)
     cluster.start(["n1"])
-    cluster.until(lambda: cluster.states().get("n1") == "Leader", "the restored one leads alone")
-    assert groups(cluster) == {"kept"}
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored one leads alone")
+    assert group_names(cluster) == {"kept"}
     cluster.start(["n2", "w"])
-    cluster.until_votes("n2")
-    cluster.until_votes("w")
+    cluster.wait_until_voter("n2")
+    cluster.wait_until_voter("w")
     cluster.kill("n1")
-    cluster.until(cluster.states, "a leader")
-    assert groups(cluster) == {"kept"}
+    cluster.wait_until(cluster.states, "a leader")
+    assert group_names(cluster) == {"kept"}

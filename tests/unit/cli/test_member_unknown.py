@@ -19,14 +19,14 @@ from tests.unit.cli.conftest import Run
 
 
 @dataclass
-class Members:
+class FakeMembership:
     """A cluster that answers about its members, until it is to fail."""
 
-    adding: HasysError | None = None
-    removing: HasysError | None = None
+    add_error: HasysError | None = None
+    remove_error: HasysError | None = None
     names: list[str] = field(default_factory=lambda: ["n1", "n2"])
 
-    async def __aenter__(self) -> Members:
+    async def __aenter__(self) -> FakeMembership:
         return self
 
     async def __aexit__(self, *_: object) -> None: ...
@@ -35,42 +35,42 @@ class Members:
         return api.ListMembersResponse(members=[api.MemberView(name=n, state="Follower") for n in self.names])
 
     async def add_member(self, name: str, spec: pb.NodeSpec) -> api.ChangeMemberResponse:
-        if self.adding:
-            raise self.adding
+        if self.add_error:
+            raise self.add_error
         self.names.append(name)
         return api.ChangeMemberResponse()
 
     async def remove_member(self, name: str) -> api.ChangeMemberResponse:
-        if self.removing:
-            raise self.removing
+        if self.remove_error:
+            raise self.remove_error
         return api.ChangeMemberResponse()
 
 
 @pytest.fixture
-def members(monkeypatch: pytest.MonkeyPatch) -> Members:
+def membership(monkeypatch: pytest.MonkeyPatch) -> FakeMembership:
     """The cluster that the commands of the test speak to; a folder is just made."""
 
-    def write(new: member.Newcomer, known: api.ListMembersResponse) -> Path:
+    def create_member_dir(new: member.NewMember, existing: api.ListMembersResponse) -> Path:
         target = new.out / new.member.name
         target.mkdir()
         return target
 
-    made = Members()
-    monkeypatch.setattr("hasys.cli.session.connect", lambda: made)
-    monkeypatch.setattr(member, "_write_folder", write)
-    return made
+    fake = FakeMembership()
+    monkeypatch.setattr("hasys.cli.session.connect", lambda: fake)
+    monkeypatch.setattr(member, "_create_member_dir", create_member_dir)
+    return fake
 
 
-def change(hasys: Run, out: Path, *words: str) -> Result:
-    return hasys("member", *words, "--address", "127.0.0.9", "--ca", out, "--out", out)
+def run_member(hasys: Run, out: Path, *args: str) -> Result:
+    return hasys("member", *args, "--address", "127.0.0.9", "--ca", out, "--out", out)
 
 
 @pytest.mark.parametrize("error", [TimedOut("no answer within 20 s"), Unknown("the answer was lost")])
-def test_an_addition_of_unknown_outcome_keeps_the_newcomer_s_folder_and_says_what_to_do(
-    hasys: Run, members: Members, tmp_path: Path, error: HasysError
+def test_add_with_unknown_outcome_keeps_directory_and_explains_next_step(
+    hasys: Run, membership: FakeMembership, tmp_path: Path, error: HasysError
 ) -> None:
-    members.adding = error
-    result = change(hasys, tmp_path, "add", "n4")
+    membership.add_error = error
+    result = run_member(hasys, tmp_path, "add", "n4")
     assert (tmp_path / "n4").exists(), "it may be a member, and its keys are nowhere else"
     assert result.exit_code == 4
     (line,) = result.stderr.splitlines()
@@ -87,44 +87,44 @@ def ctrl_c() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("ctrl_c")
-def test_an_addition_that_ctrl_c_interrupts_keeps_the_folder_and_says_so(
-    hasys: Run, members: Members, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_add_interrupted_by_ctrl_c_keeps_directory_and_reports_it(
+    hasys: Run, membership: FakeMembership, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def interrupted(*_: object) -> api.ChangeMemberResponse:
         signal.raise_signal(signal.SIGINT)
         await asyncio.sleep(10.0)
         return api.ChangeMemberResponse()
 
-    monkeypatch.setattr(members, "add_member", interrupted)
-    result = change(hasys, tmp_path, "add", "n4")
+    monkeypatch.setattr(membership, "add_member", interrupted)
+    result = run_member(hasys, tmp_path, "add", "n4")
     assert (tmp_path / "n4").exists()
     assert result.exit_code == 130
     assert result.stderr.startswith(f"{tmp_path / 'n4'} is kept: ")
 
 
 @pytest.mark.parametrize("error", [Refused("no"), Unavailable("no leader"), NoMajority("none"), Unreached("nobody")])
-def test_an_addition_that_was_not_made_for_sure_leaves_no_folder(
-    hasys: Run, members: Members, tmp_path: Path, error: HasysError
+def test_add_that_definitely_failed_leaves_no_directory(
+    hasys: Run, membership: FakeMembership, tmp_path: Path, error: HasysError
 ) -> None:
-    members.adding = error
-    result = change(hasys, tmp_path, "add", "n4")
+    membership.add_error = error
+    result = run_member(hasys, tmp_path, "add", "n4")
     assert not (tmp_path / "n4").exists()
     assert result.stderr == f"hasys: {error}\n"
 
 
-def test_a_change_of_addresses_of_unknown_outcome_speaks_of_no_folder(
-    hasys: Run, members: Members, tmp_path: Path
+def test_address_change_with_unknown_outcome_mentions_no_directory(
+    hasys: Run, membership: FakeMembership, tmp_path: Path
 ) -> None:
-    members.adding = Unknown("the answer was lost")
-    assert change(hasys, tmp_path, "add", "n2").stderr == "hasys: the answer was lost\n"
+    membership.add_error = Unknown("the answer was lost")
+    assert run_member(hasys, tmp_path, "add", "n2").stderr == "hasys: the answer was lost\n"
 
 
-@pytest.mark.parametrize(("known", "status"), [(["n1", "n2"], 4), (["n1", "n2", "n4"], 3)])
-def test_a_replacement_is_status_3_only_when_it_added_nobody(
-    hasys: Run, members: Members, tmp_path: Path, known: list[str], status: int
+@pytest.mark.parametrize(("names", "status"), [(["n1", "n2"], 4), (["n1", "n2", "n4"], 3)])
+def test_replace_exits_with_3_only_when_no_member_was_added(
+    hasys: Run, membership: FakeMembership, tmp_path: Path, names: list[str], status: int
 ) -> None:
-    members.names, members.removing = known, Unreached("no server reached")
-    result = change(hasys, tmp_path, "replace", "n2", "n4")
+    membership.names, membership.remove_error = names, Unreached("no server reached")
+    result = run_member(hasys, tmp_path, "replace", "n2", "n4")
     assert result.exit_code == status, result.output
-    told = "n4 is added, n2 is not removed: no server reached; the same command again goes on"
-    assert (told in result.stderr) == (status == 4)
+    message = "n4 is added, n2 is not removed: no server reached; the same command again goes on"
+    assert (message in result.stderr) == (status == 4)

@@ -19,9 +19,9 @@ COMMANDS = ("status", "events", "history", "history scada-historian", "get event
 
 
 @pytest.fixture(autouse=True)
-def factory(cluster: FakeCluster) -> FakeCluster:
+def factory_cluster(cluster: FakeCluster) -> FakeCluster:
     cluster.view = plant.view()
-    cluster.put(*plant.happened(), *plant.asked(), plant.group())
+    cluster.put(*plant.failover_events(), *plant.operations(), plant.failed_group())
     return cluster
 
 
@@ -36,43 +36,43 @@ def width(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_no_line_is_wider_than_the_terminal_and_no_word_is_broken(hasys: Run, command: str, width: int) -> None:
-    shown = hasys(*command.split()).stdout
-    assert [line for line in shown.splitlines() if cell_len(line) > width] == []
-    named = {"status": (plant.A, plant.B, "warehouse-management-database", "[fd00:10:77::100]:5432:", "back-off")}
-    words = named.get(command, (plant.B, "Cannot") if "events" in command else ())
-    assert [word for word in words if word not in shown] == []
+def test_no_line_exceeds_terminal_width_and_no_word_is_split(hasys: Run, command: str, width: int) -> None:
+    printed = hasys(*command.split()).stdout
+    assert [line for line in printed.splitlines() if cell_len(line) > width] == []
+    words_by_command = {
+        "status": (plant.NODE_A, plant.NODE_B, "warehouse-management-database", "[fd00:10:77::100]:5432:", "back-off")
+    }
+    words = words_by_command.get(command, (plant.NODE_B, "Cannot") if "events" in command else ())
+    assert [word for word in words if word not in printed] == []
 
 
-def test_addresses_of_members_are_written_so_that_they_can_be_copied(
-    hasys: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    answer = api.ListMembersResponse()
-    answer.members.add(name="n1", role="Voter", state="Leader", api_port=7411, addresses=["fd00::1", "192.0.2.11"])
+def test_member_addresses_are_printed_in_copyable_form(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    response = api.ListMembersResponse()
+    response.members.add(name="n1", role="Voter", state="Leader", api_port=7411, addresses=["fd00::1", "192.0.2.11"])
 
-    async def ask() -> api.ListMembersResponse:
-        return answer
+    async def list_members() -> api.ListMembersResponse:
+        return response
 
-    monkeypatch.setattr("hasys.cli.member._ask", ask)
+    monkeypatch.setattr("hasys.cli.member._list_members", list_members)
     assert hasys("member", "list").stdout.splitlines()[1].split()[-1] == "[fd00::1]:7411,192.0.2.11:7411"
 
 
-def test_a_pipe_has_one_line_for_a_row_and_exact_times(hasys: Run) -> None:
+def test_piped_output_has_one_line_per_row_and_exact_times(hasys: Run) -> None:
     heading, *rows = hasys("events").stdout.splitlines()
     assert heading.split() == ["TIME", "TYPE", "REASON", "OBJECT", "NODE", "MESSAGE"]
-    assert len(rows) == len(plant.happened())
+    assert len(rows) == len(plant.failover_events())
     assert all(row.startswith("2025-") and row[23] == "Z" for row in rows)
 
 
 @pytest.mark.parametrize("width", [80], indirect=True)
-def test_exact_times_are_an_option_of_what_tells_the_past(hasys: Run, width: int) -> None:
+def test_events_and_history_show_exact_times_on_request(hasys: Run, width: int) -> None:
     for command in ("events", "history"):
         assert "2025-12-23T10:00:02.787Z" not in hasys(command).stdout
         assert "2025-12-23T10:00:02.787Z" in hasys(command, "--exact").stdout
 
 
 @pytest.mark.parametrize("width", [80], indirect=True)
-def test_a_group_that_does_not_move_by_itself_says_so_on_any_terminal(hasys: Run, width: int) -> None:
+def test_disabled_automatic_failover_is_shown_on_narrow_terminal(hasys: Run, width: int) -> None:
     lines = hasys("status").stdout.splitlines()
-    at = next(number for number, line in enumerate(lines) if line.startswith("cctv "))
-    assert "automatic failover is off" in f"{lines[at]}{lines[at + 1]}"
+    index = next(number for number, line in enumerate(lines) if line.startswith("cctv "))
+    assert "automatic failover is off" in f"{lines[index]}{lines[index + 1]}"

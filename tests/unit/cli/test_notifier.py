@@ -7,22 +7,22 @@ import json
 import socket
 from pathlib import Path
 
-from hasys.manager.home import Home
-from hasys.manager.notifier.process import open_book
+from hasys.manager.home import DataDirectory
+from hasys.manager.notifier.process import open_state
 from hasys.manager.notifier.protocol import parse_token
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.unit.cli.conftest import Run
 
 
-def _invite(hasys: Run, home: Home) -> str:
-    (home.clusters / "shop").mkdir(parents=True)
-    for file in (home.clusters / "shop/client.yaml", home.clusters / "shop/ca.crt", home.page_address):
+def _invite(hasys: Run, data_dir: DataDirectory) -> str:
+    (data_dir.clusters / "shop").mkdir(parents=True)
+    for file in (data_dir.clusters / "shop/client.yaml", data_dir.clusters / "shop/ca.crt", data_dir.url_file):
         file.write_text("https://manager:7443")
-    return hasys("manager", "notifier", "invite", "n2", "--data", str(home.folder)).stdout.splitlines()[-1]
+    return hasys("manager", "notifier", "invite", "n2", "--data", str(data_dir.path)).stdout.splitlines()[-1]
 
 
-def test_an_invited_notifier_is_listed_until_it_is_revoked(hasys: Run, tmp_path: Path) -> None:
-    invitation = parse_token(_invite(hasys, Home(tmp_path)))
+def test_invited_notifier_is_listed_until_revoked(hasys: Run, tmp_path: Path) -> None:
+    invitation = parse_token(_invite(hasys, DataDirectory(tmp_path)))
     assert (invitation.name, invitation.cluster, invitation.url) == ("n2", "shop", "https://manager:7443")
     listing = ("manager", "notifier", "list", "-o", "json", "--data", str(tmp_path))
     assert json.loads(hasys(*listing).stdout) == [{"name": "n2", "cluster": "shop", "seen": ""}]
@@ -30,24 +30,24 @@ def test_an_invited_notifier_is_listed_until_it_is_revoked(hasys: Run, tmp_path:
     assert json.loads(hasys(*listing).stdout) == []
 
 
-def test_the_test_command_sends_to_the_stored_contacts(hasys: Run, tmp_path: Path) -> None:
-    (tmp_path / "notifier.token").write_text(_invite(hasys, Home(tmp_path / "manager")))
+def test_notifier_test_sends_to_stored_contacts(hasys: Run, tmp_path: Path) -> None:
+    (tmp_path / "notifier.token").write_text(_invite(hasys, DataDirectory(tmp_path / "manager")))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
         receiver.bind(("127.0.0.1", 0))
         receiver.settimeout(10)
         syslog = pb.Syslog(server="127.0.0.1", port=receiver.getsockname()[1], protocol="udp")
 
-        async def store() -> None:
-            async with open_book(tmp_path) as book:
-                book.put_contact(pb.Contact(id="c", name="log", language="en", syslog=syslog))
-                await book.write()
+        async def store_contact() -> None:
+            async with open_state(tmp_path) as state:
+                state.put_contact(pb.Contact(id="c", name="log", language="en", syslog=syslog))
+                await state.flush()
 
-        asyncio.run(store())
+        asyncio.run(store_contact())
         assert hasys("manager", "notifier", "test", "--data", str(tmp_path)).exit_code == 0
         assert b"a test message" in receiver.recv(4096)
 
 
-def test_the_service_runs_as_a_user_of_its_own(hasys: Run) -> None:
+def test_service_runs_as_dedicated_user(hasys: Run) -> None:
     unit = hasys("manager", "notifier", "install").stdout
     assert "manager notifier run --data /var/lib/hasys-notifier\n" in unit
     assert {"DynamicUser=yes", "StateDirectory=hasys-notifier", "NoNewPrivileges=yes"} <= set(unit.splitlines())

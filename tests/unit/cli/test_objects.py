@@ -10,16 +10,16 @@ import pytest
 import yaml
 
 from hasys.api.schema.errors import Fault, Invalid
-from hasys.api.schema.kinds import KINDS, Ref, inner
+from hasys.api.schema.kinds import KINDS, Ref, unwrap
 from hasys.model.errors import Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.conformance.recorded import Filler, filled_object
+from tests.conformance.recorded import MessageFiller, filled_object
 from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake import FakeCluster, contract_view, gone, now, web_group, web_ip
+from tests.unit.cli.fake import FakeCluster, contract_view, deleted, modified, web_group, web_ip
 
-WEB = """\
+WEB_MANIFEST = """\
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: web}
@@ -35,24 +35,24 @@ spec: {address: 10.77.0.100/24, interface: eth0}
 @pytest.fixture
 def manifest(tmp_path: Path) -> Path:
     path = tmp_path / "web.yaml"
-    path.write_text(WEB)
+    path.write_text(WEB_MANIFEST)
     return path
 
 
 # ---------------------------------------------------------------- apply
 
 
-def test_apply_prints_each_object_with_what_happened_to_it(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_apply_prints_action_for_each_object(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     cluster.put(web_group())
     result = hasys("apply", "-f", manifest)
     assert result.stdout == "Group/web configured\nVirtualIP/web-ip created\n"
     assert result.exit_code == 0
 
 
-def test_apply_reads_standard_input_folders_and_several_files_as_one(
+def test_apply_merges_stdin_directories_and_files_into_one_request(
     hasys: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
-    group, address = WEB.split("---\n")
+    group, address = WEB_MANIFEST.split("---\n")
     (tmp_path / "site").mkdir()
     (tmp_path / "site" / "b.yml").write_text(address)
     (tmp_path / "site" / "notes.txt").write_text("no manifest")
@@ -60,7 +60,7 @@ def test_apply_reads_standard_input_folders_and_several_files_as_one(
     assert cluster.applied == [(["Group/web", "VirtualIP/web-ip"], False, False)]
 
 
-def test_a_dry_run_changes_nothing_and_shows_the_difference(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_dry_run_changes_nothing_and_shows_diff(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     group = web_group()
     group.spec.nodes[0].priority = 10
     cluster.put(group, web_ip())
@@ -72,14 +72,14 @@ def test_a_dry_run_changes_nothing_and_shows_the_difference(hasys: Run, cluster:
 
 
 @pytest.mark.parametrize("dry", [True, False])
-def test_json_tells_scripts_each_object_as_it_was_and_as_it_is(
+def test_apply_json_shows_each_object_before_and_after(
     hasys: Run, cluster: FakeCluster, manifest: Path, dry: bool
 ) -> None:
     group = web_group()
     group.spec.nodes[0].priority = 10
     cluster.put(group)
-    told = json.loads(hasys("apply", "-f", manifest, "-o", "json", *(["--dry-run"] if dry else [])).stdout)
-    old, new = told["objects"]
+    output = json.loads(hasys("apply", "-f", manifest, "-o", "json", *(["--dry-run"] if dry else [])).stdout)
+    old, new = output["objects"]
     assert (old["kind"], old["name"], old["action"]) == ("Group", "web", "configured")
     assert [old[when]["spec"]["nodes"][0]["priority"] for when in ("before", "after")] == [10, 100]
     assert (new["group"], new["name"], new["action"], new["before"]) == ("web", "web-ip", "created", None)
@@ -87,7 +87,7 @@ def test_json_tells_scripts_each_object_as_it_was_and_as_it_is(
     assert (Ref("VirtualIP", "web", "web-ip") in cluster.objects) != dry
 
 
-def test_json_with_wait_leaves_a_group_alone_that_an_operator_stopped(
+def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
     hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Automation runs also during maintenance."""
@@ -96,57 +96,53 @@ def test_json_with_wait_leaves_a_group_alone_that_an_operator_stopped(
     cluster.put(group, web_ip("Stopped"))
     apply = cluster.apply
 
-    async def applied(*words: Any, **options: Any) -> api.ApplyResponse:
-        answer = await apply(*words, **options)
+    async def apply_keeping_status(*args: Any, **options: Any) -> api.ApplyResponse:
+        response = await apply(*args, **options)
         cluster.put(group, web_ip("Stopped"))  # a status is the cluster's
-        return answer
+        return response
 
-    monkeypatch.setattr(cluster, "apply", applied)
+    monkeypatch.setattr(cluster, "apply", apply_keeping_status)
     result = hasys("apply", "-f", manifest, "-o", "json", "--wait", "--timeout", "1s")
     assert (result.exit_code, json.loads(result.stdout)["warnings"]) == (0, ["web stays stopped: 'hasys start web'"])
     assert hasys("apply", "-f", manifest, "--wait", "--timeout", "1s").exit_code == 1
 
 
-def test_prune_is_passed_on(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_prune_flag_is_sent_to_server(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     hasys("apply", "-f", manifest, "--prune")
     assert cluster.applied[0][2] is True
 
 
-def test_what_another_group_gives_up_is_waited_for_and_then_stored(
-    hasys: Run, cluster: FakeCluster, manifest: Path
-) -> None:
+def test_apply_waits_for_object_released_by_another_group(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     other = web_ip()
     other.metadata.group, other.metadata.name = "mail", "old-ip"
     cluster.put(other)
-    cluster.held = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
+    cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
     result = hasys("apply", "--prune", "-f", manifest, "--timeout", "10ms")
     assert (result.exit_code, result.stdout) == (4, "Group/web created\n")
     assert "VirtualIP/old-ip is being deleted: Running on n1; the same command again does the rest" in result.stderr
-    cluster.held = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
-    cluster.changes = [gone(other)]
+    cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
+    cluster.changes = [deleted(other)]
     result = hasys("apply", "--prune", "-f", manifest)
     assert (result.exit_code, result.stdout) == (0, "Group/web configured\nVirtualIP/web-ip created\n")
 
 
-def test_wait_ends_when_it_runs(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.changes = [now(web_group()), now(web_ip())]
+def test_wait_returns_when_objects_are_running(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+    cluster.changes = [modified(web_group()), modified(web_ip())]
     assert hasys("apply", "-f", manifest, "--wait").exit_code == 0
 
 
-def test_wait_that_is_too_short_is_status_4_after_the_change_was_made(
-    hasys: Run, cluster: FakeCluster, manifest: Path
-) -> None:
-    cluster.changes = [now(web_group("Starting"))]
+def test_wait_timeout_exits_with_4_after_change_is_applied(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+    cluster.changes = [modified(web_group("Starting"))]
     result = hasys("apply", "-f", manifest, "--wait", "--timeout", "30ms")
     assert result.exit_code == 4
     assert "Group/web created" in result.stdout
     assert "Group/web is Starting" in result.stderr
 
 
-def test_a_wait_in_which_no_server_is_reached_is_status_4_after_the_change_was_made(
+def test_wait_with_unreachable_servers_exits_with_4_after_change_is_applied(
     hasys: Run, cluster: FakeCluster, manifest: Path
 ) -> None:
-    cluster.watch_fails = Unreached("no server reached")
+    cluster.watch_error = Unreached("no server reached")
     result = hasys("apply", "-f", manifest, "--wait")
     assert "Group/web created" in result.stdout
     assert (result.exit_code, result.stderr) == (
@@ -156,27 +152,27 @@ def test_a_wait_in_which_no_server_is_reached_is_status_4_after_the_change_was_m
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
-        (WEB.replace("interface", "interfaces"), "spec.interfaces: unknown field"),
-        (WEB.replace("priority: 50", "priority: low"), ":4: spec.nodes[1].priority"),
-        (WEB.replace("kind: Group", "kind: Pod"), ":2: kind"),
+        (WEB_MANIFEST.replace("interface", "interfaces"), "spec.interfaces: unknown field"),
+        (WEB_MANIFEST.replace("priority: 50", "priority: low"), ":4: spec.nodes[1].priority"),
+        (WEB_MANIFEST.replace("kind: Group", "kind: Pod"), ":2: kind"),
         ("", "no object"),
         ("a: [", "web.yaml:"),
     ],
 )
-def test_a_wrong_manifest_is_refused_with_file_line_and_field_and_nothing_is_sent(
-    hasys: Run, cluster: FakeCluster, manifest: Path, text: str, says: str
+def test_invalid_manifest_is_refused_locally_with_file_line_and_field(
+    hasys: Run, cluster: FakeCluster, manifest: Path, text: str, message: str
 ) -> None:
     manifest.write_text(text)
     result = hasys("apply", "-f", manifest)
     assert result.exit_code == 1
-    assert says in result.stderr
+    assert message in result.stderr
     assert str(manifest) in result.stderr
     assert cluster.applied == []
 
 
-def test_a_fault_that_the_server_finds_is_told_with_file_and_line_too(
+def test_server_validation_error_is_reported_with_file_and_line(
     hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refuse(*_: object, **__: object) -> api.ApplyResponse:
@@ -188,13 +184,13 @@ def test_a_fault_that_the_server_finds_is_told_with_file_and_line_too(
     assert result.stderr == f"hasys: {manifest}:4: spec.nodes[1].name: no node n2: use n1 or n3\n"
 
 
-def test_what_cannot_be_read_is_one_clear_line(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_unreadable_input_is_reported_in_one_line(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     (tmp_path / "latin.yaml").write_bytes(b"kind: Group\nname: \xe9\n")
-    for name, says in (("missing.yaml", "No such file"), ("empty", "no manifest"), ("latin.yaml", ":2: not UTF-8")):
+    for name, message in (("missing.yaml", "No such file"), ("empty", "no manifest"), ("latin.yaml", ":2: not UTF-8")):
         result = hasys("apply", "-f", tmp_path / name)
         assert result.exit_code == 1
-        assert says in result.stderr
+        assert message in result.stderr
         assert result.stderr.count("\n") == 1
 
 
@@ -208,16 +204,17 @@ def test_get_prints_plain_columns(hasys: Run, cluster: FakeCluster) -> None:
     assert row.split() == ["web", "web-ip", "10.77.0.100/24", "eth0", "n1", "Running", "-"]
 
 
-def test_what_a_lost_node_said_last_is_not_shown_as_if_it_were_so(hasys: Run, cluster: FakeCluster) -> None:
+def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: FakeCluster) -> None:
     """What all nodes said of one object, in the order of the sentence: its copies, a monitor, an address."""
     states = {"n1": "Ready", "n2": "Lost"}
     nodes = [pb.Node(metadata=pb.Metadata(name=n), status=pb.NodeStatus(state=s)) for n, s in states.items()]
-    copies = {"n1": pb.CopyStatus(state="Primary"), "n2": pb.CopyStatus(state="InStep")}
+    replicas = {"n1": pb.CopyStatus(state="Primary"), "n2": pb.CopyStatus(state="InStep")}
     database = pb.PostgreSQL(
-        metadata=pb.Metadata(name="pg", group="db"), status=pb.ResourceStatus(node="n1", state="Running", copies=copies)
+        metadata=pb.Metadata(name="pg", group="db"),
+        status=pb.ResourceStatus(node="n1", state="Running", copies=replicas),
     )
-    looks = {"n2": mpb.MonitorResult(state="OK")}
-    monitor = pb.Monitor(metadata=pb.Metadata(name="page", group="db"), status=mpb.MonitorStatus(nodes=looks))
+    results = {"n2": mpb.MonitorResult(state="OK")}
+    monitor = pb.Monitor(metadata=pb.Metadata(name="page", group="db"), status=mpb.MonitorStatus(nodes=results))
     address = web_ip()
     address.status.node = "n2"
     cluster.put(*nodes, database, monitor, address)
@@ -229,23 +226,23 @@ def test_what_a_lost_node_said_last_is_not_shown_as_if_it_were_so(hasys: Run, cl
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_kind_has_its_columns(hasys: Run, cluster: FakeCluster, kind: str) -> None:
-    cluster.put(inner(filled_object(Filler(), kind)))
+    cluster.put(unwrap(filled_object(MessageFiller(), kind)))
     assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, "a row of COLUMNS in hasys/cli/columns.py"
 
 
-@pytest.mark.parametrize("words", ["vip web-ip", "VirtualIP web-ip", "virtualips/web-ip", "vip/web-ip -g web"])
-def test_kinds_and_names_may_be_spelled_as_kubectl_users_do(hasys: Run, cluster: FakeCluster, words: str) -> None:
+@pytest.mark.parametrize("args", ["vip web-ip", "VirtualIP web-ip", "virtualips/web-ip", "vip/web-ip -g web"])
+def test_kinds_and_names_accept_kubectl_spellings(hasys: Run, cluster: FakeCluster, args: str) -> None:
     cluster.put(web_ip())
-    assert "10.77.0.100/24" in hasys("get", *words.split()).stdout
+    assert "10.77.0.100/24" in hasys("get", *args.split()).stdout
 
 
-def test_json_of_one_object_and_of_a_list(hasys: Run, cluster: FakeCluster) -> None:
+def test_get_json_prints_single_object_or_list(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_group(), web_ip())
-    one = json.loads(hasys("get", "group", "web", "-o", "json").stdout)
-    assert (one["apiVersion"], one["kind"], one["metadata"]["name"]) == ("hasys/v1", "Group", "web")
-    assert [node["priority"] for node in one["spec"]["nodes"]] == [100, 50]
-    many = json.loads(hasys("get", "all", "-o", "json").stdout)
-    assert [item["kind"] for item in many["items"]] == ["Group", "VirtualIP"]
+    single = json.loads(hasys("get", "group", "web", "-o", "json").stdout)
+    assert (single["apiVersion"], single["kind"], single["metadata"]["name"]) == ("hasys/v1", "Group", "web")
+    assert [node["priority"] for node in single["spec"]["nodes"]] == [100, 50]
+    listing = json.loads(hasys("get", "all", "-o", "json").stdout)
+    assert [item["kind"] for item in listing["items"]] == ["Group", "VirtualIP"]
 
 
 def test_yaml_can_be_applied_again(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
@@ -256,7 +253,7 @@ def test_yaml_can_be_applied_again(hasys: Run, cluster: FakeCluster, tmp_path: P
     assert hasys("apply", "-f", path).exit_code == 0
 
 
-def test_one_that_is_not_there_is_status_1_and_an_empty_list_is_not(hasys: Run, cluster: FakeCluster) -> None:
+def test_missing_object_exits_with_1_but_empty_list_succeeds(hasys: Run, cluster: FakeCluster) -> None:
     missing = hasys("get", "group", "mail")
     assert missing.exit_code == 1
     assert "Group/mail" in missing.stderr
@@ -264,7 +261,7 @@ def test_one_that_is_not_there_is_status_1_and_an_empty_list_is_not(hasys: Run, 
     assert (empty.exit_code, empty.stdout) == (0, "")
 
 
-def test_a_name_in_two_groups_must_be_told_apart(hasys: Run, cluster: FakeCluster) -> None:
+def test_name_used_in_two_groups_requires_group_option(hasys: Run, cluster: FakeCluster) -> None:
     other = web_ip()
     other.metadata.group = "mail"
     cluster.put(web_ip(), other)
@@ -274,11 +271,11 @@ def test_a_name_in_two_groups_must_be_told_apart(hasys: Run, cluster: FakeCluste
     assert hasys("get", "vip", "web-ip", "-g", "mail").exit_code == 0
 
 
-def test_watching_prints_what_there_is_once_and_then_changes(hasys: Run, cluster: FakeCluster) -> None:
+def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_ip())
     failed = web_ip("Failed")
     failed.metadata.resource_version = 9
-    cluster.changes, cluster.ends_watch = [now(failed), gone(failed)], True
+    cluster.changes, cluster.ends_watch = [modified(failed), deleted(failed)], True
     lines = hasys("get", "vip", "-w").stdout.splitlines()
     assert len(lines) == 4
     assert "Running" in lines[1]
@@ -290,11 +287,11 @@ def test_describe_shows_defaults_state_and_events(hasys: Run, cluster: FakeClust
     cluster.put(
         web_ip(), _event("DriftRepaired", Ref("VirtualIP", "web", "web-ip")), _event("Other", Ref("Group", "", "x"))
     )
-    page = hasys("describe", "vip", "web-ip").stdout
-    assert "address: 10.77.0.100/24" in page
-    assert "state: Running" in page
-    assert "DriftRepaired" in page
-    assert "Other" not in page
+    output = hasys("describe", "vip", "web-ip").stdout
+    assert "address: 10.77.0.100/24" in output
+    assert "state: Running" in output
+    assert "DriftRepaired" in output
+    assert "Other" not in output
 
 
 def test_describe_of_a_node_shows_its_own_processes(hasys: Run, cluster: FakeCluster) -> None:
@@ -305,45 +302,43 @@ def test_describe_of_a_node_shows_its_own_processes(hasys: Run, cluster: FakeClu
     own = cluster.view.nodes[0].figures.own
     own.add(role="guard", pid=4711, restarts=2, memory=30 << 20).uptime.FromSeconds(75)
     own.add(role="store")
-    page = [line.split() for line in hasys("describe", "node", "n1").stdout.splitlines()]
-    assert ["PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY"] in page
-    assert ["guard", "4711", "75s", "2", "30", "MiB"] in page
-    assert ["store", "does", "not", "run", "-", "-", "-"] in page
+    output = [line.split() for line in hasys("describe", "node", "n1").stdout.splitlines()]
+    assert ["PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY"] in output
+    assert ["guard", "4711", "75s", "2", "30", "MiB"] in output
+    assert ["store", "does", "not", "run", "-", "-", "-"] in output
     cluster.view.nodes[0].ClearField("figures")
     assert "PROCESS" not in hasys("describe", "node", "n1").stdout
 
 
-def test_a_group_that_moves_is_listed_with_the_node_it_is_assigned_to_not_as_active_there(
-    hasys: Run, cluster: FakeCluster
-) -> None:
+def test_moving_group_is_listed_as_assigned_and_not_as_active(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_group("Stopping"))
     heading, _ = hasys("get", "groups").stdout.splitlines()
     assert "ASSIGNED" in heading
     assert "ACTIVE" not in heading
 
 
-def test_nodes_are_listed_without_what_only_status_knows(hasys: Run, cluster: FakeCluster) -> None:
+def test_node_list_omits_columns_that_only_status_knows(hasys: Run, cluster: FakeCluster) -> None:
     node = pb.Node()
     node.metadata.name = "n1"
     cluster.put(node)
     assert "VERSION" not in hasys("get", "nodes", "-o", "wide").stdout
 
 
-def test_lines_of_a_watch_stand_below_the_columns_of_its_table(hasys: Run, cluster: FakeCluster) -> None:
+def test_watch_rows_align_with_table_columns(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_group())
     failed = web_group("Failed")
     failed.metadata.resource_version = 9
-    cluster.changes = [now(failed), gone(failed)]
+    cluster.changes = [modified(failed), deleted(failed)]
     cluster.ends_watch = True
-    heading, first, changed, deleted = hasys("get", "groups", "-w").stdout.splitlines()
+    heading, first_row, changed_row, deleted_row = hasys("get", "groups", "-w").stdout.splitlines()
     for column in ("MODE", "PHASE", "EPOCH", "NODES", "AGE"):
         begin = heading.index(column)
-        assert [line[begin - 1] for line in (first, changed, deleted)] == [" "] * 3
-        assert " " not in {line[begin] for line in (first, changed, deleted)}
+        assert [line[begin - 1] for line in (first_row, changed_row, deleted_row)] == [" "] * 3
+        assert " " not in {line[begin] for line in (first_row, changed_row, deleted_row)}
 
 
-def test_a_watch_that_begins_with_nothing_gives_its_first_line_a_heading(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [now(web_group())]
+def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.changes = [modified(web_group())]
     cluster.ends_watch = True
     heading, line = hasys("get", "groups", "-w").stdout.splitlines()
     assert heading.startswith("NAME")
@@ -356,53 +351,51 @@ def test_a_watch_that_begins_with_nothing_gives_its_first_line_a_heading(hasys: 
 
 def test_delete_waits_until_the_object_is_gone(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_ip())
-    cluster.changes = [gone(web_ip())]
+    cluster.changes = [deleted(web_ip())]
     result = hasys("delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (0, "VirtualIP/web-ip deleted\n")
     assert cluster.deleted == [Ref("VirtualIP", "web", "web-ip")]
 
 
-def test_delete_that_is_done_and_whose_end_nobody_tells_is_status_4(hasys: Run, cluster: FakeCluster) -> None:
+def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_ip())
-    cluster.watch_fails = Unreached("no server reached")
+    cluster.watch_error = Unreached("no server reached")
     result = hasys("delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (4, "VirtualIP/web-ip deleted\n")
     assert "the deletion is stored; whether it is done cannot be seen: no server reached" in result.stderr
 
 
 @pytest.mark.parametrize(("before", "status"), [(0, 3), (1, 4)])
-def test_delete_of_several_is_status_3_only_when_none_is_deleted(
+def test_delete_of_several_exits_with_3_only_when_nothing_was_deleted(
     hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch, before: int, status: int
 ) -> None:
-    more = manifest.parent / "more.yaml"
-    more.write_text(WEB.split("---\n")[0].replace("web", "mail"))
+    second_manifest = manifest.parent / "more.yaml"
+    second_manifest.write_text(WEB_MANIFEST.split("---\n")[0].replace("web", "mail"))
     monkeypatch.setattr("hasys.api.client.load_context", lambda _: None)
-    monkeypatch.setattr("hasys.cli.reach.explain", lambda _: "")
-    answered: list[Ref] = []
+    monkeypatch.setattr("hasys.cli.reach.diagnose_unreachable", lambda _: "")
+    deleted_refs: list[Ref] = []
 
     async def delete(ref: Ref) -> api.DeleteResponse:
-        if len(answered) == before:
+        if len(deleted_refs) == before:
             raise Unreached("no server reached")
-        answered.append(ref)
+        deleted_refs.append(ref)
         return api.DeleteResponse()
 
     monkeypatch.setattr(cluster, "delete", delete)
-    result = hasys("delete", "-f", manifest, "-f", more)
+    result = hasys("delete", "-f", manifest, "-f", second_manifest)
     assert result.exit_code == status, result.output
     assert len(result.stdout.splitlines()) == before
     assert ("the same command again deletes the rest" in result.stderr) == (before > 0)
 
 
-def test_delete_of_a_manifest_deletes_the_group_and_with_it_its_resources(
-    hasys: Run, cluster: FakeCluster, manifest: Path
-) -> None:
+def test_delete_of_manifest_cascades_from_group_to_resources(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     cluster.put(web_group(), web_ip())
     result = hasys("delete", "-f", manifest, "--no-wait")
     assert result.stdout == "Group/web deleted\nVirtualIP/web-ip deleted\n"
     assert cluster.deleted == [Ref("Group", "", "web")]
 
 
-def test_delete_needs_no_more_of_a_manifest_than_kind_and_name(hasys: Run, cluster: FakeCluster) -> None:
+def test_delete_needs_only_kind_and_name_in_manifest(hasys: Run, cluster: FakeCluster) -> None:
     cluster.put(web_group())
     brief = "{apiVersion: hasys/v1, kind: Group, metadata: {name: web}}"
     assert hasys("delete", "-f", "-", "--no-wait", text=brief).stdout == "Group/web deleted\n"
@@ -410,7 +403,7 @@ def test_delete_needs_no_more_of_a_manifest_than_kind_and_name(hasys: Run, clust
     assert (nameless.exit_code, "metadata.name" in nameless.stderr) == (1, True)
 
 
-def test_delete_says_deleted_only_of_what_was_there(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_delete_reports_only_existing_objects_as_deleted(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
     cluster.put(web_group())
     first = hasys("delete", "-f", manifest, "--no-wait")
     assert (first.exit_code, first.stdout) == (1, "Group/web deleted\n")
@@ -421,26 +414,30 @@ def test_delete_says_deleted_only_of_what_was_there(hasys: Run, cluster: FakeClu
     assert len(again.stderr.splitlines()) == 2
 
 
-def test_what_a_script_wants_gone_may_be_gone_already(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_delete_with_ignore_not_found_succeeds_for_missing_objects(
+    hasys: Run, cluster: FakeCluster, manifest: Path
+) -> None:
     cluster.put(web_ip())
-    words = ["delete", "-f", manifest, "--no-wait", "--ignore-not-found"]
-    dry = hasys(*words, "--dry-run")
+    args = ["delete", "-f", manifest, "--no-wait", "--ignore-not-found"]
+    dry = hasys(*args, "--dry-run")
     assert (dry.exit_code, dry.stdout, cluster.deleted) == (0, "VirtualIP/web-ip deleted (dry run)\n", [])
-    told = json.loads(hasys(*words, "-o", "json").stdout)
-    assert [(one["name"], one["action"], one["after"]) for one in told["objects"]] == [("web-ip", "deleted", None)]
+    output = json.loads(hasys(*args, "-o", "json").stdout)
+    assert [(item["name"], item["action"], item["after"]) for item in output["objects"]] == [
+        ("web-ip", "deleted", None)
+    ]
     assert cluster.deleted == [Ref("VirtualIP", "web", "web-ip")]
     cluster.objects.clear()
-    again = hasys(*words, "-o", "json")
+    again = hasys(*args, "-o", "json")
     assert (again.exit_code, json.loads(again.stdout)) == (0, {"objects": [], "warnings": []})
 
 
-def test_what_others_come_after_is_deleted_after_them(
+def test_dependents_are_deleted_before_their_dependencies(
     hasys: Run, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "part.yaml"
     spec = "spec: {duration: 1s, after: [web-ip]}\n"
     delay = "---\napiVersion: hasys/v1\nkind: Delay\nmetadata: {name: settle, group: web}\n" + spec
-    path.write_text(WEB.split("---\n")[1] + delay)
+    path.write_text(WEB_MANIFEST.split("---\n")[1] + delay)
     order: list[str] = []
 
     async def delete(ref: Ref) -> api.DeleteResponse:
@@ -454,9 +451,11 @@ def test_what_others_come_after_is_deleted_after_them(
     assert order == ["settle", "web-ip"]
 
 
-def test_delete_wants_to_know_what(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    for words in (["delete"], ["delete", "vip"], ["delete", "vip", "x", "-f", str(manifest)]):
-        assert hasys(*words).exit_code == 2
+def test_delete_without_exactly_one_selection_is_a_usage_error(
+    hasys: Run, cluster: FakeCluster, manifest: Path
+) -> None:
+    for args in (["delete"], ["delete", "vip"], ["delete", "vip", "x", "-f", str(manifest)]):
+        assert hasys(*args).exit_code == 2
 
 
 # ---------------------------------------------------------------- events and history
@@ -477,9 +476,7 @@ def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys
 
 
 @pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
-def test_a_group_that_never_was_is_refused_in_one_line(
-    hasys: Run, cluster: FakeCluster, command: tuple[str, ...]
-) -> None:
+def test_unknown_group_is_refused_in_one_line(hasys: Run, cluster: FakeCluster, command: tuple[str, ...]) -> None:
     result = hasys(*command, "wbe")
     assert (result.exit_code, result.stdout) == (1, "")
     assert "Group/wbe: no such group" in result.stderr
@@ -487,18 +484,18 @@ def test_a_group_that_never_was_is_refused_in_one_line(
 
 
 @pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
-def test_a_new_group_has_no_past_and_a_deleted_one_has(
+def test_new_group_has_empty_history_and_deleted_group_keeps_its_history(
     hasys: Run, cluster: FakeCluster, command: tuple[str, ...]
 ) -> None:
     cluster.put(web_group())
     assert hasys(*command, "web").exit_code == 0
-    past = pb.Event(reason="GroupAssigned", regarding=pb.Key(kind="Group", name="old"))
-    past.metadata.name = "e1"
-    cluster.put(past)
+    event = pb.Event(reason="GroupAssigned", regarding=pb.Key(kind="Group", name="old"))
+    event.metadata.name = "e1"
+    cluster.put(event)
     assert "GroupAssigned" in hasys(*command, "old").stdout
 
 
-def test_history_joins_operations_with_changes_of_the_node_in_time(hasys: Run, cluster: FakeCluster) -> None:
+def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster: FakeCluster) -> None:
     operation = pb.Operation()
     operation.metadata.name = "switchover-1"
     operation.spec.type, operation.spec.group, operation.spec.actor = pb.OperationSpec.Switchover, "web", "admin"
@@ -515,8 +512,8 @@ def test_history_joins_operations_with_changes_of_the_node_in_time(hasys: Run, c
     assert "Switchover" in hasys("history").stdout
 
 
-def _event(reason: str, about: Ref, version: int = 1) -> pb.Event:
-    event = pb.Event(type="Normal", reason=reason, message=f"{about.name}: {reason}", node="n1")
+def _event(reason: str, regarding: Ref, version: int = 1) -> pb.Event:
+    event = pb.Event(type="Normal", reason=reason, message=f"{regarding.name}: {reason}", node="n1")
     event.metadata.name, event.metadata.resource_version = f"e{version}{reason}", version
-    event.regarding.CopyFrom(about.key())
+    event.regarding.CopyFrom(regarding.key())
     return event

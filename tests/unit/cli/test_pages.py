@@ -6,10 +6,10 @@ import re
 
 import pytest
 
-from hasys.cli.docs import HERE, names
-from hasys.cli.pages import fitted
+from hasys.cli.docs import PACKAGE_DIR, list_pages
+from hasys.cli.pages import reflow_markdown
 
-PAGES = [name for name in names() if not name.startswith("examples/")]
+PAGES = [name for name in list_pages() if not name.startswith("examples/")]
 
 PAGE = """# Farms
 All nodes serve the
@@ -27,7 +27,7 @@ clients. To stop one of them: `hasys stop web@n2`.
 hasys apply -f web.yaml       # a line as long as its author wanted it
 ```
 """
-READ = """# Farms
+REFLOWED_PAGE = """# Farms
 All nodes serve the clients. To stop one
 of them: `hasys stop web@n2`.
 
@@ -46,22 +46,25 @@ hasys apply -f web.yaml       # a line as long as its author wanted it
 """
 
 
-def test_lines_and_tables_fit_and_what_people_copy_stays_whole() -> None:
-    assert fitted(PAGE, 40) == READ
+def test_text_and_tables_are_wrapped_but_code_is_not() -> None:
+    assert reflow_markdown(PAGE, 40) == REFLOWED_PAGE
 
 
-def test_a_table_that_is_too_wide_for_columns_is_read_row_by_row() -> None:
+def test_table_too_wide_for_columns_is_printed_row_by_row() -> None:
     table = (
         "| event | grade | what to do |\n|---|---|---|\n| GroupAssigned | Normal | |\n| NodeLost | Warning | look |\n"
     )
-    assert fitted(table, 20) == "GroupAssigned\n  grade: Normal\n\nNodeLost\n  grade: Warning\n  what to do: look\n\n"
+    assert (
+        reflow_markdown(table, 20)
+        == "GroupAssigned\n  grade: Normal\n\nNodeLost\n  grade: Warning\n  what to do: look\n\n"
+    )
 
 
 @pytest.mark.parametrize("page", PAGES)
 def test_every_page_fits_a_terminal(page: str) -> None:
-    path = HERE / "pages" / f"{page}.md"
-    code = False
-    for line in fitted(path.read_text("utf-8"), 80).splitlines():
-        code ^= line.lstrip().startswith("```")
-        wide = not code and len(line) > 80 and not line.startswith(("    ", "#"))
-        assert not wide or len(re.split(r"\s+", line.strip(" -*"))) == 1, line
+    path = PACKAGE_DIR / "pages" / f"{page}.md"
+    in_code_block = False
+    for line in reflow_markdown(path.read_text("utf-8"), 80).splitlines():
+        in_code_block ^= line.lstrip().startswith("```")
+        too_wide = not in_code_block and len(line) > 80 and not line.startswith(("    ", "#"))
+        assert not too_wide or len(re.split(r"\s+", line.strip(" -*"))) == 1, line

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from hasys.cli.doctor import _quarantined
+from hasys.cli.doctor import _check_quarantine
 from hasys.cli.machine import WARN
 from hasys.config import CONFIG_VARIABLE
 from hasys.config.reading import load
@@ -15,29 +15,29 @@ from hasys.quarantine import Origin, Quarantine
 
 
 @pytest.fixture
-def entry(folders, tmp_path, monkeypatch):
-    monkeypatch.setenv(CONFIG_VARIABLE, str(folders / "n1" / "node.yaml"))
+def entry(cluster_dir, tmp_path, monkeypatch):
+    monkeypatch.setenv(CONFIG_VARIABLE, str(cluster_dir / "n1" / "node.yaml"))
     data = tmp_path / "orders"
     (data / "2026").mkdir(parents=True)
     (data / "2026" / "송장.txt").write_text("invoice")
     (data / "bell\a[red]").write_text("")
     origin = Origin("ReplicatedDirectory", "shop", "files", "/srv/shop", "only this replica had these files")
-    return Quarantine(load(folders / "n1").quarantine_index).move(origin, {"orders": data}, tmp_path / "kept")
+    return Quarantine(load(cluster_dir / "n1").quarantine_index).move(origin, {"orders": data}, tmp_path / "kept")
 
 
-def test_list_shows_the_entries_of_the_chosen_node_only(hasys, entry, folders):
+def test_list_shows_the_entries_of_the_chosen_node_only(hasys, entry, cluster_dir):
     (listed,) = json.loads(hasys("quarantine", "list", "-o", "json").stdout)
     assert (listed["id"], listed["state"], listed["group"]) == (entry.id, "Complete", "shop")
     assert (listed["location"], listed["bytes"] > 0) == (str(entry.location), True)
     assert "shop/files" in hasys("quarantine", "list").stdout
-    assert json.loads(hasys("quarantine", "list", "-o", "json", "--config", folders / "n2").stdout) == []
+    assert json.loads(hasys("quarantine", "list", "-o", "json", "--config", cluster_dir / "n2").stdout) == []
 
 
 def test_inspect_lists_files_and_escapes_control_characters(hasys, entry):
-    shown = hasys("quarantine", "inspect", entry.id).stdout
-    assert ("orders/2026/송장.txt" in shown, "bell\\x07[red]" in shown, "/srv/shop" in shown) == (True, True, True)
+    output = hasys("quarantine", "inspect", entry.id).stdout
+    assert ("orders/2026/송장.txt" in output, "bell\\x07[red]" in output, "/srv/shop" in output) == (True, True, True)
     limited = json.loads(hasys("quarantine", "inspect", entry.id, "--limit", 1, "-o", "json").stdout)
-    assert ([one["bytes"] for one in limited["files"]], limited["moreFiles"]) == ([7], True)
+    assert ([file["bytes"] for file in limited["files"]], limited["moreFiles"]) == ([7], True)
 
 
 def test_export_copies_the_data_and_overwrites_nothing(hasys, entry, tmp_path):
@@ -64,11 +64,11 @@ def test_data_that_was_removed_by_hand_is_shown_as_missing(hasys, entry, tmp_pat
     assert hasys("quarantine", "delete", "--yes", entry.id).exit_code == 0
 
 
-def test_a_node_with_quarantined_data_does_not_leave(hasys, entry, folders):
-    result = hasys("leave", "--yes", "--config", folders / "n1")
-    assert (result.exit_code, entry.id in result.stderr, (folders / "n1").exists()) == (1, True, True)
+def test_node_with_quarantined_data_cannot_leave(hasys, entry, cluster_dir):
+    result = hasys("leave", "--yes", "--config", cluster_dir / "n1")
+    assert (result.exit_code, entry.id in result.stderr, (cluster_dir / "n1").exists()) == (1, True, True)
 
 
-def test_the_doctor_reminds_of_entries(entry, folders):
-    assert [finding.state for finding in _quarantined(load(folders / "n1"))] == [WARN]
-    assert list(_quarantined(load(folders / "n2"))) == []
+def test_doctor_warns_about_quarantine_entries(entry, cluster_dir):
+    assert [finding.state for finding in _check_quarantine(load(cluster_dir / "n1"))] == [WARN]
+    assert list(_check_quarantine(load(cluster_dir / "n2"))) == []

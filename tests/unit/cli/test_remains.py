@@ -10,42 +10,44 @@ import pytest
 from hasys.cli import remains
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.guard.plan import Book, PlanFile
+from hasys.guard.plan import PersistentState, StateFile
 from hasys.guard.protocol import Plan
 from hasys.processes import RoleLock
 
 
 @pytest.fixture
-def removed(folders: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NodeConfig, list[str]]:
+def removed_node(cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NodeConfig, list[str]]:
     """A node whose guard has kept a book, and what nftables is told."""
-    told: list[str] = []
-    monkeypatch.setattr(remains, "Nft", lambda: type("Nft", (), {"run": lambda _, words: told.append(words)})())
-    monkeypatch.setattr("hasys.cgroup.mount", lambda: tmp_path / "cgroup")
-    config = replace(load(folders / "n1"), run_dir=tmp_path / "run" / "demo-n1")
+    nft_commands: list[str] = []
+    monkeypatch.setattr(
+        remains, "Nft", lambda: type("Nft", (), {"run": lambda _, command: nft_commands.append(command)})()
+    )
+    monkeypatch.setattr("hasys.cgroup.mount_point", lambda: tmp_path / "cgroup")
+    config = replace(load(cluster_dir / "n1"), run_dir=tmp_path / "run" / "demo-n1")
     (tmp_path / "cgroup/hasys.demo-n1/groups").mkdir(parents=True)
-    PlanFile(config.run_dir).save(Book())
-    return config, told
+    StateFile(config.run_dir).save(PersistentState())
+    return config, nft_commands
 
 
-def test_the_gate_the_control_group_and_the_run_directory_go(
-    removed: tuple[NodeConfig, list[str]], tmp_path: Path
+def test_address_filter_cgroup_and_run_directory_are_removed(
+    removed_node: tuple[NodeConfig, list[str]], tmp_path: Path
 ) -> None:
-    config, told = removed
-    assert remains.clear(config)
-    assert told == ["delete table netdev hasys_demo_n1"]
+    config, nft_commands = removed_node
+    assert remains.clean_up(config)
+    assert nft_commands == ["delete table netdev hasys_demo_n1"]
     assert not (tmp_path / "cgroup/hasys.demo-n1").exists()
     assert not (tmp_path / "run").exists()
 
 
-@pytest.mark.parametrize("what", ["a group", "the guard"])
-def test_all_of_it_stays_while_a_group_or_the_node_may_be_here(
-    removed: tuple[NodeConfig, list[str]], what: str
+@pytest.mark.parametrize("blocker", ["a group", "the guard"])
+def test_nothing_is_removed_while_group_or_guard_may_be_active(
+    removed_node: tuple[NodeConfig, list[str]], blocker: str
 ) -> None:
-    config, told = removed
-    if what == "a group":
-        PlanFile(config.run_dir).save(Book().with_plan(Plan("web", 1, 1, ())))
+    config, nft_commands = removed_node
+    if blocker == "a group":
+        StateFile(config.run_dir).save(PersistentState().with_plan(Plan("web", 1, 1, ())))
     else:
-        RoleLock(config.run_dir, "guard").take()
-    assert not remains.clear(config)
-    assert told == []
+        RoleLock(config.run_dir, "guard").acquire()
+    assert not remains.clean_up(config)
+    assert nft_commands == []
     assert config.run_dir.exists()

@@ -13,10 +13,16 @@ import click
 import pytest
 
 from hasys.cli import renew
-from hasys.cli.renew import TURN, Watched, installed, trouble, until_turn
+from hasys.cli.renew import (
+    TURN_SECONDS,
+    RestartPreconditions,
+    describe_degradation,
+    find_installed_members,
+    seconds_until_turn,
+)
 from hasys.config import NodeConfig
 from hasys.config.reading import load
-from hasys.files import alone
+from hasys.files import exclusive_lock
 from hasys.model.errors import Refused, TimedOut, Unreached
 from hasys.processes import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -32,207 +38,218 @@ def _status(**states: str) -> api.StatusResponse:
     return api.StatusResponse(cluster=api.ClusterView(quorum=True, voters=3), nodes=nodes, groups=groups)
 
 
-class Days:
+class Simulation:
     """A wall clock that only sleeping moves, and a cluster that follows a script."""
 
-    def __init__(self, *answers: api.StatusResponse | Exception) -> None:
-        self.now, self.answers, self.start, self.lease = 0.0, list(answers), 0.1, 1.1
+    def __init__(self, *responses: api.StatusResponse | Exception) -> None:
+        self.now, self.responses, self.guard_start_seconds, self.lease_seconds = 0.0, list(responses), 0.1, 1.1
 
-    def ask(self, config: object) -> api.StatusResponse:
-        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
+    def query_status(self, config: object) -> api.StatusResponse:
+        response = self.responses.pop(0) if len(self.responses) > 1 else self.responses[0]
+        if isinstance(response, Exception):
+            raise response
+        return response
 
     def sleep(self, seconds: float) -> None:
         self.now += seconds
 
-    def watched(self, folders: Path) -> Watched:
-        config = load(folders / "n1")
-        return Watched(config, self.ask, self.sleep, lambda: self.now, lambda: self.start, lambda *_: self.lease)
+    def preconditions(self, cluster_dir: Path) -> RestartPreconditions:
+        config = load(cluster_dir / "n1")
+        return RestartPreconditions(
+            config,
+            self.query_status,
+            self.sleep,
+            lambda: self.now,
+            lambda: self.guard_start_seconds,
+            lambda *_: self.lease_seconds,
+        )
 
 
-def test_members_begin_their_steps_at_different_times() -> None:
+def test_members_take_turns_at_different_times() -> None:
     names = ["w", "n2", "n1"]
     for second in range(200):
-        assert sum(until_turn(names, name, float(second)) == 0 for name in names) <= 1
+        assert sum(seconds_until_turn(names, name, float(second)) == 0 for name in names) <= 1
     for name in names:
-        wait = until_turn(names, name, 1000.0)
-        assert wait <= TURN * 3
-        assert until_turn(names, name, 1000.0 + wait) == 0
+        wait = seconds_until_turn(names, name, 1000.0)
+        assert wait <= TURN_SECONDS * 3
+        assert seconds_until_turn(names, name, 1000.0 + wait) == 0
 
 
-@pytest.mark.parametrize("answer", [_status(n2="Lost"), _status(w="NotReady"), Unreached("nobody")])
-def test_a_step_waits_until_every_member_is_there(folders: Path, answer: api.StatusResponse | Exception) -> None:
-    days = Days(*[answer] * 30, _status())
-    days.watched(folders).wait("store")
-    assert days.now >= 30
+@pytest.mark.parametrize("response", [_status(n2="Lost"), _status(w="NotReady"), Unreached("nobody")])
+def test_restart_waits_until_every_member_is_ready(cluster_dir: Path, response: api.StatusResponse | Exception) -> None:
+    simulation = Simulation(*[response] * 30, _status())
+    simulation.preconditions(cluster_dir).wait("store")
+    assert simulation.now >= 30
 
 
-def test_a_step_waits_until_the_groups_are_redundant_as_before(folders: Path) -> None:
+def test_restart_waits_until_groups_are_redundant_again(cluster_dir: Path) -> None:
     before, after = _status(), _status()
     after.groups[0].redundant = False
-    assert trouble(after, {"web"}) == "web is not redundant"
+    assert describe_degradation(after, {"web"}) == "web is not redundant"
     after.groups[0].stopped = True
-    assert trouble(after, {"web"}) == "", "its operator stopped it meanwhile"
+    assert describe_degradation(after, {"web"}) == "", "its operator stopped it meanwhile"
     after.groups[0].stopped = False
-    days = Days(before)
-    watched = days.watched(folders)
-    watched.wait("store")
-    begun = days.now
-    days.answers = [after] * 20 + [before]
-    watched.wait("guard")
-    assert days.now > begun + 20
+    simulation = Simulation(before)
+    preconditions = simulation.preconditions(cluster_dir)
+    preconditions.wait("store")
+    started = simulation.now
+    simulation.responses = [after] * 20 + [before]
+    preconditions.wait("guard")
+    assert simulation.now > started + 20
 
 
-def test_a_cluster_that_does_not_get_well_keeps_the_version_before(folders: Path) -> None:
+def test_old_version_keeps_running_when_cluster_stays_degraded(cluster_dir: Path) -> None:
     with pytest.raises(TimedOut, match="store is still that of the version before: n2 is Lost; type 'hasys renew'"):
-        Days(_status(n2="Lost")).watched(folders).wait("store")
+        Simulation(_status(n2="Lost")).preconditions(cluster_dir).wait("store")
 
 
-def test_the_start_time_of_the_guard_is_compared_with_the_current_lease(folders: Path) -> None:
-    cluster = Days(_status())
-    cluster.start, cluster.lease = 0.25, 0.5
+def test_guard_start_time_is_compared_with_current_lease(cluster_dir: Path) -> None:
+    cluster = Simulation(_status())
+    cluster.guard_start_seconds, cluster.lease_seconds = 0.25, 0.5
     with pytest.raises(TimedOut, match=r"lease of 0.5 s \(apply a Cluster with 'timing: \{ttl: 2s\}'"):
-        cluster.watched(folders).wait("guard")
-    cluster.start, cluster.lease = 0.5, 2.0
-    cluster.watched(folders).wait("guard")
+        cluster.preconditions(cluster_dir).wait("guard")
+    cluster.guard_start_seconds, cluster.lease_seconds = 0.5, 2.0
+    cluster.preconditions(cluster_dir).wait("guard")
 
 
-def test_a_guard_that_would_be_back_after_its_lease_is_not_ended_where_groups_run(folders: Path) -> None:
-    busy = Days(_status())
-    busy.start = 0.8
-    busy.watched(folders).wait("store")
+def test_guard_that_starts_too_slowly_is_not_restarted_while_groups_run(cluster_dir: Path) -> None:
+    busy = Simulation(_status())
+    busy.guard_start_seconds = 0.8
+    busy.preconditions(cluster_dir).wait("store")
     with pytest.raises(TimedOut, match=r"'systemctl restart hasys-demo-n1\.service', which moves the groups first"):
-        busy.watched(folders).wait("guard")
+        busy.preconditions(cluster_dir).wait("guard")
     elsewhere = _status()
     elsewhere.groups[0].active = "n2"
-    busy.answers = [elsewhere]
-    busy.watched(folders).wait("guard")
+    busy.responses = [elsewhere]
+    busy.preconditions(cluster_dir).wait("guard")
 
 
-def test_the_only_voter_is_not_restarted_under_its_groups(folders: Path) -> None:
-    alone = _status()
-    alone.cluster.voters = 1
+def test_only_voter_is_not_restarted_while_groups_run(cluster_dir: Path) -> None:
+    single_voter = _status()
+    single_voter.cluster.voters = 1
     with pytest.raises(Refused, match=r"systemctl restart hasys-demo-n1\.service"):
-        Days(alone).watched(folders).wait("store")
+        Simulation(single_voter).preconditions(cluster_dir).wait("store")
 
 
 @pytest.fixture
-def units(hasys: Run, folders: Path, tmp_path: Path) -> Path:
+def unit_dir(hasys: Run, cluster_dir: Path, tmp_path: Path) -> Path:
     """Where the units of n1 are, with command files."""
-    unit_dir = tmp_path / "units"
-    unit_dir.mkdir()
-    words = ["--context", folders / "client" / "client.yaml", "--command-files", tmp_path / "in"]
-    assert hasys("install", "--config", folders / "n1", "--unit-dir", unit_dir, "--apply", *words).exit_code == 0
-    return unit_dir
+    directory = tmp_path / "units"
+    directory.mkdir()
+    args = ["--context", cluster_dir / "client" / "client.yaml", "--command-files", tmp_path / "in"]
+    assert hasys("install", "--config", cluster_dir / "n1", "--unit-dir", directory, "--apply", *args).exit_code == 0
+    return directory
 
 
-def test_units_are_written_anew_and_each_process_restarts_alone(
-    hasys: Run, units: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_units_are_rewritten_and_each_process_restarts_separately(
+    hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    written = {path.name: path.read_text() for path in units.iterdir()}
-    (units / "hasys-demo-n1-guard.service").write_text(written["hasys-demo-n1-guard.service"] + "# of an old version\n")
+    written = {path.name: path.read_text() for path in unit_dir.iterdir()}
+    (unit_dir / "hasys-demo-n1-guard.service").write_text(
+        written["hasys-demo-n1-guard.service"] + "# of an old version\n"
+    )
     waited: list[str] = []
-    monkeypatch.setattr(Watched, "wait", lambda self, role: waited.append(role))
-    monkeypatch.setattr(renew, "_try_to_start", lambda: None)
+    monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: waited.append(role))
+    monkeypatch.setattr(renew, "_verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
 
-    stood: list[str] = []
+    calls_during_stand_in: list[str] = []
 
     @contextmanager
     def stand_in(config: NodeConfig) -> Iterator[None]:
-        before = len(systemctl.asked)
+        before = len(systemctl.calls)
         yield
-        stood.extend(systemctl.asked[before:])
+        calls_during_stand_in.extend(systemctl.calls[before:])
 
-    monkeypatch.setattr(renew, "_stand_in", stand_in)
+    monkeypatch.setattr(renew, "_guard_stand_in", stand_in)
 
-    result = hasys("renew", "--unit-dir", units)
+    result = hasys("renew", "--unit-dir", unit_dir)
 
     assert result.exit_code == 0, result.output
-    assert {path.name: path.read_text() for path in units.iterdir()} == written
+    assert {path.name: path.read_text() for path in unit_dir.iterdir()} == written
     assert waited == ["store", "guard", "agent"]
     restarts = [f"restart hasys-demo-n1-{role}.service" for role in (*waited, "command-files")]
-    assert systemctl.asked == ["daemon-reload", "is-active --quiet hasys-demo-n1.service", *restarts]
-    assert stood == ["restart hasys-demo-n1-guard.service"], "what runs is never without one who could end it"
+    assert systemctl.calls == ["daemon-reload", "is-active --quiet hasys-demo-n1.service", *restarts]
+    assert calls_during_stand_in == ["restart hasys-demo-n1-guard.service"], (
+        "what runs is never without one who could end it"
+    )
 
 
-def test_a_node_that_does_not_run_is_not_started(
-    hasys: Run, units: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_stopped_node_is_not_started(
+    hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
-    systemctl.fails_at("is-active")
-    assert "n1 does not run" in hasys("renew", "--unit-dir", units).output
-    assert [word for word in systemctl.asked if word.startswith("restart")] == []
+    systemctl.fail_on("is-active")
+    assert "n1 does not run" in hasys("renew", "--unit-dir", unit_dir).output
+    assert [call for call in systemctl.calls if call.startswith("restart")] == []
 
 
-def test_services_of_another_installation_are_left_alone_and_it_says_how_to_change_them(
-    hasys: Run, units: Path, folders: Path, monkeypatch: pytest.MonkeyPatch
+def test_services_of_another_installation_are_skipped_with_advice(
+    hasys: Run, unit_dir: Path, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert [one.config.name for one in installed(units)] == ["n1"]
+    assert [member.config.name for member in find_installed_members(unit_dir)] == ["n1"]
     monkeypatch.setattr(sys, "executable", "/usr/lib/hasys/bin/python")
-    assert installed(units) == []
-    said = hasys("renew", "--unit-dir", units).output
-    assert said.count(f"hasys install --config {folders / 'n1/node.yaml'} --apply && hasys renew") == 1
+    assert find_installed_members(unit_dir) == []
+    output = hasys("renew", "--unit-dir", unit_dir).output
+    assert output.count(f"hasys install --config {cluster_dir / 'n1/node.yaml'} --apply && hasys renew") == 1
 
 
-def test_one_renewal_at_a_time(hasys: Run, units: Path, folders: Path) -> None:
-    with alone(folders / "n1" / "node.yaml", ""):
-        result = hasys("renew", "--unit-dir", units)
+def test_concurrent_renew_is_refused(hasys: Run, unit_dir: Path, cluster_dir: Path) -> None:
+    with exclusive_lock(cluster_dir / "n1" / "node.yaml", ""):
+        result = hasys("renew", "--unit-dir", unit_dir)
     assert (result.exit_code, "another 'hasys renew' replaces n1 now" in result.stderr) == (1, True)
-    assert hasys("renew", "--unit-dir", units).exit_code == 0
+    assert hasys("renew", "--unit-dir", unit_dir).exit_code == 0
 
 
-def test_what_was_changed_by_hand_is_kept_beside_the_keys(hasys: Run, units: Path, folders: Path) -> None:
-    store = units / "hasys-demo-n1-store.service"
+def test_manually_edited_unit_is_backed_up_in_node_directory(hasys: Run, unit_dir: Path, cluster_dir: Path) -> None:
+    store = unit_dir / "hasys-demo-n1-store.service"
     written = store.read_text()
     assert "systemctl edit hasys-demo-n1-store.service" in written.splitlines()[0]
     store.write_text(changed := written.replace("OOMScoreAdjust=-500", "OOMScoreAdjust=-900"))
-    said = hasys("renew", "--unit-dir", units).stderr
+    output = hasys("renew", "--unit-dir", unit_dir).stderr
     assert store.read_text() == written
-    assert (folders / "n1" / f"{store.name}.changed").read_text() == changed
-    assert said.count(".changed: 'systemctl edit hasys-demo-n1-store.service' keeps it") == 1
-    assert hasys("renew", "--unit-dir", units).stderr == ""
+    assert (cluster_dir / "n1" / f"{store.name}.changed").read_text() == changed
+    assert output.count(".changed: 'systemctl edit hasys-demo-n1-store.service' keeps it") == 1
+    assert hasys("renew", "--unit-dir", unit_dir).stderr == ""
 
 
-def test_a_member_whose_package_was_removed_and_is_here_again_is_told_with_the_line_that_starts_it(
-    hasys: Run, units: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_reinstalled_package_prints_command_to_start_existing_member(
+    hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes = ["--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13"]
     assert hasys("init", "--cluster", "shop", *nodes, "--out", tmp_path / "base/shop").exit_code == 0
-    monkeypatch.setattr("hasys.cli.context.BASE", tmp_path / "base")
-    monkeypatch.setattr(renew, "present", lambda addresses: "192.0.2.12" in addresses)
-    assert "--start" not in hasys("renew", "--unit-dir", units).output
-    for unit in units.iterdir():
+    monkeypatch.setattr("hasys.cli.context.CLUSTERS_DIR", tmp_path / "base")
+    monkeypatch.setattr(renew, "filter_local_addresses", lambda addresses: "192.0.2.12" in addresses)
+    assert "--start" not in hasys("renew", "--unit-dir", unit_dir).output
+    for unit in unit_dir.iterdir():
         unit.unlink()
-    said = hasys("renew", "--unit-dir", units).output.splitlines()
+    output = hasys("renew", "--unit-dir", unit_dir).output.splitlines()
     line = f"hasys install --config {tmp_path / 'base/shop/n2/node.yaml'} --start"
-    assert [text for text in said if "--start" in text] == [f"to start the node that was set up here before: {line}"]
+    assert [text for text in output if "--start" in text] == [f"to start the node that was set up here before: {line}"]
 
 
-def test_nothing_of_this_installation_is_left_when_its_package_goes(
-    hasys: Run, units: Path, folders: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_remove_deletes_all_units_of_this_installation(
+    hasys: Run, unit_dir: Path, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert hasys("install", "--config", folders / "n2", "--unit-dir", units, "--apply").exit_code == 0
-    (folders / "n2" / "node.yaml").unlink()
-    (units / "hasys-other.service").write_text("[Service]\nExecStart=/usr/bin/other\n")
+    assert hasys("install", "--config", cluster_dir / "n2", "--unit-dir", unit_dir, "--apply").exit_code == 0
+    (cluster_dir / "n2" / "node.yaml").unlink()
+    (unit_dir / "hasys-other.service").write_text("[Service]\nExecStart=/usr/bin/other\n")
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
 
-    assert hasys("renew", "--remove", "--unit-dir", units).exit_code == 0
+    assert hasys("renew", "--remove", "--unit-dir", unit_dir).exit_code == 0
 
-    assert [path.name for path in units.iterdir()] == ["hasys-other.service"]
-    stopped = [words.split()[-1] for words in systemctl.asked if words.startswith("disable --now")]
+    assert [path.name for path in unit_dir.iterdir()] == ["hasys-other.service"]
+    stopped = [call.split()[-1] for call in systemctl.calls if call.startswith("disable --now")]
     assert stopped[:2] == ["hasys-demo-n1.service", "hasys-demo-n2.service"]
 
 
-class _AtLevel3:
+class _Level3Client:
     """A client of a cluster whose members all understand level 3."""
 
     def __init__(self, context: object) -> None:
         pass
 
-    async def __aenter__(self) -> _AtLevel3:
+    async def __aenter__(self) -> _Level3Client:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -244,50 +261,50 @@ class _AtLevel3:
 
 
 @pytest.mark.parametrize(("level", "exit_code"), [(2, 1), (3, 0), (4, 0)])
-def test_a_version_that_would_not_open_the_data_is_refused(
-    hasys: Run, units: Path, monkeypatch: pytest.MonkeyPatch, level: int, exit_code: int
+def test_version_that_cannot_read_the_data_is_refused(
+    hasys: Run, unit_dir: Path, monkeypatch: pytest.MonkeyPatch, level: int, exit_code: int
 ) -> None:
-    monkeypatch.setattr("hasys.api.client.Client", _AtLevel3)
-    result = hasys("renew", "--unit-dir", units, "--for-level", level)
+    monkeypatch.setattr("hasys.api.client.Client", _Level3Client)
+    result = hasys("renew", "--unit-dir", unit_dir, "--for-level", level)
     assert result.exit_code == exit_code
     assert ("needs level 3, that version understands 2" in result.stderr) == bool(exit_code)
 
 
 @pytest.mark.slow
-def test_what_a_start_needs_is_tried_before_anything_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    renew._try_to_start()
-    monkeypatch.setattr(renew, "_STARTS", "import hasys.nowhere")
+def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+    renew._verify_installation()
+    monkeypatch.setattr(renew, "_IMPORT_CHECK_SCRIPT", "import hasys.nowhere")
     with pytest.raises(Refused, match=r"what runs goes on: ModuleNotFoundError: No module named 'hasys\.nowhere'"):
-        renew._try_to_start()
+        renew._verify_installation()
 
 
 @pytest.fixture
-def store_runs(folders: Path) -> Iterator[None]:
+def store_runs(cluster_dir: Path) -> Iterator[None]:
     """The test itself is the store of n1."""
-    lock = RoleLock(load(folders / "n1").run_dir, "store")
-    lock.take()
+    lock = RoleLock(load(cluster_dir / "n1").run_dir, "store")
+    lock.acquire()
     yield
     os.close(lock._descriptor)
 
 
 @pytest.mark.usefixtures("store_runs")
 @pytest.mark.parametrize("dry", [True, False])
-def test_needed_replaces_only_what_began_before_the_installed_version(
-    hasys: Run, units: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, dry: bool
+def test_needed_restarts_only_processes_older_than_installed_version(
+    hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, dry: bool
 ) -> None:
     """An upgrade that ended half-way goes on where it was, and one that is done does nothing."""
-    monkeypatch.setattr(Watched, "wait", lambda self, role: None)
-    monkeypatch.setattr(renew, "_try_to_start", lambda: None)
+    monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: None)
+    monkeypatch.setattr(renew, "_verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
-    words = ["renew", "--unit-dir", units, "--needed", "-o", "json", *(["--dry-run"] if dry else [])]
+    args = ["renew", "--unit-dir", unit_dir, "--needed", "-o", "json", *(["--dry-run"] if dry else [])]
 
     monkeypatch.setattr(renew.hasys, "__file__", click.__file__)  # files that were there before this process
-    assert json.loads(hasys(*words).stdout) == {"replaced": {"n1": []}}
-    assert systemctl.asked == []
+    assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": []}}
+    assert systemctl.calls == []
 
     (tmp_path / "program").mkdir()
     (tmp_path / "program/store.py").touch()
     monkeypatch.setattr(renew.hasys, "__file__", str(tmp_path / "program/__init__.py"))
-    assert json.loads(hasys(*words).stdout) == {"replaced": {"n1": ["store"]}}
-    restarted = [word.removeprefix("restart hasys-demo-n1-") for word in systemctl.asked if "restart" in word]
+    assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": ["store"]}}
+    restarted = [call.removeprefix("restart hasys-demo-n1-") for call in systemctl.calls if "restart" in call]
     assert restarted == ([] if dry else ["store.service", "command-files.service"])

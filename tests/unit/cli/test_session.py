@@ -10,16 +10,16 @@ import pytest
 from hasys.cli import session
 
 
-def test_an_echo_of_an_earlier_conversation_is_not_shown_and_any_other_trouble_is(
+def test_only_grpc_error_from_earlier_session_is_suppressed(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(session, "connect", contextlib.nullcontext)
     closed, message = RuntimeError("Event loop is closed"), "Exception in callback PollerCompletionQueue._handle_events"
 
-    async def conversation(cluster: object) -> None:
+    async def report_errors(cluster: object) -> None:
         loop = asyncio.get_running_loop()
         loop.call_exception_handler({"message": message, "exception": closed})
         loop.call_exception_handler({"message": "Exception in callback ours()", "exception": closed})
 
-    session.talk(conversation)
+    session.run_with_client(report_errors)
     assert [record.message.splitlines()[0] for record in caplog.records] == ["Exception in callback ours()"]

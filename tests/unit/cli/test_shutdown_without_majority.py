@@ -16,7 +16,7 @@ from tests.unit.cli import virtual_time
 from tests.unit.cli.fake import FakeCluster, web_group
 
 
-def shutdown_time(folders: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, lease_until: float) -> float:
+def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majority: bool, lease_until: float) -> float:
     """Return how long n1 waits for a drain that is stored and never ends."""
     cluster = FakeCluster()
     cluster.put(web_group())
@@ -29,13 +29,13 @@ def shutdown_time(folders: Path, monkeypatch: pytest.MonkeyPatch, *, majority: b
 
         yield SimpleNamespace(status=status)
 
-    monkeypatch.setattr("hasys.cli.handover._own_cluster", lambda _config: cluster)
-    monkeypatch.setattr("hasys.cli.handover._ask_for_time", lambda _seconds: None)
+    monkeypatch.setattr("hasys.cli.handover._create_client", lambda _config: cluster)
+    monkeypatch.setattr("hasys.cli.handover._extend_shutdown_timeout", lambda _seconds: None)
     monkeypatch.setattr("hasys.guard.client.connect", connect)
 
     async def shut_down() -> float:
         with pytest.raises(HasysError):
-            await handover._hand_over(load(folders / "n1"))
+            await handover._drain_node(load(cluster_dir / "n1"))
         return virtual_time.now()
 
     return virtual_time.run(shut_down())
@@ -49,8 +49,8 @@ def shutdown_time(folders: Path, monkeypatch: pytest.MonkeyPatch, *, majority: b
         pytest.param(True, 1.0, 70.0, id="waits for the stop timeout while there is a majority"),
     ],
 )
-def test_shutdown_drain(
-    folders: Path, monkeypatch: pytest.MonkeyPatch, majority: bool, lease_until: float, expected: float
+def test_shutdown_waits_for_drain_only_while_it_has_majority_or_lease(
+    cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, majority: bool, lease_until: float, expected: float
 ) -> None:
-    took = shutdown_time(folders, monkeypatch, majority=majority, lease_until=lease_until)
-    assert took == pytest.approx(expected, abs=1.0)
+    elapsed = shutdown_time(cluster_dir, monkeypatch, majority=majority, lease_until=lease_until)
+    assert elapsed == pytest.approx(expected, abs=1.0)

@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from hasys.cli import sitemove
-from hasys.cli.session import Cluster
+from hasys.cli.session import ClusterClient
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -16,20 +16,20 @@ from tests.proofs import proves
 from tests.unit.cli import virtual_time
 
 pytestmark = proves("A25")
-BEHIND = "db: dr1: its replica is behind"
+REPLICA_BEHIND = "db: dr1: its replica is behind"
 
 
-class Leader:
+class FakeLeader:
     """A leader whose replica on dr1 is in sync from ``in_sync_at`` on, unless the stop leaves it behind."""
 
     def __init__(self, in_sync_at: float, *, stop_leaves_it_behind: bool = False) -> None:
         self.operations: list[tuple[str, str, float]] = []
         self._in_sync_at, self._behind_after_stop = in_sync_at, stop_leaves_it_behind
-        self._home, self._phase = "", "Running"
+        self._primary_site, self._phase = "", "Running"
 
     async def status(self) -> api.StatusResponse:
         return api.StatusResponse(
-            cluster=api.ClusterView(quorum=True, home=self._home),
+            cluster=api.ClusterView(quorum=True, home=self._primary_site),
             nodes=[api.NodeView(name="n1", state="Ready"), api.NodeView(name="dr1", state="Ready", site="busan")],
             groups=[
                 api.GroupView(name="db", phase=self._phase),
@@ -45,36 +45,38 @@ class Leader:
         if plan:
             return api.MoveSiteResponse(destinations={"db": "dr1"})
         if prepare:
-            return api.MoveSiteResponse(waits=[BEHIND] if virtual_time.now() < self._in_sync_at else [])
+            return api.MoveSiteResponse(waits=[REPLICA_BEHIND] if virtual_time.now() < self._in_sync_at else [])
         if self._behind_after_stop:
-            return api.MoveSiteResponse(waits=[BEHIND])
-        self._home, self._phase = "busan", "Running"
+            return api.MoveSiteResponse(waits=[REPLICA_BEHIND])
+        self._primary_site, self._phase = "busan", "Running"
         return api.MoveSiteResponse()
 
 
-def move(leader: Leader) -> None:
+def run_site_move(leader: FakeLeader) -> None:
     async def run() -> None:
-        cluster = cast(Cluster, leader)
-        await sitemove._move(cluster, await sitemove._look(cluster, "busan"), sitemove.STOP_TIME, 300.0)
+        cluster = cast(ClusterClient, leader)
+        await sitemove._execute_move(
+            cluster, await sitemove._plan_move(cluster, "busan"), sitemove.STOP_TIMEOUT_SECONDS, 300.0
+        )
 
     virtual_time.run(run())
 
 
-def test_running_groups_are_stopped_only_after_their_replicas_are_in_sync() -> None:
-    leader = Leader(in_sync_at=7.0)
-    move(leader)
+def test_running_groups_stop_only_after_their_replicas_are_in_sync() -> None:
+    leader = FakeLeader(in_sync_at=7.0)
+    run_site_move(leader)
     assert leader.operations == [("Stop", "db", pytest.approx(7.1, abs=0.2))]
 
 
 def test_nothing_is_stopped_if_a_replica_never_gets_in_sync() -> None:
-    leader = Leader(in_sync_at=math.inf)
-    with pytest.raises(Refused, match=f"nothing was stopped: {BEHIND}"):
-        move(leader)
+    leader = FakeLeader(in_sync_at=math.inf)
+    with pytest.raises(Refused, match=f"nothing was stopped: {REPLICA_BEHIND}"):
+        run_site_move(leader)
     assert leader.operations == []
 
 
-def test_groups_start_again_without_waiting_for_the_stop_time_if_the_stop_left_a_replica_behind() -> None:
-    leader = Leader(in_sync_at=0.0, stop_leaves_it_behind=True)
+def test_groups_restart_before_stop_timeout_when_stop_leaves_replica_behind() -> None:
+    leader = FakeLeader(in_sync_at=0.0, stop_leaves_it_behind=True)
     with pytest.raises(Refused, match="start again where they were"):
-        move(leader)
+        run_site_move(leader)
     assert leader.operations == [("Stop", "db", 0.0), ("Start", "db", pytest.approx(10.0, abs=0.5))]

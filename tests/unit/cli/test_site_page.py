@@ -15,38 +15,38 @@ from tests.unit.cli.fake import FakeCluster
 from tests.unit.store.build import vip
 
 pytestmark = proves("A25")
-LINES = 60
+MAX_LINES = 60
 """Of a page of A4 as printers fill it."""
 
 
 @pytest.fixture
-def sites(cluster: FakeCluster) -> FakeCluster:
+def two_site_cluster(cluster: FakeCluster) -> FakeCluster:
     """n1, n2 and a witness at the first site; dr1 in busan, with ten services and one that only the first site has."""
-    known = cluster.view
-    known.Clear()
-    known.cluster.name = "shop"
-    places = {"n1": "", "n2": "", "w": "", "dr1": "busan"}
-    for number, (name, site) in enumerate(places.items()):
+    view = cluster.view
+    view.Clear()
+    view.cluster.name = "shop"
+    site_by_node = {"n1": "", "n2": "", "w": "", "dr1": "busan"}
+    for number, (name, site) in enumerate(site_by_node.items()):
         role = "Witness" if name == "w" else "Voter"
-        known.nodes.add(name=name, site=site, role=role, addresses=[f"192.0.2.{11 + number}"])
+        view.nodes.add(name=name, site=site, role=role, addresses=[f"192.0.2.{11 + number}"])
     for number in range(10):
-        known.groups.add(name=f"web-{number}", nodes={"n1": "Active", "dr1": "Standby"})
-    known.groups.add(name="print", nodes={"n1": "Active"})
-    far = vip("far", "web-0", "198.51.100.9/24")
-    far.virtual_ip.spec.nodes.append("dr1")
+        view.groups.add(name=f"web-{number}", nodes={"n1": "Active", "dr1": "Standby"})
+    view.groups.add(name="print", nodes={"n1": "Active"})
+    remote_ip = vip("far", "web-0", "198.51.100.9/24")
+    remote_ip.virtual_ip.spec.nodes.append("dr1")
     name = pb.DnsName(metadata=pb.Metadata(name="dns", group="web-0"), spec=pb.DnsNameSpec(name="shop.example.com"))
-    cluster.put(vip("near", "web-0", "192.0.2.9/24").virtual_ip, far.virtual_ip, name)  # type: ignore[arg-type]
+    cluster.put(vip("near", "web-0", "192.0.2.9/24").virtual_ip, remote_ip.virtual_ip, name)  # type: ignore[arg-type]
     return cluster
 
 
 @pytest.mark.parametrize("language", ["en", "ko"])
-def test_it_fits_on_one_page_with_the_commands_in_their_order(
-    hasys: Run, sites: FakeCluster, language: str, monkeypatch: pytest.MonkeyPatch
+def test_checklist_fits_one_page_and_lists_commands_in_order(
+    hasys: Run, two_site_cluster: FakeCluster, language: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HASYS_LANG", language)
     page = hasys("site", "checklist", "--call", "Kim, 010-1234-5678").stdout
     lines = page.splitlines()
-    assert len(lines) <= LINES
+    assert len(lines) <= MAX_LINES
     assert max(map(cell_len, lines)) <= 80
     assert re.findall(r"^        (hasys .*)$", page, re.M) == [
         "hasys status", "hasys site recover", "hasys site recover --others-are-off", "hasys site yield",
@@ -57,7 +57,7 @@ def test_it_fits_on_one_page_with_the_commands_in_their_order(
     assert bool(re.search(r"\b(the|is|if|its|on)\b", page)) is (language == "en")
 
 
-def test_of_several_sites_one_has_to_be_named(hasys: Run, sites: FakeCluster) -> None:
-    sites.view.nodes.append(api.NodeView(name="x1", site="jeju", role="Voter"))
+def test_site_must_be_named_when_there_are_several(hasys: Run, two_site_cluster: FakeCluster) -> None:
+    two_site_cluster.view.nodes.append(api.NodeView(name="x1", site="jeju", role="Voter"))
     assert "which site shall take over: busan, jeju?" in hasys("site", "checklist").stderr
     assert "x1" in hasys("site", "checklist", "jeju").stdout

@@ -18,33 +18,33 @@ from hasys.v1 import objects_pb2 as pb
 pytestmark = pytest.mark.anyio
 
 
-class Asked:
+class AlreadyYieldedSite:
     """A site, and then the other one: the first has made room by itself."""
 
     def __init__(self, phase: str) -> None:
-        self.phase, self.done = phase, list[tuple[str, str]]()
+        self.phase, self.operations = phase, list[tuple[str, str]]()
 
     async def status(self) -> api.StatusResponse:
-        phase = "Stopped" if self.done else self.phase
+        phase = "Stopped" if self.operations else self.phase
         return api.StatusResponse(
             cluster=api.ClusterView(rival="dr1"), groups=[api.GroupView(name="shop", phase=phase)]
         )
 
     async def create_operation(self, spec: pb.OperationSpec) -> None:
-        self.done.append((pb.OperationSpec.Type.Name(spec.type), spec.group))
+        self.operations.append((pb.OperationSpec.Type.Name(spec.type), spec.group))
 
     async def yield_site(self) -> api.YieldSiteResponse:
         raise Refused("no other site that serves is met from here")
 
 
-async def test_a_group_that_waits_at_home_is_not_stopped_for_it_may_serve_at_the_other_site() -> None:
-    asked = Asked("Blocked")
+async def test_blocked_group_is_not_stopped_because_it_may_run_at_other_site() -> None:
+    cluster = AlreadyYieldedSite("Blocked")
     with pytest.raises(Refused):
-        await site._stop_and_yield(asked, 5.0)  # type: ignore[arg-type]
-    assert asked.done == []
+        await site._stop_and_yield(cluster, 5.0)  # type: ignore[arg-type]
+    assert cluster.operations == []
 
 
-async def test_the_site_that_ends_is_the_one_that_was_named_whoever_answers_first(
+async def test_named_site_yields_regardless_of_which_server_responds_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each site says of itself that it is home."""
@@ -52,26 +52,30 @@ async def test_the_site_that_ends_is_the_one_that_was_named_whoever_answers_firs
 
     @asynccontextmanager
     async def client(context: Context) -> AsyncIterator[SimpleNamespace]:
-        known = api.StatusResponse(cluster=api.ClusterView(home="busan" if "192" not in context.servers[0] else ""))
-        known.nodes.add(name="n1", addresses=["192.0.2.1"])
-        known.nodes.add(name="dr1", addresses=["198.51.100.7"], site="busan")
+        view = api.StatusResponse(cluster=api.ClusterView(home="busan" if "192" not in context.servers[0] else ""))
+        view.nodes.add(name="n1", addresses=["192.0.2.1"])
+        view.nodes.add(name="dr1", addresses=["198.51.100.7"], site="busan")
 
         async def status() -> api.StatusResponse:
-            return known
+            return view
 
         yield SimpleNamespace(status=status)
 
     monkeypatch.setattr("hasys.api.client.Client", client)
-    monkeypatch.setattr(site, "chosen_context", lambda: tmp_path / "client.yaml")
-    for word, server, home in (("", "192.0.2.1", ""), ("n1", "192.0.2.1", ""), ("busan", "198.51.100.7", "busan")):
-        servers, known = await site._that_ends(word)
-        assert (servers, known.cluster.home) == ((f"{server}:7411",), home)
+    monkeypatch.setattr(site, "require_context_path", lambda: tmp_path / "client.yaml")
+    for target, server, primary_site in (
+        ("", "192.0.2.1", ""),
+        ("n1", "192.0.2.1", ""),
+        ("busan", "198.51.100.7", "busan"),
+    ):
+        servers, view = await site._find_yielding_site(target)
+        assert (servers, view.cluster.home) == ((f"{server}:7411",), primary_site)
     with pytest.raises(Refused, match="names no server of a site 'pusan'"):
-        await site._that_ends("pusan")
+        await site._find_yielding_site("pusan")
 
 
-async def test_what_was_stopped_for_nothing_starts_again() -> None:
-    asked = Asked("Running")
+async def test_stopped_groups_restart_when_yield_is_refused() -> None:
+    cluster = AlreadyYieldedSite("Running")
     with pytest.raises(Refused):
-        await site._stop_and_yield(asked, 5.0)  # type: ignore[arg-type]
-    assert asked.done == [("Stop", "shop"), ("Start", "shop")]
+        await site._stop_and_yield(cluster, 5.0)  # type: ignore[arg-type]
+    assert cluster.operations == [("Stop", "shop"), ("Start", "shop")]

@@ -16,23 +16,23 @@ from pathlib import Path
 import pytest
 
 from hasys import syscalls
-from hasys.cli.ears import SILENCE, Ear
+from hasys.cli.ears import WATCHDOG_SECONDS, NotifyListener
 from hasys.lab.shell import until
-from hasys.processes import AlreadyRuns, Identity, RoleLock
+from hasys.processes import AlreadyRunning, ProcessIdentity, RoleLock
 
 pytestmark = pytest.mark.slow
 
-_PATIENCE = 20.0
+_TIMEOUT_SECONDS = 20.0
 """Seconds until something that should be printed counts as missing."""
 
 
-class Node:
+class SupervisorProcess:
     """One supervisor process; its printed lines are what the tests wait for."""
 
-    def __init__(self, run_dir: Path, more: dict[str, dict[str, float]], modes: dict[str, list[str]]) -> None:
+    def __init__(self, run_dir: Path, role_options: dict[str, dict[str, float]], modes: dict[str, list[str]]) -> None:
         roles = ["store", "guard", "agent"]
-        named = {name.replace("_", "-"): mode for name, mode in modes.items()}
-        settings = json.dumps({"run_dir": str(run_dir), "roles": roles, "modes": named, "more": more})
+        modes_by_role = {name.replace("_", "-"): mode for name, mode in modes.items()}
+        settings = json.dumps({"run_dir": str(run_dir), "roles": roles, "modes": modes_by_role, "more": role_options})
         command = [sys.executable, "-m", "tests.unit.cli.supervised", settings]
         self.run_dir = run_dir
         self.process = subprocess.Popen(command, stderr=subprocess.PIPE)
@@ -40,13 +40,13 @@ class Node:
 
     def expect(self, text: str) -> str:
         """Read what is printed until a line contains the text; that line."""
-        deadline = time.monotonic() + _PATIENCE
-        seen = []
-        while (line := self._line(deadline)) is not None:
-            seen.append(line)
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
+        lines = []
+        while (line := self._read_line(deadline)) is not None:
+            lines.append(line)
             if text in line:
                 return line
-        raise AssertionError(f"{text!r} was not printed, but: {seen}")
+        raise AssertionError(f"{text!r} was not printed, but: {lines}")
 
     def expect_hellos(self, *roles: str) -> None:
         """Read until the first line of each of these children, in any order."""
@@ -54,7 +54,7 @@ class Node:
         while waiting:
             waiting.discard(self.expect("hello from").rsplit(" ", 1)[1])
 
-    def _line(self, deadline: float) -> str | None:
+    def _read_line(self, deadline: float) -> str | None:
         assert self.process.stderr is not None
         descriptor = self.process.stderr.fileno()
         while b"\n" not in self._unread:
@@ -74,36 +74,36 @@ class Node:
         assert holder is not None, f"nobody has the role {role}"
         return holder.pid
 
-    def send(self, number: signal.Signals) -> None:
+    def send_signal(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
 
     def wait(self) -> int:
-        return self.process.wait(_PATIENCE)
+        return self.process.wait(_TIMEOUT_SECONDS)
 
     def clean_up(self) -> None:
         for role in ("supervisor", "store", "guard", "agent"):
             holder = RoleLock(self.run_dir, role).holder()
             if holder:
                 os.kill(holder.pid, signal.SIGKILL)
-        self.process.wait(_PATIENCE)
+        self.process.wait(_TIMEOUT_SECONDS)
         assert self.process.stderr is not None
         self.process.stderr.close()
 
 
-class Nodes:
+class SupervisorFactory:
     """Starts nodes in one run directory and clears them away."""
 
     def __init__(self, run_dir: Path) -> None:
         self.run_dir = run_dir
-        self.started: list[Node] = []
+        self.started: list[SupervisorProcess] = []
 
-    def start(self, more: dict[str, dict[str, float]] | None = None, **modes: list[str]) -> Node:
-        """``more``: further settings of roles, by role."""
-        node = Node(self.run_dir, more or {}, modes)
+    def start(self, role_options: dict[str, dict[str, float]] | None = None, **modes: list[str]) -> SupervisorProcess:
+        """``role_options``: further settings of roles, by role."""
+        node = SupervisorProcess(self.run_dir, role_options or {}, modes)
         self.started.append(node)
         return node
 
-    def running(self, **modes: list[str]) -> Node:
+    def start_and_wait(self, **modes: list[str]) -> SupervisorProcess:
         """A node whose three children have all printed their first line."""
         node = self.start(None, **modes)
         node.expect_hellos("store", "guard", "agent")
@@ -111,24 +111,24 @@ class Nodes:
 
 
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[Nodes]:
-    nodes = Nodes(tmp_path / "run")
+def nodes(tmp_path: Path) -> Iterator[SupervisorFactory]:
+    nodes = SupervisorFactory(tmp_path / "run")
     yield nodes
     for node in nodes.started:
         node.clean_up()
 
 
-def test_children_are_stopped_in_reverse_after_the_hand_over(nodes: Nodes) -> None:
-    node = nodes.running(hand_over=["ends"])
-    node.send(signal.SIGTERM)
+def test_children_stop_in_reverse_order_after_handover(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait(hand_over=["ends"])
+    node.send_signal(signal.SIGTERM)
     assert node.wait() == 0
     order = [line for line in node.journal() if "asked" in line or "hand-over" in line]
     assert [line.split(" ")[0] for line in order] == ["hand-over", "hand-over", "agent", "guard", "store"]
     assert order[1] == "hand-over ended"
 
 
-def test_a_killed_child_is_started_again(nodes: Nodes) -> None:
-    node = nodes.running()
+def test_killed_child_is_restarted(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait()
     before = node.pid("store")
     os.kill(before, signal.SIGKILL)
     node.expect("ended by SIGKILL")
@@ -137,50 +137,50 @@ def test_a_killed_child_is_started_again(nodes: Nodes) -> None:
     assert [RoleLock(node.run_dir, role).starts() for role in ("store", "guard")] == [2, 1]
 
 
-def test_a_child_that_has_ended_before_anybody_looks_was_started_and_has_ended() -> None:
+def test_child_that_exited_before_inspection_still_has_an_identity() -> None:
     """Its exit status can still be told, and it counts once."""
     child = subprocess.Popen(["/bin/true"])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert Identity.of(child.pid) is None
-    found = Identity.of_child(child.pid)
-    assert found.pid == child.pid
-    assert not found.alive
+    assert ProcessIdentity.of(child.pid) is None
+    identity = ProcessIdentity.of_child(child.pid)
+    assert identity.pid == child.pid
+    assert not identity.alive
     child.wait()
 
 
-def test_a_child_that_keeps_ending_is_started_ever_more_slowly(nodes: Nodes) -> None:
+def test_crash_looping_child_is_restarted_with_backoff(nodes: SupervisorFactory) -> None:
     node = nodes.start(store=["ends"])
     assert "again" not in node.expect("with status 3")
     assert "again in 0.2 s" in node.expect("with status 3")
     assert "again in 0.5 s" in node.expect("with status 3")
 
 
-def test_no_child_waits_longer_than_its_role_allows(nodes: Nodes) -> None:
+def test_backoff_is_capped_per_role(nodes: SupervisorFactory) -> None:
     node = nodes.start({"agent": {"longest_wait": 0.1}}, agent=["ends"])
     assert "again" not in node.expect("agent: pid")
     for _ in range(3):
         assert "again in 0.1 s" in node.expect("with status 3")
 
 
-def test_the_children_outlive_a_killed_supervisor_and_the_next_one_adopts_them(nodes: Nodes) -> None:
-    first = nodes.running()
+def test_children_outlive_killed_supervisor_and_are_adopted_by_the_next(nodes: SupervisorFactory) -> None:
+    first = nodes.start_and_wait()
     pids = {role: first.pid(role) for role in ("store", "guard", "agent")}
-    first.send(signal.SIGKILL)
+    first.send_signal(signal.SIGKILL)
     first.wait()
     second = nodes.start()
     for role, pid in pids.items():
         second.expect(f"{role}: adopted pid {pid}")
     assert {role: second.pid(role) for role in pids} == pids
-    second.send(signal.SIGTERM)
+    second.send_signal(signal.SIGTERM)
     assert second.wait() == 0
     assert [line for line in second.journal() if "asked" in line] == [
         "agent asked to stop", "guard asked to stop", "store asked to stop",
     ]  # fmt: skip
 
 
-def test_an_adopted_child_that_ends_is_replaced(nodes: Nodes) -> None:
-    first = nodes.running()
-    first.send(signal.SIGKILL)
+def test_adopted_child_is_restarted_when_it_exits(nodes: SupervisorFactory) -> None:
+    first = nodes.start_and_wait()
+    first.send_signal(signal.SIGKILL)
     first.wait()
     second = nodes.start()
     second.expect("agent: adopted")
@@ -189,8 +189,8 @@ def test_an_adopted_child_that_ends_is_replaced(nodes: Nodes) -> None:
     second.expect("hello from guard")
 
 
-def test_what_a_child_leaves_open_is_given_to_the_next_one(nodes: Nodes) -> None:
-    node = nodes.running(guard=["keeps"])
+def test_stored_descriptors_are_passed_to_restarted_child(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait(guard=["keeps"])
     pids = [node.pid("guard")]
     for _ in range(2):
         os.kill(pids[-1], signal.SIGKILL)
@@ -199,9 +199,9 @@ def test_what_a_child_leaves_open_is_given_to_the_next_one(nodes: Nodes) -> None
     assert (node.run_dir / "kept").read_text().split() == [str(pid) for pid in pids]
 
 
-def test_a_supervisor_that_adopts_a_child_keeps_what_that_has_open(nodes: Nodes) -> None:
-    first = nodes.running(guard=["keeps"])
-    first.send(signal.SIGKILL)
+def test_adopting_supervisor_takes_over_stored_descriptors(nodes: SupervisorFactory) -> None:
+    first = nodes.start_and_wait(guard=["keeps"])
+    first.send_signal(signal.SIGKILL)
     first.wait()
     second = nodes.start(guard=["keeps"])
     second.expect("guard: adopted")
@@ -212,108 +212,116 @@ def test_a_supervisor_that_adopts_a_child_keeps_what_that_has_open(nodes: Nodes)
     assert len((second.run_dir / "kept").read_text().split()) == 2
 
 
-def test_a_second_supervisor_is_refused_while_the_first_lives(nodes: Nodes) -> None:
-    nodes.running()
+def test_second_supervisor_is_refused_while_first_is_running(nodes: SupervisorFactory) -> None:
+    nodes.start_and_wait()
     second = nodes.start()
     assert second.wait() != 0
     assert "runs already" in second.expect("AlreadyRuns")
 
 
-def test_a_child_that_does_not_stop_is_killed_after_its_grace(nodes: Nodes) -> None:
-    node = nodes.running(guard=["stubborn"])
-    node.send(signal.SIGTERM)
+def test_child_that_does_not_stop_is_killed_after_grace_period(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait(guard=["stubborn"])
+    node.send_signal(signal.SIGTERM)
     node.expect("guard: did not stop in time, killed")
     assert node.wait() == 0
 
 
-def test_the_second_interrupt_ends_a_hand_over_that_hangs(nodes: Nodes) -> None:
-    node = nodes.running(hand_over=[])
-    node.send(signal.SIGINT)
+def test_second_interrupt_aborts_hanging_handover(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait(hand_over=[])
+    node.send_signal(signal.SIGINT)
     node.expect("handing the groups over")
-    node.send(signal.SIGINT)
+    node.send_signal(signal.SIGINT)
     node.expect("stopping at once")
     assert node.wait() == 0
-    assert Identity.of(node.process.pid) is None
+    assert ProcessIdentity.of(node.process.pid) is None
     assert RoleLock(node.run_dir, "store").holder() is None
 
 
-def test_a_terminal_that_is_not_read_stops_nobody(nodes: Nodes) -> None:
-    node = nodes.running()
-    pipe_and_more = 3 * 65536
+def test_unread_terminal_does_not_block_supervisor(nodes: SupervisorFactory) -> None:
+    node = nodes.start_and_wait()
+    overflow_bytes = 3 * 65536
     with (node.run_dir / "store.log").open("a") as log:
-        log.write(("y" * 99 + "\n") * (pipe_and_more // 100))
+        log.write(("y" * 99 + "\n") * (overflow_bytes // 100))
     os.kill(node.pid("agent"), signal.SIGKILL)
     pidfd = syscalls.pidfd_open(node.pid("guard"))
     os.kill(node.pid("guard"), signal.SIGKILL)
-    assert select.select([pidfd], [], [], _PATIENCE)[0]
+    assert select.select([pidfd], [], [], _TIMEOUT_SECONDS)[0]
     os.close(pidfd)
     node.expect_hellos("guard", "agent")  # read only now: what could not be printed was kept
 
 
 @pytest.fixture
-def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+def notify_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
     """The socket that a service of Type=notify speaks to; it wants a sign of life each 0.1 s."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
-        listener.settimeout(_PATIENCE)
+        listener.settimeout(_TIMEOUT_SECONDS)
         listener.bind(str(tmp_path / "notify"))
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         monkeypatch.setenv("WATCHDOG_USEC", "300000")
         yield listener
 
 
-def _heard(listener: socket.socket, word: bytes) -> set[bytes]:
+def _receive_until(listener: socket.socket, expected: bytes) -> set[bytes]:
     """What is said before the word."""
     before = set()
-    while (said := listener.recv(100)) != word:
-        before.add(said)
+    while (message := listener.recv(100)) != expected:
+        before.add(message)
     return before
 
 
-def test_systemd_hears_that_the_node_is_ready_when_every_child_is(nodes: Nodes, systemd: socket.socket) -> None:
+def test_systemd_is_notified_ready_once_every_child_is_ready(
+    nodes: SupervisorFactory, notify_socket: socket.socket
+) -> None:
     node = nodes.start({"guard": {"vital": True}}, agent=["waits"])
-    assert systemd.recv(100) == b"WATCHDOG=1"  # the guard's signs of life; the agent is not ready
+    assert notify_socket.recv(100) == b"WATCHDOG=1"  # the guard's signs of life; the agent is not ready
     node.expect_hellos("store", "guard", "agent")
     os.kill(node.pid("agent"), signal.SIGUSR1)
-    assert _heard(systemd, b"READY=1") <= {b"WATCHDOG=1"}
-    node.send(signal.SIGTERM)
-    assert _heard(systemd, b"STOPPING=1") <= {b"WATCHDOG=1"}
+    assert _receive_until(notify_socket, b"READY=1") <= {b"WATCHDOG=1"}
+    node.send_signal(signal.SIGTERM)
+    assert _receive_until(notify_socket, b"STOPPING=1") <= {b"WATCHDOG=1"}
 
 
-def test_adopted_children_go_on_to_be_heard(nodes: Nodes, systemd: socket.socket) -> None:
+def test_notifications_of_adopted_children_are_still_received(
+    nodes: SupervisorFactory, notify_socket: socket.socket
+) -> None:
     first = nodes.start({"guard": {"vital": True}})
-    _heard(systemd, b"READY=1")
-    first.send(signal.SIGKILL)
+    _receive_until(notify_socket, b"READY=1")
+    first.send_signal(signal.SIGKILL)
     first.wait()
     nodes.start({"guard": {"vital": True}}).expect("guard: adopted")
-    _heard(systemd, b"READY=1")
+    _receive_until(notify_socket, b"READY=1")
 
 
-def test_a_vital_child_that_hangs_is_not_called_alive(tmp_path: Path) -> None:
-    ear = Ear(tmp_path / "guard.notify")
+def test_hanging_vital_child_is_not_reported_alive(tmp_path: Path) -> None:
+    listener = NotifyListener(tmp_path / "guard.notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as child:
-        child.connect(ear.environment["NOTIFY_SOCKET"])
-        ear.listen(100.0, runs=True)
-        assert not ear.alive(100.0)
+        child.connect(listener.environment["NOTIFY_SOCKET"])
+        listener.receive(100.0, is_running=True)
+        assert not listener.is_alive(100.0)
         child.send(b"READY=1")
         child.send(b"WATCHDOG=1\nSTATUS=fine")
-        ear.listen(101.0, runs=True)
-        assert (ear.ready, ear.alive(101.0 + SILENCE - 0.1), ear.alive(101.0 + SILENCE)) == (True, True, False)
-        ear.ended()
-        assert not ear.alive(101.0)
-    ear.close()
-    assert not ear.path.exists()
+        listener.receive(101.0, is_running=True)
+        assert (
+            listener.ready,
+            listener.is_alive(101.0 + WATCHDOG_SECONDS - 0.1),
+            listener.is_alive(101.0 + WATCHDOG_SECONDS),
+        ) == (True, True, False)
+        listener.on_exit()
+        assert not listener.is_alive(101.0)
+    listener.close()
+    assert not listener.path.exists()
 
 
-def test_where_no_socket_can_be_a_child_that_runs_counts_as_alive(tmp_path: Path) -> None:
-    ear = Ear(tmp_path / ("x" * 120))
-    assert "NOTIFY_SOCKET" not in ear.environment
-    ear.listen(5.0, runs=True)
-    assert ear.alive(5.0)
-    ear.listen(6.0, runs=False)
-    assert not ear.alive(6.0)
+def test_running_child_counts_as_alive_when_socket_cannot_be_created(tmp_path: Path) -> None:
+    listener = NotifyListener(tmp_path / ("x" * 120))
+    assert "NOTIFY_SOCKET" not in listener.environment
+    listener.receive(5.0, is_running=True)
+    assert listener.is_alive(5.0)
+    listener.receive(6.0, is_running=False)
+    assert not listener.is_alive(6.0)
 
 
-def test_a_role_lock_names_its_holder_and_dies_with_it(tmp_path: Path) -> None:
+def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from hasys.processes import RoleLock\n"
         "RoleLock(Path(sys.argv[1]), 'agent').take(); print('held', flush=True); sys.stdin.read()"
@@ -324,11 +332,11 @@ def test_a_role_lock_names_its_holder_and_dies_with_it(tmp_path: Path) -> None:
     ) as other:
         assert other.stdout is not None
         assert other.stdout.readline() == b"held\n"
-        assert lock.holder() == Identity.of(other.pid)
-        with pytest.raises(AlreadyRuns, match=f"pid {other.pid}"):
-            lock.take()
+        assert lock.holder() == ProcessIdentity.of(other.pid)
+        with pytest.raises(AlreadyRunning, match=f"pid {other.pid}"):
+            lock.acquire()
         other.kill()
         other.wait()
         assert lock.holder() is None
-    lock.take()
-    assert lock.holder() == Identity.of(os.getpid())
+    lock.acquire()
+    assert lock.holder() == ProcessIdentity.of(os.getpid())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.support import without_secrets
+from hasys.cli.support import redact_secrets
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -18,7 +18,7 @@ from tests.unit.cli.fake import FakeCluster, contract_view, web_group
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ("mysqld --password=hunter2 --port=1", "mysqld --password=(hidden) --port=1"),
         ('{"apiKey": "k-1", "a": 1}', '{"apiKey": "(hidden)", "a": 1}'),
@@ -28,18 +28,18 @@ from tests.unit.cli.fake import FakeCluster, contract_view, web_group
         ("http://host:80/x token bucket", "http://host:80/x token bucket"),
     ],
 )
-def test_secrets_are_known_by_their_spelling(text: str, said: str) -> None:
-    assert without_secrets({"command": [text]}) == {"command": [said]}
+def test_secrets_are_redacted_by_pattern(text: str, expected: str) -> None:
+    assert redact_secrets({"command": [text]}) == {"command": [expected]}
 
 
-def test_what_programs_and_fence_agents_are_given_is_hidden_by_its_place() -> None:
-    assert without_secrets({"spec": {"env": {"X": "hunter2"}, "options": {"ip": "1"}}}) == {
+def test_environment_and_fence_options_are_always_redacted() -> None:
+    assert redact_secrets({"spec": {"env": {"X": "hunter2"}, "options": {"ip": "1"}}}) == {
         "spec": {"env": {"X": "(hidden)"}, "options": {"ip": "(hidden)"}}
     }
 
 
 @pytest.fixture
-def ill(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+def degraded_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     """A cluster of which n2 does not answer."""
     cluster.view = contract_view()
     cluster.view.nodes.add(name="n2", role="Voter", state="Lost")
@@ -60,8 +60,8 @@ def ill(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     return cluster
 
 
-def test_the_file_has_what_answered_says_what_did_not_and_is_for_its_owner_alone(
-    hasys: Run, ill: FakeCluster, tmp_path: Path
+def test_bundle_has_available_data_lists_missing_parts_and_is_private(
+    hasys: Run, degraded_cluster: FakeCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "it.tar.gz"
     result = hasys("support", str(file))
@@ -69,9 +69,9 @@ def test_the_file_has_what_answered_says_what_did_not_and_is_for_its_owner_alone
     assert "n2/inventory.json: n2 does not answer: no route" in result.stderr
     assert file.stat().st_mode & 0o777 == 0o600
     with tarfile.open(file) as archive:
-        found = {one.name: archive.extractfile(one).read().decode() for one in archive}  # type: ignore[union-attr]
-    assert {"it/status.json", "it/events.json", "it/objects.yaml", "it/n1/log.txt", "it/missing.txt"} <= found.keys()
-    assert json.loads(found["it/n1/inventory.json"])["users"] == ["root"]
-    assert "hunter2" not in str(found)
+        contents = {member.name: archive.extractfile(member).read().decode() for member in archive}  # type: ignore[union-attr]
+    assert {"it/status.json", "it/events.json", "it/objects.yaml", "it/n1/log.txt", "it/missing.txt"} <= contents.keys()
+    assert json.loads(contents["it/n1/inventory.json"])["users"] == ["root"]
+    assert "hunter2" not in str(contents)
     again = hasys("support", str(file))
     assert (again.exit_code, "is there already" in again.stderr) == (1, True)

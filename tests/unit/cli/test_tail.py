@@ -9,33 +9,33 @@ from pathlib import Path
 
 import pytest
 
-from hasys.cli.tail import Tail, Terminal
-from hasys.config import Log
+from hasys.cli.tail import LogTail, NonBlockingOutput
+from hasys.config import LogConfig
 
 
-class Pipe:
+class PipeTerminal:
     """A terminal that is a pipe of one page."""
 
     def __init__(self) -> None:
-        self.reading, self.writing = os.pipe()
-        fcntl.fcntl(self.writing, fcntl.F_SETPIPE_SZ, 4096)
-        os.set_blocking(self.reading, False)
-        self.terminal = Terminal(self.writing)
+        self.read_fd, self.write_fd = os.pipe()
+        fcntl.fcntl(self.write_fd, fcntl.F_SETPIPE_SZ, 4096)
+        os.set_blocking(self.read_fd, False)
+        self.terminal = NonBlockingOutput(self.write_fd)
 
     def read(self) -> bytes:
         try:
-            return os.read(self.reading, 1 << 20)
+            return os.read(self.read_fd, 1 << 20)
         except BlockingIOError:
             return b""
 
     def close(self) -> None:
-        os.close(self.reading)
-        os.close(self.writing)
+        os.close(self.read_fd)
+        os.close(self.write_fd)
 
 
 @pytest.fixture
-def pipe() -> Iterator[Pipe]:
-    pipe = Pipe()
+def pipe() -> Iterator[PipeTerminal]:
+    pipe = PipeTerminal()
     yield pipe
     pipe.close()
 
@@ -50,8 +50,8 @@ def _append(log: Path, text: bytes) -> None:
         file.write(text)
 
 
-def test_each_whole_line_is_repeated_once_with_its_prefix(log: Path, pipe: Pipe) -> None:
-    tail = Tail(log, "store | ", pipe.terminal)
+def test_each_complete_line_is_printed_once_with_prefix(log: Path, pipe: PipeTerminal) -> None:
+    tail = LogTail(log, "store | ", pipe.terminal)
     _append(log, b"one\ntwo\nhal")
     tail.follow()
     tail.follow()
@@ -61,64 +61,64 @@ def test_each_whole_line_is_repeated_once_with_its_prefix(log: Path, pipe: Pipe)
     assert pipe.read() == b"store | half\n"
 
 
-def test_what_was_there_before_is_not_repeated(log: Path, pipe: Pipe) -> None:
+def test_existing_content_is_not_printed(log: Path, pipe: PipeTerminal) -> None:
     _append(log, b"old\n")
-    tail = Tail(log, "", pipe.terminal)
+    tail = LogTail(log, "", pipe.terminal)
     _append(log, b"new\n")
     tail.follow()
     assert pipe.read() == b"new\n"
 
 
-def test_a_full_terminal_takes_nothing_and_loses_nothing(log: Path, pipe: Pipe) -> None:
-    tail = Tail(log, "", pipe.terminal)
+def test_full_terminal_neither_blocks_nor_loses_output(log: Path, pipe: PipeTerminal) -> None:
+    tail = LogTail(log, "", pipe.terminal)
     lines = [b"%04d %s\n" % (i, b"x" * 90) for i in range(300)]
     _append(log, b"".join(lines))
-    got = b""
-    while len(got) < sum(map(len, lines)):
+    received = b""
+    while len(received) < sum(map(len, lines)):
         tail.follow()
-        part = pipe.read()
-        assert part
-        got += part
-    assert got == b"".join(lines)
+        chunk = pipe.read()
+        assert chunk
+        received += chunk
+    assert received == b"".join(lines)
 
 
-def test_an_endless_line_is_cut_and_does_not_stop_the_rest(log: Path, pipe: Pipe) -> None:
-    tail = Tail(log, "", pipe.terminal)
+def test_overlong_line_is_split_and_does_not_block_later_lines(log: Path, pipe: PipeTerminal) -> None:
+    tail = LogTail(log, "", pipe.terminal)
     _append(log, b"y" * 10_000 + b"\nend\n")
-    got = b""
+    received = b""
     for _ in range(10):
         tail.follow()
-        got += pipe.read()
-    assert got.replace(b"\n", b"") == b"y" * 10_000 + b"end"
-    assert got.endswith(b"end\n")
+        received += pipe.read()
+    assert received.replace(b"\n", b"") == b"y" * 10_000 + b"end"
+    assert received.endswith(b"end\n")
 
 
-def test_a_reader_that_went_away_is_forgotten(log: Path) -> None:
-    reading, writing = os.pipe()
-    terminal = Terminal(writing)
-    tail = Tail(log, "", terminal)
-    os.close(reading)
+def test_output_is_disabled_when_reader_closes_pipe(log: Path) -> None:
+    read_fd, write_fd = os.pipe()
+    terminal = NonBlockingOutput(write_fd)
+    tail = LogTail(log, "", terminal)
+    os.close(read_fd)
     _append(log, b"one\n")
     tail.follow()
     terminal.print(b"two\n")
-    assert not terminal.ready
-    os.close(writing)
+    assert not terminal.is_writable
+    os.close(write_fd)
 
 
-def test_a_file_over_its_limit_is_kept_once_and_begun_anew(log: Path, pipe: Pipe) -> None:
-    tail = Tail(log, "", pipe.terminal)
+def test_oversized_log_is_rotated(log: Path, pipe: PipeTerminal) -> None:
+    tail = LogTail(log, "", pipe.terminal)
     descriptor = tail.open_for_child()
-    os.write(descriptor, b"z" * 4 * Log().size + b"\n")
+    os.write(descriptor, b"z" * 4 * LogConfig().max_bytes + b"\n")
     tail.follow()
     assert log.stat().st_size == 0
-    assert log.with_name("store.log.1").stat().st_size == 4 * Log().size + 1
+    assert log.with_name("store.log.1").stat().st_size == 4 * LogConfig().max_bytes + 1
     os.write(descriptor, b"after\n")
     assert log.read_bytes() == b"after\n"
     os.close(descriptor)
 
 
-def test_as_many_full_files_are_kept_as_the_settings_say_and_no_more(log: Path, pipe: Pipe) -> None:
-    tail = Tail(log, "", pipe.terminal, Log(size=64 << 10, keep=2))
+def test_rotation_keeps_configured_number_of_files(log: Path, pipe: PipeTerminal) -> None:
+    tail = LogTail(log, "", pipe.terminal, LogConfig(max_bytes=64 << 10, keep=2))
     for number in range(4):
         _append(log, b"%d" % number * (4 * 64 << 10) + b"\n")
         tail.follow()

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from hasys.cli import tell
-from hasys.cli.tell import _File
+from hasys.cli.tell import _RoleLog
 from hasys.config.reading import load
-from hasys.monitors.inventory import disks, inventory, path_facts, units
+from hasys.monitors.inventory import collect_inventory, inspect_path, list_disks, list_units
 from hasys.v1 import api_pb2 as api
 
 LSBLK = {
@@ -28,60 +28,60 @@ LSBLK = {
 }  # fmt: skip
 
 
-def test_disks_are_told_with_what_is_on_them_and_empty_drives_are_not() -> None:
-    found = list(disks(lambda words: json.dumps(LSBLK)))
-    assert [(disk.path, disk.size, disk.model, disk.parent) for disk in found] == [
+def test_disks_are_listed_with_contents_and_empty_drives_are_omitted() -> None:
+    disks = list(list_disks(lambda args: json.dumps(LSBLK)))
+    assert [(disk.path, disk.size, disk.model, disk.parent) for disk in disks] == [
         ("/dev/sda", 1000, "ACME 1", ""),
         ("/dev/sda1", 900, "", "/dev/sda"),
     ]
-    assert (found[1].file_system, found[1].mounted) == ("ext4", "/srv")
+    assert (disks[1].file_system, disks[1].mounted) == ("ext4", "/srv")
 
 
-def answering(**programs: str) -> Callable[[Sequence[str]], str]:
-    def ask(words: Sequence[str]) -> str:
-        if words[0] not in programs:
-            raise FileNotFoundError(2, "No such file", words[0])
-        return programs[words[0]]
+def fake_runner(**programs: str) -> Callable[[Sequence[str]], str]:
+    def run(args: Sequence[str]) -> str:
+        if args[0] not in programs:
+            raise FileNotFoundError(2, "No such file", args[0])
+        return programs[args[0]]
 
-    return ask
-
-
-def test_what_cannot_be_found_out_is_named_and_the_rest_is_told() -> None:
-    found = inventory("n1", ["/"], answering(drbdadm="r0 r1\n"))
-    assert list(found.drbd) == ["r0", "r1"]
-    assert list(found.missing) == ["disks: there is no lsblk"]
-    assert "root" in found.users
-    assert any("127.0.0.1/8" in interface.addresses for interface in found.interfaces)
-    assert found.paths[0].kind == "directory"
-    assert any(one.size for one in found.file_systems)
+    return run
 
 
-def test_services_are_told_by_their_own_names(tmp_path: Path) -> None:
-    own, vendor = tmp_path / "etc", tmp_path / "usr"
-    (own / "multi-user.target.wants").mkdir(parents=True)
+def test_inventory_names_missing_parts_and_reports_the_rest() -> None:
+    inventory = collect_inventory("n1", ["/"], fake_runner(drbdadm="r0 r1\n"))
+    assert list(inventory.drbd) == ["r0", "r1"]
+    assert list(inventory.missing) == ["disks: there is no lsblk"]
+    assert "root" in inventory.users
+    assert any("127.0.0.1/8" in interface.addresses for interface in inventory.interfaces)
+    assert inventory.paths[0].kind == "directory"
+    assert any(file_system.size for file_system in inventory.file_systems)
+
+
+def test_units_are_listed_with_state_and_without_aliases(tmp_path: Path) -> None:
+    admin, vendor = tmp_path / "etc", tmp_path / "usr"
+    (admin / "multi-user.target.wants").mkdir(parents=True)
     vendor.mkdir()
     for name, text in (("a", "[Install]"), ("b", "[Install]"), ("c", "[Service]"), ("d", "[Install]")):
         (vendor / f"{name}.service").write_text(text)
-    (own / "multi-user.target.wants/a.service").symlink_to(vendor / "a.service")
-    (own / "alias.service").symlink_to(vendor / "a.service")
-    (own / "d.service").symlink_to("/dev/null")
-    assert {unit.name[0]: unit.state for unit in units([own, vendor])} == {
+    (admin / "multi-user.target.wants/a.service").symlink_to(vendor / "a.service")
+    (admin / "alias.service").symlink_to(vendor / "a.service")
+    (admin / "d.service").symlink_to("/dev/null")
+    assert {unit.name[0]: unit.state for unit in list_units([admin, vendor])} == {
         "a": "enabled", "b": "disabled", "c": "static", "d": "masked",
     }  # fmt: skip
 
 
-def test_a_path_is_a_file_a_directory_or_nothing(tmp_path: Path) -> None:
+def test_path_is_classified_as_file_directory_or_missing(tmp_path: Path) -> None:
     script = tmp_path / "start.sh"
     script.touch(0o755)
-    assert path_facts(str(script)) == api.PathFacts(path=str(script), kind="file", executable=True)
-    assert path_facts(str(tmp_path)).kind == "directory"
-    assert path_facts(f"{tmp_path}/no\0").kind == ""
+    assert inspect_path(str(script)) == api.PathFacts(path=str(script), kind="file", executable=True)
+    assert inspect_path(str(tmp_path)).kind == "directory"
+    assert inspect_path(f"{tmp_path}/no\0").kind == ""
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Path:
+def node_config_path(tmp_path: Path) -> Path:
     """node.yaml of a node that somebody made."""
-    words = [
+    args = [
         "init",
         "--cluster",
         "demo",
@@ -92,8 +92,8 @@ def node(tmp_path: Path) -> Path:
         "--witness",
         "w=127.0.0.3",
     ]
-    made = [sys.executable, "-P", "-m", "hasys", *words, "--out", str(tmp_path / "made")]
-    subprocess.run(made, check=True, capture_output=True)
+    command = [sys.executable, "-P", "-m", "hasys", *args, "--out", str(tmp_path / "made")]
+    subprocess.run(command, check=True, capture_output=True)
     file = tmp_path / "made" / "n1" / "node.yaml"
     with file.open("a") as settings:
         settings.write(f"runDir: {tmp_path}/run\n")
@@ -101,23 +101,23 @@ def node(tmp_path: Path) -> Path:
     return file
 
 
-def test_lines_of_all_processes_stand_in_their_order(node: Path) -> None:
-    config = load(node)
+def test_log_lines_of_all_processes_are_merged_chronologically(node_config_path: Path) -> None:
+    config = load(node_config_path)
     (config.run_dir / "store.log.1").write_text("2026-01-01 10:00:00,000 INFO a: one\n")
     (config.run_dir / "store.log").write_text("2026-01-01 10:00:02,000 INFO a: three\n  more of it\n")
     (config.run_dir / "guard.log").write_text("2026-01-01 10:00:01,000 INFO b: two\n")
-    store, guard = _File(config, "store"), _File(config, "guard")
-    lines = [line for _, line in sorted([*store.newest(10), *guard.newest(10)], key=lambda one: one[0])]
+    store, guard = _RoleLog(config, "store"), _RoleLog(config, "guard")
+    lines = [line for _, line in sorted([*store.read_last(10), *guard.read_last(10)], key=lambda entry: entry[0])]
     assert [line.split()[-1] for line in lines] == [b"one", b"two", b"three", b"it"]
     with (config.run_dir / "store.log").open("a") as file:
         file.write("2026-01-01 10:00:03,000 INFO a: four\nhalf")
-    assert list(store.new()) == [b"store | 2026-01-01 10:00:03,000 INFO a: four\n"]
+    assert list(store.read_new()) == [b"store | 2026-01-01 10:00:03,000 INFO a: four\n"]
     (config.run_dir / "store.log").write_text("new\n")
-    assert list(store.new()) == [b"store | new\n"], "it was full"
+    assert list(store.read_new()) == [b"store | new\n"], "it was full"
 
 
-def test_the_program_answers_as_a_message(node: Path) -> None:
-    words = [sys.executable, "-P", "-m", tell.__name__, "inventory", "--", str(node), "/etc"]
-    found = api.InventoryResponse.FromString(subprocess.run(words, check=True, capture_output=True).stdout)
-    assert (found.node, found.paths[0].kind) == ("n1", "directory")
-    assert "cluster: demo" in found.settings
+def test_helper_writes_response_as_protobuf_message(node_config_path: Path) -> None:
+    args = [sys.executable, "-P", "-m", tell.__name__, "inventory", "--", str(node_config_path), "/etc"]
+    inventory = api.InventoryResponse.FromString(subprocess.run(args, check=True, capture_output=True).stdout)
+    assert (inventory.node, inventory.paths[0].kind) == ("n1", "directory")
+    assert "cluster: demo" in inventory.settings

@@ -14,7 +14,7 @@ from tests.ports import free_port
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.pty import Terminal
-from tests.unit.cli.test_objects import WEB
+from tests.unit.cli.test_objects import WEB_MANIFEST
 
 pytestmark = [pytest.mark.slow, proves("A11", "A21")]
 
@@ -33,34 +33,38 @@ def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
         command = [*hasys_command(), "store", "run", "--config", str(out / "n1" / "node.yaml")]
         with subprocess.Popen(command, stdout=log, stderr=log) as process:
             try:
-                until(lambda: hasys("apply", "-f", "-", text=WEB).exit_code == 0, 20, "the store to take the group")
+                until(
+                    lambda: hasys("apply", "-f", "-", text=WEB_MANIFEST).exit_code == 0,
+                    20,
+                    "the store to take the group",
+                )
                 yield
             finally:
                 process.kill()
 
 
-def test_a_forced_failover_wants_its_word_after_a_warning_and_the_end_of_it_and_of_a_drain_is_told(
+def test_forced_failover_needs_typed_confirmation_and_results_are_shown(
     hasys: Run, store: None, tmp_path: Path
 ) -> None:
-    with Terminal(["top"], {"NO_COLOR": "1"}, tmp_path) as menu:
-        menu.until("Force")
-        for word in ("wbe", "web"):
-            menu.press("f")
-            menu.until("FORCED: conditions are skipped")
-            menu.until("Yes: n2")
-            menu.press(DOWN + DOWN + ENTER)
-            menu.until("type web and Enter to confirm")
+    with Terminal(["top"], {"NO_COLOR": "1"}, tmp_path) as terminal:
+        terminal.expect("Force")
+        for typed in ("wbe", "web"):
+            terminal.press("f")
+            terminal.expect("FORCED: conditions are skipped")
+            terminal.expect("Yes: n2")
+            terminal.press(DOWN + DOWN + ENTER)
+            terminal.expect("type web and Enter to confirm")
             assert "failover" not in hasys("history", "web").stdout, "nothing is done before the word"
-            menu.press(word + ENTER)
-            menu.until("not confirmed: nothing was done" if word != "web" else "failover of web to n2 failed")
-        menu.until("n2 cannot take web")
+            terminal.press(typed + ENTER)
+            terminal.expect("not confirmed: nothing was done" if typed != "web" else "failover of web to n2 failed")
+        terminal.expect("n2 cannot take web")
         assert "n2 cannot take web" in hasys("history", "web").stdout
-        menu.press("\t")
-        menu.until("Drain/undrain")
-        menu.press("d")
-        menu.until("Move everything away from n1")
-        menu.press(DOWN + ENTER)
-        menu.until("drain of n1 done")
-        menu.press("q")
-        menu.rest()
-    assert menu.process.returncode == 0
+        terminal.press("\t")
+        terminal.expect("Drain/undrain")
+        terminal.press("d")
+        terminal.expect("Move everything away from n1")
+        terminal.press(DOWN + ENTER)
+        terminal.expect("drain of n1 done")
+        terminal.press("q")
+        terminal.read_to_end()
+    assert terminal.process.returncode == 0

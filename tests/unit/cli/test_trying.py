@@ -22,47 +22,50 @@ spec: {http: {url: "http://127.0.0.1/"}, on: All}
 
 
 @pytest.fixture
-def watched(cluster: FakeCluster) -> FakeCluster:
+def monitored_cluster(cluster: FakeCluster) -> FakeCluster:
     """``web`` on n1, with a monitor that looks there."""
     cluster.put(web_group())
-    found = pb.Object()
-    found.monitor.metadata.CopyFrom(pb.Metadata(name="port", group="web"))
-    found.monitor.spec.tcp.port = 80
-    cluster.put(found.monitor)  # type: ignore[arg-type]
+    obj = pb.Object()
+    obj.monitor.metadata.CopyFrom(pb.Metadata(name="port", group="web"))
+    obj.monitor.spec.tcp.port = 80
+    cluster.put(obj.monitor)  # type: ignore[arg-type]
     return cluster
 
 
-def test_a_stored_monitor_looks_where_it_looks_anyway(hasys: Run, watched: FakeCluster) -> None:
+def test_stored_monitor_runs_on_its_usual_node_by_default(hasys: Run, monitored_cluster: FakeCluster) -> None:
     result = hasys("try", "port")
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines()[1].split(maxsplit=2) == ["port", "n1", "all is well (12 ms)  20ms"]
-    assert watched.tried == [("n1", "web", "port", None)]
+    assert monitored_cluster.tried_monitors == [("n1", "web", "port", None)]
     hasys("try", "monitor/port", "--node", "n2")
-    assert watched.tried[-1][0] == "n2"
+    assert monitored_cluster.tried_monitors[-1][0] == "n2"
 
 
-def test_one_of_a_file_is_tried_on_each_node_and_stored_nowhere(
-    hasys: Run, watched: FakeCluster, tmp_path: Path
+def test_monitor_from_file_is_tried_on_each_node_and_not_stored(
+    hasys: Run, monitored_cluster: FakeCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "page.yaml"
     file.write_text(MONITOR)
-    watched.troubles["n2"] = "http://127.0.0.1/ does not answer"
+    monitored_cluster.monitor_errors["n2"] = "http://127.0.0.1/ does not answer"
     result = hasys("try", "-f", file, "-o", "json")
     assert result.exit_code == 1
     rows = json.loads(result.stdout)
-    assert [(row["node"], row["trouble"]) for row in rows] == [("n1", ""), ("n2", watched.troubles["n2"])]
-    spec = watched.tried[0][3]
+    assert [(row["node"], row["trouble"]) for row in rows] == [
+        ("n1", ""),
+        ("n2", monitored_cluster.monitor_errors["n2"]),
+    ]
+    spec = monitored_cluster.tried_monitors[0][3]
     assert spec is not None
     assert spec.on == mpb.MonitorSpec.All
-    assert not watched.applied
+    assert not monitored_cluster.applied
 
 
-@pytest.mark.parametrize("words", [(), ("port", "-f", "x.yaml")])
-def test_it_needs_one_or_the_other(hasys: Run, cluster: FakeCluster, words: tuple[str, ...]) -> None:
-    assert hasys("try", *words).exit_code == 2
+@pytest.mark.parametrize("args", [(), ("port", "-f", "x.yaml")])
+def test_try_requires_either_name_or_file(hasys: Run, cluster: FakeCluster, args: tuple[str, ...]) -> None:
+    assert hasys("try", *args).exit_code == 2
 
 
-def test_each_pair_of_nodes_is_told_network_by_network(hasys: Run, cluster: FakeCluster) -> None:
+def test_networks_reports_each_node_pair_per_network(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = api.StatusResponse(cluster=api.ClusterView(quorum=True, leader="n1"))
     for host, (name, role, state) in enumerate(
         [("n1", "Voter", "Ready"), ("n2", "Voter", "Ready"), ("n3", "Voter", "Lost"), ("w", "Witness", "Ready")], 1
@@ -87,5 +90,5 @@ def test_each_pair_of_nodes_is_told_network_by_network(hasys: Run, cluster: Fake
     assert "n1 - n2  10.78.0.1 - 10.78.0.2  no heartbeat is answered" in hasys("networks").stdout
 
 
-def test_without_a_leader_nobody_claims_anything_about_networks(hasys: Run, cluster: FakeCluster) -> None:
+def test_networks_reports_nothing_without_leader(hasys: Run, cluster: FakeCluster) -> None:
     assert "no leader" in hasys("networks").stderr

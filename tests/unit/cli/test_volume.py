@@ -17,28 +17,28 @@ from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.cli.volume import commands, here, machine, making, moving, plan
-from hasys.cli.volume.plan import Plan, Side
+from hasys.cli.volume.plan import ReplicaPlan, VolumePlan
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake import FakeCluster
-from tests.unit.store.build import Log
+from tests.unit.store.build import CommandLog
 
-PLAN = Plan(
+PLAN = VolumePlan(
     "data", 3, 7789, "ext4", 10, 8, 0,
-    (Side("n1", "alpha", "192.0.2.1", "/dev/sdb1"), Side("n2", "beta", "fd00::2", "/dev/vg0/data")),
+    (ReplicaPlan("n1", "alpha", "192.0.2.1", "/dev/sdb1"), ReplicaPlan("n2", "beta", "fd00::2", "/dev/vg0/data")),
 )  # fmt: skip
-WORDS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
+CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
 
 
-class Nodes(FakeCluster):
-    """Its nodes answer each step from ``said``: what a step prints, or the line of a refusal."""
+class FakeVolumeCluster(FakeCluster):
+    """Its nodes answer each step from ``respond``: what a step prints, or the line of a refusal."""
 
-    def __init__(self, said: Callable[[str, str, dict[str, Any]], dict[str, Any] | str]) -> None:
+    def __init__(self, respond: Callable[[str, str, dict[str, Any]], dict[str, Any] | str]) -> None:
         super().__init__()
-        self._said = said
+        self._respond = respond
         self.steps: list[str] = []
         for number, name in enumerate(("n1", "n2"), 1):
             node = pb.Node(metadata=pb.Metadata(name=name))
@@ -48,10 +48,12 @@ class Nodes(FakeCluster):
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
         step, arguments = spec.command[-2:]
         self.steps.append(f"{step} {spec.node}")
-        said = self._said(step, spec.node, json.loads(arguments))
+        response = self._respond(step, spec.node, json.loads(arguments))
         operation = pb.Operation(spec=spec)
-        operation.status.state = "Failed" if isinstance(said, str) else "Succeeded"
-        operation.status.run.output = f"hasys: {said}\n" if isinstance(said, str) else f"{json.dumps(said)}\n"
+        operation.status.state = "Failed" if isinstance(response, str) else "Succeeded"
+        operation.status.run.output = (
+            f"hasys: {response}\n" if isinstance(response, str) else f"{json.dumps(response)}\n"
+        )
         return operation
 
     async def status(self, group: str = "") -> api.StatusResponse:
@@ -60,7 +62,7 @@ class Nodes(FakeCluster):
         return await super().status(group)
 
 
-def ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
+def respond_ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
     """Two nodes on which nothing is in the way."""
     if step != "check":
         return {}
@@ -68,17 +70,15 @@ def ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | s
     return {"host": node, "drbd": 8, "disk": arguments["disk"], "size": 1 << 33, **numbers}
 
 
-def use(monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> None:
+def use_cluster(monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> None:
     monkeypatch.setattr("hasys.cli.session.connect", lambda: cluster)
 
 
 @proves("D1")
-def test_a_volume_is_made_on_both_nodes_with_numbers_that_are_free_on_both(
-    hasys: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    nodes = Nodes(ready)
-    use(monkeypatch, nodes)
-    result = hasys(*WORDS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data")
+def test_create_uses_minor_and_port_that_are_free_on_both_nodes(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = FakeVolumeCluster(respond_ready)
+    use_cluster(monkeypatch, nodes)
+    result = hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data")
     assert result.exit_code == 0, result.output
     assert sorted(nodes.steps[:2]) == ["check n1", "check n2"]
     assert sorted(nodes.steps[2:4]) == ["make n1", "make n2"]
@@ -88,82 +88,82 @@ def test_a_volume_is_made_on_both_nodes_with_numbers_that_are_free_on_both(
     assert [node.name for node in nodes.objects[Ref("Group", "", "db")].group.spec.nodes] == ["n1", "n2"]
 
 
-def test_a_new_group_gets_the_two_nodes_of_one_site(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = Nodes(ready)
-    far = pb.Node(metadata=pb.Metadata(name="dr1"))
-    far.spec.role, far.spec.site = pb.NodeSpec.Observer, "busan"
-    nodes.put(far)
-    use(monkeypatch, nodes)
-    assert hasys(*WORDS, "--disk", "/dev/sdb1").exit_code == 0
+def test_new_group_gets_the_two_nodes_of_one_site(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = FakeVolumeCluster(respond_ready)
+    remote_node = pb.Node(metadata=pb.Metadata(name="dr1"))
+    remote_node.spec.role, remote_node.spec.site = pb.NodeSpec.Observer, "busan"
+    nodes.put(remote_node)
+    use_cluster(monkeypatch, nodes)
+    assert hasys(*CREATE_ARGS, "--disk", "/dev/sdb1").exit_code == 0
     assert [node.name for node in nodes.objects[Ref("Group", "", "db")].group.spec.nodes] == ["n1", "n2"]
 
 
-def test_a_second_volume_is_made_beside_the_first(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes, store = Nodes(ready), Log()
-    use(monkeypatch, nodes)
-    store.must(*nodes.objects.values())
+def test_second_volume_can_be_created_in_same_group(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes, store = FakeVolumeCluster(respond_ready), CommandLog()
+    use_cluster(monkeypatch, nodes)
+    store.must_put(*nodes.objects.values())
 
-    async def judged(objects: Sequence[pb.Object], *, dry_run: bool = False) -> api.ApplyResponse:
+    async def validating_apply(objects: Sequence[pb.Object], *, dry_run: bool = False) -> api.ApplyResponse:
         for obj in objects:
             fill_defaults(obj)
         if faults := check_objects(objects, store.machine):
             raise Invalid(faults)
         if not dry_run:
-            store.must(*objects)
+            store.must_put(*objects)
             nodes.objects |= {ref_of(obj): obj for obj in objects}
         return api.ApplyResponse()
 
-    monkeypatch.setattr(nodes, "apply", judged)
+    monkeypatch.setattr(nodes, "apply", validating_apply)
     for name, minors in (("data", []), ("logs", [0])):
         checked: dict[str, Any] = {"host": name, "drbd": 8, "disk": f"/dev/{name}", "size": 1 << 30, "ports": []}
         monkeypatch.setattr(
-            nodes, "_said", lambda _, node, __, known={**checked, "minors": minors}: {**known, "host": node}
+            nodes, "_respond", lambda _, node, __, response={**checked, "minors": minors}: {**response, "host": node}
         )
-        words = ("--mount", f"/srv/{name}", "--disk", f"/dev/{name}")
-        result = hasys("volume", "create", name, "-g", "db", *words)
+        args = ("--mount", f"/srv/{name}", "--disk", f"/dev/{name}")
+        result = hasys("volume", "create", name, "-g", "db", *args)
         assert result.exit_code == 0, result.output
 
 
-def test_what_is_in_the_way_on_either_node_is_told_at_once_and_nothing_is_changed(
+def test_failed_checks_of_both_nodes_are_reported_and_nothing_is_changed(
     hasys: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes = Nodes(lambda step, node, _: f"{step} fails there")
-    use(monkeypatch, nodes)
-    result = hasys(*WORDS, "--disk", "/dev/sdb1")
+    nodes = FakeVolumeCluster(lambda step, node, _: f"{step} fails there")
+    use_cluster(monkeypatch, nodes)
+    result = hasys(*CREATE_ARGS, "--disk", "/dev/sdb1")
     assert result.exit_code == 1
     assert result.stderr.splitlines() == ["hasys: n1: check fails there", "n2: check fails there"]
     assert {step.split()[0] for step in nodes.steps} == {"check"}
     assert not [ref for ref in nodes.objects if ref.kind == "ReplicatedVolume"]
 
 
-def test_an_interrupted_command_goes_on_with_the_plan_that_it_had(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    made: list[Plan] = []
+def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    plans: list[VolumePlan] = []
 
-    def said(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
+    def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if step == "make":
-            made.append(plan.from_json(arguments["text"]))
-        answer = ready(step, node, arguments)
-        assert isinstance(answer, dict)
-        return {**answer, "plan": PLAN.to_json()} if step == "check" and node == "n1" else answer
+            plans.append(plan.from_json(arguments["text"]))
+        response = respond_ready(step, node, arguments)
+        assert isinstance(response, dict)
+        return {**response, "plan": PLAN.to_json()} if step == "check" and node == "n1" else response
 
-    use(monkeypatch, Nodes(said))
-    assert hasys(*WORDS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0
-    assert made == [PLAN, PLAN]
-    other = hasys(*WORDS[:2], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
+    use_cluster(monkeypatch, FakeVolumeCluster(respond))
+    assert hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0
+    assert plans == [PLAN, PLAN]
+    other = hasys(*CREATE_ARGS[:2], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
     assert "was begun as another volume: on n1 it is on /dev/sdb1" in other.stderr
 
 
-def test_the_disk_of_an_interrupted_command_is_known_by_its_lasting_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else ``--disk /dev/sdb1`` would be another disk than the one that the plan names."""
     monkeypatch.setattr(here, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
-    for name, answer in {"version": 8, "taken": ([], []), "plan_of": PLAN}.items():
-        monkeypatch.setattr(machine, name, lambda *_, answer=answer: answer)
-    answer = here.check("data", "/dev/sdb1", 0, "ext4")
-    assert (answer["disk"], answer["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
+    for name, response in {"version": 8, "taken": ([], []), "plan_of": PLAN}.items():
+        monkeypatch.setattr(machine, name, lambda *_, response=response: response)
+    response = here.check("data", "/dev/sdb1", 0, "ext4")
+    assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("args", "message"),
     [
         ([], "name the disks"),
         (["--disk", "/dev/sdb", "--size", "10G"], "name the disks"),
@@ -173,55 +173,55 @@ def test_the_disk_of_an_interrupted_command_is_known_by_its_lasting_name(monkeyp
         (["--disk", "/dev/sdb", "--reconnect", "1h"], "between 1s and 2m"),
     ],
 )
-def test_wrong_words_are_told_before_anybody_is_asked(hasys: Run, words: list[str], said: str) -> None:
-    result = hasys(*WORDS, *words)
-    assert (result.exit_code, said in result.stderr) == (2, True), result.stderr
+def test_invalid_options_are_refused_before_contacting_nodes(hasys: Run, args: list[str], message: str) -> None:
+    result = hasys(*CREATE_ARGS, *args)
+    assert (result.exit_code, message in result.stderr) == (2, True), result.stderr
 
 
-def test_the_resource_file_carries_its_plan_and_lets_drbd_decide_nothing() -> None:
+def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> None:
     for version in (8, 9):
-        wanted = replace(PLAN, drbd=version)
-        text = plan.resource_file(wanted)
-        assert plan.in_file(text) == wanted
+        versioned_plan = replace(PLAN, drbd=version)
+        text = plan.render_resource_file(versioned_plan)
+        assert plan.from_resource_file(text) == versioned_plan
         assert text.count("disconnect;") == 4
         assert "address ipv6 [fd00::2]:7789;" in text
         assert ("auto-promote no;" in text) is (version == 9)
-    assert plan.in_file("resource data { }") is None
+    assert plan.from_resource_file("resource data { }") is None
     with pytest.raises(Refused, match="somebody changed it"):
-        plan.in_file("# plan: {}")
+        plan.from_resource_file("# plan: {}")
 
 
-def test_the_service_attaches_the_file_before_drbd_and_ends_after_hasys() -> None:
+def test_unit_attaches_image_before_drbd_and_stops_after_hasys() -> None:
     side = replace(PLAN.sides[0], disk="/dev/loop1003", image="/var/lib/hasys/volumes/data.img")
-    lines = plan.unit(PLAN, side).splitlines()
+    lines = plan.render_unit(PLAN, side).splitlines()
     assert "Before=remote-fs.target drbd.service" in lines
     starts = [line for line in lines if line.startswith("ExecStart=")]
     assert "losetup /dev/loop1003 /var/lib/hasys/volumes/data.img" in starts[1]
     assert starts[2] == "ExecStart=drbdadm adjust data"
-    starts = [line for line in plan.unit(PLAN, PLAN.sides[1]).splitlines() if line.startswith("ExecStart=")]
+    starts = [line for line in plan.render_unit(PLAN, PLAN.sides[1]).splitlines() if line.startswith("ExecStart=")]
     assert "until test -b /dev/vg0/data" in starts[1], "a logical volume may appear late"
 
 
-def test_a_full_table_of_numbers_is_refused() -> None:
-    assert plan.free_numbers([0, 1, 3], [7788]) == (2, 7789)
+def test_allocation_fails_when_no_minor_is_free() -> None:
+    assert plan.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
     with pytest.raises(Refused, match="no number is free"):
-        plan.free_numbers(range(1000), [])
+        plan.allocate_numbers(range(1000), [])
 
 
-def test_what_is_no_empty_device_is_refused_and_stays_as_it_is(tmp_path: Path) -> None:
+def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "letter"
     file.write_text("dear")
     with pytest.raises(Refused, match="no block device"):
-        machine.free_disk(str(file))
+        machine.check_free_disk(str(file))
     with pytest.raises(Refused, match="remove it"):
-        making.new_image(str(file), 1)
+        making.check_new_image(str(file), 1)
     with pytest.raises(Refused, match="has room for"):
-        making.new_image(str(tmp_path / "new"), 1 << 60)
+        making.check_new_image(str(tmp_path / "new"), 1 << 60)
     assert file.read_text() == "dear"
 
 
-def test_the_status_has_one_row_for_each_node_and_fits_a_terminal(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    def said(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
+def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if node == "n2":
             return "is not there to run it"
         peer = {"name": "", "state": "SyncSource", "role": "Secondary", "disk": "Inconsistent"}
@@ -229,84 +229,84 @@ def test_the_status_has_one_row_for_each_node_and_fits_a_terminal(hasys: Run, mo
             "role": "Primary", "disk": "UpToDate", "size": 1 << 30, "peers": [{**peer, "behind": 1 << 22, "left": 4000}]
         }  # fmt: skip
 
-    nodes = Nodes(said)
-    use(monkeypatch, nodes)
+    nodes = FakeVolumeCluster(respond)
+    use_cluster(monkeypatch, nodes)
     group = pb.Group(metadata=pb.Metadata(name="db"))
     group.spec.nodes.add(name="n1", priority=2)
     group.spec.nodes.add(name="n2", priority=1)
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="data", group="db"))
     nodes.put(group, volume)  # type: ignore[arg-type]
-    heading, first, second, *more = hasys("volume", "status").output.splitlines()
+    heading, first, second, *notes = hasys("volume", "status").output.splitlines()
     assert heading.split() == ["VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT"]
     assert first.split() == ["data", "n1", "Primary", "UpToDate", "SyncSource", "4GiB", "1h6m"]
     assert second.split()[:3] == ["data", "n2", "-"]
-    assert more == ["data on n2: is not there to run it"]
+    assert notes == ["data on n2: is not there to run it"]
     assert max(map(len, (heading, first, second))) <= 80
-    (one,) = json.loads(hasys("volume", "status", "data", "-o", "json").output)
-    assert one["nodes"][0]["outOfSync"] == 1 << 32
+    (listed_volume,) = json.loads(hasys("volume", "status", "data", "-o", "json").output)
+    assert listed_volume["nodes"][0]["outOfSync"] == 1 << 32
     assert hasys("volume", "status", "other").exit_code == 1
 
 
-def test_the_shell_completes_volumes_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = Nodes(ready)
-    use(monkeypatch, nodes)
+def test_shell_completes_volume_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = FakeVolumeCluster(respond_ready)
+    use_cluster(monkeypatch, nodes)
     for name in ("data", "logs"):
         nodes.put(pb.ReplicatedVolume(metadata=pb.Metadata(name=name, group="db")))  # type: ignore[arg-type]
     context = click.Context(commands.volume)
     assert [item.value for item in commands.VOLUME.shell_complete(context, commands.grow.params[0], "d")] == ["data"]
 
 
-def test_a_copy_onto_a_new_volume_that_was_interrupted_begins_anew_and_files_in_use_stay(tmp_path: Path) -> None:
-    volume, folder = tmp_path / "volume", tmp_path / "folder"
+def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path: Path) -> None:
+    volume, source = tmp_path / "volume", tmp_path / "folder"
     (volume / "lost+found").mkdir(parents=True)
-    (volume / moving.BEGUN).touch()
+    (volume / moving.COPY_MARKER).touch()
     (volume / "half").mkdir()
-    (folder / "db").mkdir(parents=True)
-    (folder / "db" / "rows").write_text("old")
-    assert moving.filled(volume, str(folder))
+    (source / "db").mkdir(parents=True)
+    (source / "db" / "rows").write_text("old")
+    assert moving.copy_unless_used(volume, str(source))
     assert sorted(path.name for path in volume.iterdir()) == ["db"]
-    (folder / "db" / "rows").write_text("newer")
-    assert not moving.filled(volume, str(folder))
+    (source / "db" / "rows").write_text("newer")
+    assert not moving.copy_unless_used(volume, str(source))
     assert (volume / "db" / "rows").read_text() == "old"
 
 
-def test_a_folder_that_is_a_disk_of_its_own_has_no_place_for_a_volume() -> None:
+def test_directory_that_is_a_mount_point_is_refused() -> None:
     with pytest.raises(Refused, match=r"/proc is a disk of its own \(proc\)"):
-        moving.used("/proc")
+        moving.disk_usage("/proc")
 
 
-def test_an_interrupted_copy_is_not_cleared_when_files_exist_only_on_the_volume(tmp_path: Path) -> None:
+def test_interrupted_copy_is_not_cleared_when_files_exist_only_on_volume(tmp_path: Path) -> None:
     """The user has finished the copy with mv, which leaves the hidden marker behind."""
-    (tmp_path / moving.BEGUN).touch()
+    (tmp_path / moving.COPY_MARKER).touch()
     (tmp_path / "rows").write_text("the only copy")
     with pytest.raises(Refused, match="rows is on the volume but not in"):
-        moving.filled(tmp_path, str(tmp_path / "emptied"))
+        moving.copy_unless_used(tmp_path, str(tmp_path / "emptied"))
     assert (tmp_path / "rows").exists()
 
 
 @pytest.mark.parametrize("contents", ["data", "ext3", "crypto_LUKS"])
-def test_a_volume_is_formatted_only_if_it_is_empty_or_its_formatting_was_interrupted(
+def test_volume_is_formatted_only_when_empty_or_formatting_was_interrupted(
     contents: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    found, formats = [contents], []
+    detected, formats = [contents], []
 
     def mkfs(*argv: str, limit: float) -> None:
         formats.append(argv[0])
-        found[0] = contents
+        detected[0] = contents
         if len(formats) == 1:
             raise KeyboardInterrupt
 
-    volume = SimpleNamespace(peers=[SimpleNamespace(disk="UpToDate")], disk="UpToDate", primary=True)
-    monkeypatch.setattr(making, "_together", lambda _: volume)
-    monkeypatch.setattr(making, "step_back", lambda _: None)
-    monkeypatch.setattr(machine, "CONFIG", tmp_path)
-    monkeypatch.setattr(machine, "contents", lambda _: found[0])
+    volume = SimpleNamespace(peers=[SimpleNamespace(disk="UpToDate")], disk="UpToDate", is_primary=True)
+    monkeypatch.setattr(making, "_wait_for_peer", lambda _: volume)
+    monkeypatch.setattr(making, "demote", lambda _: None)
+    monkeypatch.setattr(machine, "DRBD_CONFIG_DIR", tmp_path)
+    monkeypatch.setattr(machine, "detect_contents", lambda _: detected[0])
     monkeypatch.setattr(machine, "run", mkfs)
     with pytest.raises(Refused, match=f"contains {contents}"):
-        making.first(PLAN)
+        making.initialize_first_replica(PLAN)
     assert formats == []
-    found[0] = ""
+    detected[0] = ""
     with pytest.raises(KeyboardInterrupt):
-        making.first(PLAN)
-    making.first(PLAN)
+        making.initialize_first_replica(PLAN)
+    making.initialize_first_replica(PLAN)
     assert (formats, list(tmp_path.iterdir())) == (["mkfs.ext4"] * 2, [])

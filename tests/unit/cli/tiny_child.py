@@ -8,11 +8,11 @@ import sys
 import time
 from pathlib import Path
 
-from hasys.notify import ALIVE, READY, Notifier, left_open
+from hasys.notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.processes import RoleLock
 
 
-def note(run_dir: Path, text: str) -> None:
+def write_journal(run_dir: Path, text: str) -> None:
     descriptor = os.open(run_dir / "journal", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     os.write(descriptor, f"{text}\n".encode())
     os.close(descriptor)
@@ -20,33 +20,33 @@ def note(run_dir: Path, text: str) -> None:
 
 def main() -> int:
     run_dir, role, modes = Path(sys.argv[1]), sys.argv[2], sys.argv[3:]
-    RoleLock(run_dir, role).take()
+    RoleLock(run_dir, role).acquire()
     stubborn = "stubborn" in modes
 
     def on_term(_number: int, _frame: object) -> None:
-        note(run_dir, f"{role} asked to stop")
+        write_journal(run_dir, f"{role} asked to stop")
         if not stubborn:
             sys.exit(0)
 
     signal.signal(signal.SIGTERM, on_term)
-    note(run_dir, f"{role} started {os.getpid()}")
-    left = left_open()
-    listener, keep = Notifier.from_environment(), {}
+    write_journal(run_dir, f"{role} started {os.getpid()}")
+    inherited = inherited_fds()
+    notifier, stored_fds = Notifier.from_environment(), {}
     if "keeps" in modes:  # the first one opens a file, the others find it open, and write to it
-        file = left.get("file") or os.open(run_dir / "kept", os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        file = inherited.get("file") or os.open(run_dir / "kept", os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         os.write(file, f"{os.getpid()}\n".encode())
-        keep = {"file": file}
-    signal.signal(signal.SIGUSR1, lambda *_: listener.say(READY))
+        stored_fds = {"file": file}
+    signal.signal(signal.SIGUSR1, lambda *_: notifier.send(READY))
     if "waits" not in modes:
-        listener.say(READY, **keep)
+        notifier.send(READY, **stored_fds)
     print(f"hello from {role}", flush=True)
     if "ends" in modes:
-        note(run_dir, f"{role} ended")
+        write_journal(run_dir, f"{role} ended")
         return 3
     while True:
-        if listener.period and "waits" not in modes:
-            listener.say(ALIVE, **keep)
-            time.sleep(listener.period)  # a signal ends it
+        if notifier.period and "waits" not in modes:
+            notifier.send(ALIVE, **stored_fds)
+            time.sleep(notifier.period)  # a signal ends it
         else:
             signal.pause()
 

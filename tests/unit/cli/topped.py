@@ -7,11 +7,11 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.fake import FakeCluster, contract_view, web_group, web_ip
 
-SIZE = (80, 24)
+TERMINAL_SIZE = (80, 24)
 """The smallest terminal that must do."""
 
 
-def screen_of(app: TopApp) -> str:
+def screen_text(app: TopApp) -> str:
     """Every line of the screen."""
     strips = app.screen._compositor.render_strips(app.size)
     return "\n".join(strip.text.rstrip() for strip in strips).rstrip()
@@ -26,16 +26,16 @@ def web_app(state: str = "Running") -> pb.Application:
     return program
 
 
-def event(number: int, reason: str, message: str, group: str = "web", node: str = "n1") -> pb.Event:
+def make_event(number: int, reason: str, message: str, group: str = "web", node: str = "n1") -> pb.Event:
     """The event with that number."""
-    made = pb.Event(type="Normal", reason=reason, message=message, node=node)
-    made.metadata.name, made.metadata.resource_version = f"e{number}", number
-    made.regarding.kind, made.regarding.name = "Group", group
-    made.time.seconds = 1_800_000_000 + number
-    return made
+    result = pb.Event(type="Normal", reason=reason, message=message, node=node)
+    result.metadata.name, result.metadata.resource_version = f"e{number}", number
+    result.regarding.kind, result.regarding.name = "Group", group
+    result.time.seconds = 1_800_000_000 + number
+    return result
 
 
-def view() -> api.StatusResponse:
+def example_view() -> api.StatusResponse:
     """The contract's example with a second node, a witness, a program that failed, and a monitor."""
     status = contract_view()
     status.nodes.add(name="n2", role="Voter", state="Ready", version="0.1.0").guard.armed = True
@@ -45,17 +45,17 @@ def view() -> api.StatusResponse:
     return status
 
 
-def cluster() -> FakeCluster:
-    """A cluster that looks like ``view``."""
-    made = FakeCluster(view=view(), silent_after=True)
+def example_cluster() -> FakeCluster:
+    """A cluster that looks like ``example_view``."""
+    fake = FakeCluster(view=example_view(), status_watch_hangs=True)
     program = web_app("Failed")
     program.status.exit_code, program.status.exited = 3, True
     program.status.output, program.status.message = "first line\nno such page\n", "it ended with 3"
     group = web_group()
     group.status.assignment.cause = "preferred node"
-    made.put(group, web_ip(), program, event(1, "GroupAssigned", "web goes to n1: preferred node"))
-    made.put(event(2, "GroupRunning", "web runs on n1"))
-    return made
+    fake.put(group, web_ip(), program, make_event(1, "GroupAssigned", "web goes to n1: preferred node"))
+    fake.put(make_event(2, "GroupRunning", "web runs on n1"))
+    return fake
 
 
-__all__ = ["SIZE", "cluster", "event", "screen_of", "view", "web_app"]
+__all__ = ["TERMINAL_SIZE", "example_cluster", "example_view", "make_event", "screen_text", "web_app"]

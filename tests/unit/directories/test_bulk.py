@@ -12,61 +12,63 @@ from typing import Any
 import pytest
 
 from hasys import fastpath
-from hasys.directories.disk import Disk
-from hasys.directories.tree import MARK, Tree
+from hasys.directories.disk import DiskStore
+from hasys.directories.tree import ID_XATTR, Tree
 from hasys.replication import states
-from hasys.replication.changes import ROOT, Attributes, Made, Written
-from hasys.replication.port import SMALL, Cannot, Depth, Present
+from hasys.replication.changes import ROOT, Attributes, Created, Written
+from hasys.replication.port import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
-ONE, OTHER = b"1" * 16, b"2" * 16
-NAMED = Present(ONE, 0o100750, Attributes(0o750, 7, 8, 3, 5, 1_000_000_001), tags=((b"user.a", b"x"),))
+FIRST_ID, SECOND_ID = b"1" * 16, b"2" * 16
+FILE_STATE = ObjectState(FIRST_ID, 0o100750, Attributes(0o750, 7, 8, 3, 5, 1_000_000_001), xattrs=((b"user.a", b"x"),))
 
 
-class Threads:
+class InlineLoop:
     """Nothing takes long."""
 
-    def work(self, job: Callable[[], Any], then: Callable[[Any], None]) -> None:
-        then(job())
+    def run_in_thread(self, job: Callable[[], Any], on_done: Callable[[Any], None]) -> None:
+        on_done(job())
 
-    def sync(self, fd: int, data_only: bool, then: Callable[[str], None]) -> None:
-        then("")
+    def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
+        on_done("")
 
 
 @pytest.fixture(params=["fast", "python"])
-def disk(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Disk:
+def disk(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> DiskStore:
     """Both ways do the same."""
     if request.param == "python":
-        monkeypatch.setattr(fastpath, "MISSING", "left out")
-    elif fastpath.MISSING:
-        pytest.skip(fastpath.MISSING)
-    return Disk(Tree(os.open(tmp_path, os.O_RDONLY)), Threads())
+        monkeypatch.setattr(fastpath, "DISABLED_REASON", "left out")
+    elif fastpath.DISABLED_REASON:
+        pytest.skip(fastpath.DISABLED_REASON)
+    return DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
 
 
-def test_a_file_made_in_one_go_is_like_one_made_step_by_step(disk: Disk, tmp_path: Path) -> None:
-    assert disk.put(ROOT, b"quick", NAMED, b"abc")
-    slow = Present(OTHER, *(getattr(NAMED, name) for name in ("mode", "attributes", "device", "target", "tags")))
-    disk.apply(states.making(ROOT, b"slow", slow))
-    disk.apply(Written(OTHER, 0, b"abc", 1_000_000_001))
-    disk.forget(OTHER)
-    quick, made = disk.entries(ROOT, [b"quick", b"slow"], Depth.BYTES)
-    assert (quick.id, made.id) == (ONE, OTHER)
-    assert quick.digest == made.digest
-    assert disk.small(ROOT, quick) == (disk_present(disk, b"quick", ONE), b"abc")
+def test_bulk_created_file_equals_one_created_step_by_step(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"quick", FILE_STATE, b"abc")
+    stepwise_state = ObjectState(
+        SECOND_ID, *(getattr(FILE_STATE, name) for name in ("mode", "attributes", "device", "target", "tags"))
+    )
+    disk.apply(states.creation_change(ROOT, b"slow", stepwise_state))
+    disk.apply(Written(SECOND_ID, 0, b"abc", 1_000_000_001))
+    disk.forget(SECOND_ID)
+    bulk_entry, stepwise_entry = disk.entries(ROOT, [b"quick", b"slow"], DigestDepth.DATA)
+    assert (bulk_entry.id, stepwise_entry.id) == (FIRST_ID, SECOND_ID)
+    assert bulk_entry.digest == stepwise_entry.digest
+    assert disk.read_small_file(ROOT, bulk_entry) == (read_state(disk, b"quick", FIRST_ID), b"abc")
     assert (tmp_path / "quick").read_bytes() == b"abc"
 
 
-def disk_present(disk: Disk, name: bytes, id: bytes) -> Present:
+def read_state(disk: DiskStore, name: bytes, id: bytes) -> ObjectState:
     """Step by step."""
     disk.locate(id, ROOT, name)
-    present = disk.present(id)
+    state = disk.get_state(id)
     disk.forget(id)
-    return present
+    return state
 
 
-def test_a_digest_tells_every_difference(disk: Disk, tmp_path: Path) -> None:
-    assert disk.put(ROOT, b"f", NAMED, b"abc")
-    seen = set()
+def test_digest_detects_every_difference(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    digests = set()
     for change in (
         lambda: None,
         lambda: (tmp_path / "f").write_bytes(b"abd"),
@@ -76,70 +78,72 @@ def test_a_digest_tells_every_difference(disk: Disk, tmp_path: Path) -> None:
         lambda: os.utime(tmp_path / "f", ns=(5, 6)),
     ):
         change()
-        seen.add(disk.entries(ROOT, [b"f"], Depth.BYTES)[0].digest)
-    assert len(seen) == 6
+        digests.add(disk.entries(ROOT, [b"f"], DigestDepth.DATA)[0].digest)
+    assert len(digests) == 6
 
 
-def test_links_and_directories_have_digests_too(disk: Disk, tmp_path: Path) -> None:
+def test_links_and_directories_have_digests(disk: DiskStore, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("there")
     (tmp_path / "folder").mkdir()
     os.mkfifo(tmp_path / "pipe")
-    entries = disk.entries(ROOT, None, Depth.ATTRIBUTES)
+    entries = disk.entries(ROOT, None, DigestDepth.ATTRIBUTES)
     assert {entry.name for entry in entries} == {b"link", b"folder", b"pipe"}  # nothing of the copy's own
     for entry in entries:
-        assert entry.digest == states.digest(disk_present(disk, entry.name, entry.id)), entry
-    assert disk.names(ROOT, folders=True) == [b"folder"]
+        assert entry.digest == states.digest(read_state(disk, entry.name, entry.id)), entry
+    assert disk.list_names(ROOT, directories_only=True) == [b"folder"]
 
 
-def test_a_name_that_is_taken_stays_as_it_is(disk: Disk, tmp_path: Path) -> None:
+def test_create_file_leaves_an_existing_name_unchanged(disk: DiskStore, tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b"mine")
-    assert not disk.put(ROOT, b"f", NAMED, b"abc")
+    assert not disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
     assert (tmp_path / "f").read_bytes() == b"mine"
 
 
-def test_what_could_not_be_finished_leaves_nothing(disk: Disk, tmp_path: Path) -> None:
-    wrong = Present(ONE, 0o100644, Attributes(0o644, 0, 0, 3, 5, 5), tags=((b"nobody.knows", b"x"),))
-    with pytest.raises(Cannot):
-        disk.put(ROOT, b"f", wrong, b"abc")
+def test_failed_create_leaves_no_file(disk: DiskStore, tmp_path: Path) -> None:
+    invalid = ObjectState(FIRST_ID, 0o100644, Attributes(0o644, 0, 0, 3, 5, 5), xattrs=((b"nobody.knows", b"x"),))
+    with pytest.raises(ApplyError):
+        disk.create_file(ROOT, b"f", invalid, b"abc")
     assert not (tmp_path / "f").exists()
 
 
-def test_an_access_list_of_the_directory_is_not_inherited(disk: Disk, tmp_path: Path) -> None:
+def test_default_acl_of_directory_is_not_inherited(disk: DiskStore, tmp_path: Path) -> None:
     """The writer's file has one if it inherited it there."""
     entries = ((1, 7, -1), (2, 7, 1000), (4, 5, -1), (16, 7, -1), (32, 0, -1))  # owner, a user, group, mask, others
     os.setxattr(
         tmp_path, "system.posix_acl_default", struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *e) for e in entries)
     )
-    assert disk.put(ROOT, b"f", NAMED, b"abc")
-    assert disk_present(disk, b"f", ONE).tags == NAMED.tags
-    assert (tmp_path / "f").stat().st_mode == NAMED.mode
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    assert read_state(disk, b"f", FIRST_ID).xattrs == FILE_STATE.xattrs
+    assert (tmp_path / "f").stat().st_mode == FILE_STATE.mode
 
 
-def test_holes_stay_holes(disk: Disk, tmp_path: Path) -> None:
-    size = SMALL
-    assert disk.put(ROOT, b"f", Present(ONE, 0o100644, Attributes(0o644, 0, 0, size, 5, 5)), bytes(size))
+def test_holes_are_preserved(disk: DiskStore, tmp_path: Path) -> None:
+    size = SMALL_FILE_BYTES
+    assert disk.create_file(
+        ROOT, b"f", ObjectState(FIRST_ID, 0o100644, Attributes(0o644, 0, 0, size, 5, 5)), bytes(size)
+    )
     assert ((tmp_path / "f").stat().st_size, (tmp_path / "f").stat().st_blocks < 16) == (size, True)
-    disk.apply(Made(ROOT, b"g", OTHER, 0o100644, 0, 0, 5))
-    disk.apply(Written(OTHER, 50 << 30, b"end", 5))
-    assert disk.next_bytes(OTHER, 0) >= (50 << 30) - (1 << 16)
-    assert disk.next_bytes(OTHER, 51 << 30) == 51 << 30
+    disk.apply(Created(ROOT, b"g", SECOND_ID, 0o100644, 0, 0, 5))
+    disk.apply(Written(SECOND_ID, 50 << 30, b"end", 5))
+    assert disk.seek_data(SECOND_ID, 0) >= (50 << 30) - (1 << 16)
+    assert disk.seek_data(SECOND_ID, 51 << 30) == 51 << 30
 
 
-def test_a_file_that_became_large_or_another_one_is_not_small(disk: Disk, tmp_path: Path) -> None:
-    assert disk.put(ROOT, b"f", NAMED, b"abc")
+def test_read_small_file_returns_none_for_grown_removed_or_replaced_file(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
     (entry,) = disk.entries(ROOT)
-    os.truncate(tmp_path / "f", SMALL + 1)
-    assert disk.small(ROOT, entry) is None
+    os.truncate(tmp_path / "f", SMALL_FILE_BYTES + 1)
+    assert disk.read_small_file(ROOT, entry) is None
     (tmp_path / "f").unlink()
-    assert disk.small(ROOT, entry) is None
-    assert disk.put(ROOT, b"f", Present(OTHER, 0o100644, Attributes(0o644, 0, 0, 0, 5, 5)), b"")
-    assert disk.small(ROOT, entry) is None
+    assert disk.read_small_file(ROOT, entry) is None
+    assert disk.create_file(ROOT, b"f", ObjectState(SECOND_ID, 0o100644, Attributes(0o644, 0, 0, 0, 5, 5)), b"")
+    assert disk.read_small_file(ROOT, entry) is None
 
 
-def some_files(folder: Path, rng: random.Random) -> None:
+def create_random_files(directory: Path, rng: random.Random) -> None:
     """Of all kinds, some with what only few have."""
     for number in range(70):
-        path = folder / str(number)
+        path = directory / str(number)
         kind = rng.randrange(9)
         if kind == 0:
             path.mkdir()
@@ -148,36 +152,45 @@ def some_files(folder: Path, rng: random.Random) -> None:
         elif kind == 2:
             os.mkfifo(path)
         else:
-            path.write_bytes(rng.randbytes(rng.choice((0, 1, 127, 128, 129, 5000, SMALL, SMALL + 1))))
+            path.write_bytes(
+                rng.randbytes(rng.choice((0, 1, 127, 128, 129, 5000, SMALL_FILE_BYTES, SMALL_FILE_BYTES + 1)))
+            )
         if kind not in (1, 2) and rng.random() < 0.3:
-            os.setxattr(path, rng.choice(("user.a", MARK)), rng.randbytes(rng.choice((0, 24, 30))))
+            os.setxattr(path, rng.choice(("user.a", ID_XATTR)), rng.randbytes(rng.choice((0, 24, 30))))
         os.chown(path, rng.randrange(9), rng.randrange(9), follow_symlinks=False)
         times = rng.choice((-5, 0, 1_700_000_000_123_456_789, 9_000_000_000_000_000_000))
         os.utime(path, ns=(5, times), follow_symlinks=False)
 
 
-@pytest.mark.skipif(bool(fastpath.MISSING), reason=fastpath.MISSING)
-@pytest.mark.parametrize("depth", [Depth.ATTRIBUTES, Depth.BYTES])
-def test_both_ways_see_the_same(depth: Depth, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.skipif(bool(fastpath.DISABLED_REASON), reason=fastpath.DISABLED_REASON)
+@pytest.mark.parametrize("depth", [DigestDepth.ATTRIBUTES, DigestDepth.DATA])
+def test_native_and_python_paths_return_the_same_entries(
+    depth: DigestDepth, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Also what a backup brought, which is known."""
-    some_files(tmp_path, random.Random(5))
-    disk = Disk(Tree(os.open(tmp_path, os.O_RDONLY)), Threads())
+    create_random_files(tmp_path, random.Random(5))
+    disk = DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
     with monkeypatch.context() as python:
-        python.setattr(fastpath, "MISSING", "left out")
+        python.setattr(fastpath, "DISABLED_REASON", "left out")
         first = disk.entries(ROOT, None, depth)
     assert disk.entries(ROOT, None, depth) == first
-    assert [disk.small(ROOT, entry) for entry in first if entry.size <= SMALL]
-    known = {entry.name: (b"%016d" % at, entry.digest if at % 3 else b"another.") for at, entry in enumerate(first)}
-    found = []
-    for missing in ("", "left out"):
-        monkeypatch.setattr(fastpath, "MISSING", missing)
+    assert [disk.read_small_file(ROOT, entry) for entry in first if entry.size <= SMALL_FILE_BYTES]
+    adoptable = {
+        entry.name: (b"%016d" % position, entry.digest if position % 3 else b"another.")
+        for position, entry in enumerate(first)
+    }
+    adopted = []
+    for disabled_reason in ("", "left out"):
+        monkeypatch.setattr(fastpath, "DISABLED_REASON", disabled_reason)
         for entry in first:
-            os.removexattr(tmp_path / os.fsdecode(entry.name), MARK, follow_symlinks=False)
-        found.append(
+            os.removexattr(tmp_path / os.fsdecode(entry.name), ID_XATTR, follow_symlinks=False)
+        adopted.append(
             [
-                entry.id if entry.id == known[entry.name][0] else b""
-                for entry in disk.entries(ROOT, [entry.name for entry in first], Depth.ATTRIBUTES, known)
+                entry.id if entry.id == adoptable[entry.name][0] else b""
+                for entry in disk.entries(ROOT, [entry.name for entry in first], DigestDepth.ATTRIBUTES, adoptable)
             ]
         )
-    assert found[0] == found[1]
-    assert depth == Depth.BYTES or found[0] == [id if at % 3 else b"" for at, (id, _) in enumerate(known.values())]
+    assert adopted[0] == adopted[1]
+    assert depth == DigestDepth.DATA or adopted[0] == [
+        id if position % 3 else b"" for position, (id, _) in enumerate(adoptable.values())
+    ]

@@ -7,11 +7,11 @@ import pytest
 from hasys.directories import bypass
 from hasys.model import mounts
 
-ROOT = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw"
-VIEW = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
+ROOT_MOUNT = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw"
+VIEW_MOUNT = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
 
 
-@pytest.mark.parametrize("view", ["", VIEW])
+@pytest.mark.parametrize("view", ["", VIEW_MOUNT])
 @pytest.mark.parametrize(
     ("mount", "source"),
     [
@@ -26,14 +26,14 @@ VIEW = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
         ("8:2 /srv/uploads /run/ftp rw", None),
     ],
 )
-def test_a_writable_bind_mount_of_replicated_files_is_named(view: str, mount: str, source: str | None) -> None:
-    table = mounts.parse(f"{ROOT}\n2 1 {mount} - ext4 /dev/sda1 rw\n{view}")
-    said = bypass.bind_mounts({"/srv": ["cache"]}, table)
-    assert said.startswith(f"{source} is also mounted at /run/ftp") if source else not said
+def test_writable_bind_mount_of_replicated_files_is_reported(view: str, mount: str, source: str | None) -> None:
+    table = mounts.parse_mountinfo(f"{ROOT_MOUNT}\n2 1 {mount} - ext4 /dev/sda1 rw\n{view}")
+    message = bypass.describe_bind_mounts({"/srv": ["cache"]}, table)
+    assert message.startswith(f"{source} is also mounted at /run/ftp") if source else not message
 
 
-def test_a_directory_that_is_a_file_system_of_its_own() -> None:
-    own = f"{ROOT}\n2 1 8:2 / /srv rw shared:2 - ext4 /dev/sda2 rw"
-    assert not bypass.bind_mounts({"/srv": []}, mounts.parse(own))
-    table = mounts.parse(f"{own}\n3 1 8:2 /uploads /run/ftp rw shared:2 - ext4 /dev/sda2 rw")
-    assert bypass.bind_mounts({"/srv": []}, table).startswith("/srv/uploads is also mounted at /run/ftp")
+def test_bind_mount_is_reported_when_directory_is_its_own_file_system() -> None:
+    own = f"{ROOT_MOUNT}\n2 1 8:2 / /srv rw shared:2 - ext4 /dev/sda2 rw"
+    assert not bypass.describe_bind_mounts({"/srv": []}, mounts.parse_mountinfo(own))
+    table = mounts.parse_mountinfo(f"{own}\n3 1 8:2 /uploads /run/ftp rw shared:2 - ext4 /dev/sda2 rw")
+    assert bypass.describe_bind_mounts({"/srv": []}, table).startswith("/srv/uploads is also mounted at /run/ftp")

@@ -21,57 +21,67 @@ from typing import Any
 import pytest
 
 from hasys import fastpath
-from hasys.directories.contents import Contents
-from hasys.directories.desk import Desk
-from hasys.directories.disk import Disk
-from hasys.directories.secured import RECORD
+from hasys.directories.contents import FileHandlers
+from hasys.directories.desk import RequestContext
+from hasys.directories.disk import DiskStore
+from hasys.directories.secured import TLS_RECORD_BYTES
 from hasys.directories.tree import FILE as FILE_KIND
 from hasys.directories.tree import Node, Tree
-from hasys.fuse.connection import _TOGETHER, Connection
-from hasys.fuse.loop import Loop
-from hasys.fuse.protocol import BUFFER, FALLOCATE_IN, FSYNC_IN, IN, OUT, REQUEST, WRITE_IN, WRITE_KILL_SUIDGID, Op
+from hasys.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection
+from hasys.fuse.loop import EventLoop
+from hasys.fuse.protocol import (
+    BUFFER_BYTES,
+    FALLOCATE_IN,
+    FSYNC_IN,
+    IN_HEADER,
+    MAX_IO_BYTES,
+    OUT_HEADER,
+    WRITE_IN,
+    WRITE_KILL_SUIDGID,
+    Op,
+)
 from hasys.model.copyset import Notes
 from hasys.model.errors import HasysError
 from hasys.replication import port, wire
 from hasys.replication.changes import Removed, Written
-from hasys.replication.marks import Marks
-from hasys.replication.messages import Applied, Flush, Flushed, Message, Ping, Unable, Whole
-from hasys.replication.outside import Buffer, Copy
-from hasys.replication.peer import Peer, State
-from hasys.replication.writer import Writer
-from tests.sim.directories.keeping import Folder, Kept
+from hasys.replication.marks import DirtySet
+from hasys.replication.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
+from hasys.replication.outside import Buffer, LocalReplica
+from hasys.replication.peer import Peer, PeerState
+from hasys.replication.writer import Primary
+from tests.sim.directories.keeping import FakeMetadataFiles, MetadataDirectory
 
-EXTENT = 4 << 20  # simulations in the same process have smaller ones
+EXTENT_BYTES = 4 << 20  # simulations in the same process have smaller ones
 
-pytestmark = pytest.mark.skipif(bool(fastpath.MISSING), reason=fastpath.MISSING)
-FILE, OTHER = b"f" * 16, b"o" * 16
+pytestmark = pytest.mark.skipif(bool(fastpath.DISABLED_REASON), reason=fastpath.DISABLED_REASON)
+FILE_ID, OTHER_ID = b"f" * 16, b"o" * 16
 
 
-class Plain:
+class FakeTls:
     """Stands in for TLS: its records, and nothing encrypted. Also one end of a connection."""
 
     def __init__(self) -> None:
-        self.near, self.far = socket.socketpair()
-        self.stuck, self.kept = 0, b""
+        self.local, self.remote = socket.socketpair()
+        self.stuck, self.unsent = 0, b""
         self._in, self._out = b"", b""
-        self.tls = SimpleNamespace(write=self._seal, read=self._unseal)
+        self.tls = SimpleNamespace(write=self._encrypt, read=self._decrypt)
         self.incoming = SimpleNamespace(write=self._feed, read=lambda: b"")
         self.outgoing = SimpleNamespace(read=self._drain)
         self.lock = SimpleNamespace(acquire=lambda: True, release=lambda: None)
 
     def fileno(self) -> int:
-        return self.near.fileno()
+        return self.local.fileno()
 
     def keep(self, rest: bytes) -> None:
-        self.kept += rest
+        self.unsent += rest
 
     def close(self) -> None:
-        self.near.close()
-        self.far.close()
+        self.local.close()
+        self.remote.close()
 
-    def _seal(self, data: memoryview) -> None:
-        for at in range(0, len(data), 16384):
-            self._out += sealed(data[at : at + 16384])
+    def _encrypt(self, data: memoryview) -> None:
+        for offset in range(0, len(data), 16384):
+            self._out += tls_record(data[offset : offset + 16384])
 
     def _drain(self) -> bytes:
         out, self._out = self._out, b""
@@ -80,142 +90,157 @@ class Plain:
     def _feed(self, data: memoryview) -> None:
         self._in += data
 
-    def _unseal(self, most: int, into: memoryview) -> int:
+    def _decrypt(self, max_bytes: int, buffer: memoryview) -> int:
         (size,) = struct.unpack_from(">H", self._in, 3)
-        assert size <= most
-        into[:size] = self._in[5 : 5 + size]
+        assert size <= max_bytes
+        buffer[:size] = self._in[5 : 5 + size]
         self._in = self._in[5 + size :]
         return int(size)
 
 
-def sealed(data: bytes | memoryview) -> bytes:
+def tls_record(data: bytes | memoryview) -> bytes:
     return b"\x17\x03\x03" + struct.pack(">H", len(data)) + data
 
 
-def _cut(data: bytes, rng: random.Random, most: int) -> Iterator[bytes]:
+def _split_randomly(data: bytes, rng: random.Random, max_bytes: int) -> Iterator[bytes]:
     while data:
-        size = rng.randrange(1, most + 1)
+        size = rng.randrange(1, max_bytes + 1)
         yield data[:size]
         data = data[size:]
 
 
-def some_message(rng: random.Random) -> Message:
+def random_message(rng: random.Random) -> Message:
     written = Written(
-        rng.choice((FILE, OTHER)), rng.randrange(99999), rng.randbytes(rng.choice((0, 9, 4096, 70000))), 5
+        rng.choice((FILE_ID, OTHER_ID)), rng.randrange(99999), rng.randbytes(rng.choice((0, 9, 4096, 70000))), 5
     )
     others = (
-        Flush(rng.choice((FILE, OTHER)), True),
+        Flush(rng.choice((FILE_ID, OTHER_ID)), True),
         Applied(),
         Flushed(),
         Ping(),
-        Removed(FILE, b"n", OTHER),
-        Unable((), "한"),
+        Removed(FILE_ID, b"n", OTHER_ID),
+        ApplyFailed((), "한"),
     )
     return rng.choice((written, written, *others))
 
 
-def some_frames(rng: random.Random) -> bytes:
+def random_frames(rng: random.Random) -> bytes:
     """One in three streams has something that nobody would send."""
     data = bytearray()
     for number in range(1, rng.randrange(2, 9)):
-        data += b"".join(bytes(part) for part in wire.pack(some_message(rng), number))
+        data += b"".join(bytes(part) for part in wire.pack(random_message(rng), number))
     if rng.random() < 0.3:
         data[rng.randrange(min(60, len(data)))] ^= 1 << rng.randrange(8)
     return bytes(data[: rng.randrange(len(data))] if rng.random() < 0.3 else data)
 
 
-def in_python(data: bytes) -> tuple[list[tuple[int, Message]], str]:
-    got: list[tuple[int, Message]] = []
+def decode_in_python(data: bytes) -> tuple[list[tuple[int, Message]], str]:
+    decoded: list[tuple[int, Message]] = []
     try:
-        got.extend(wire.Frames().feed(data))
+        decoded.extend(wire.FrameDecoder().feed(data))
     except HasysError as e:
         return [], str(e)
-    return got, ""
+    return decoded, ""
 
 
-def heard(data: bytes, rng: random.Random, *ways: Any) -> tuple[list[tuple[int, Message]], str, bytes]:
+def decode_in_native(data: bytes, rng: random.Random, *pipe_args: Any) -> tuple[list[tuple[int, Message]], str, bytes]:
     """What Python is told, why it ended, and what was answered."""
-    plain, got = Plain(), []
+    fake_tls, decoded = FakeTls(), []
     link = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None)
-    link.pipe = pipe = fastpath.native.Pipe(
-        plain, plain.tls, plain.incoming, plain.outgoing, plain.lock, wire, *ways  # type: ignore[arg-type]
+    link.pipe = pipe = fastpath.extension.Pipe(
+        fake_tls, fake_tls.tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args  # type: ignore[arg-type]
     )  # fmt: skip
     try:
-        stream = b"".join(sealed(piece) for piece in _cut(data, rng, 16384))
-        for piece in _cut(stream, rng, 40000):
-            plain.far.sendall(piece)
+        stream = b"".join(tls_record(piece) for piece in _split_randomly(data, rng, 16384))
+        for piece in _split_randomly(stream, rng, 40000):
+            fake_tls.remote.sendall(piece)
             pipe.take()
-            pipe.hear(link, lambda _, number, message: got.append((number, message)))  # type: ignore[arg-type]
+            pipe.hear(link, lambda _, number, message: decoded.append((number, message)))  # type: ignore[arg-type]
     except HasysError as e:
         return [], str(e), b""
     else:
-        plain.far.setblocking(False)
+        fake_tls.remote.setblocking(False)
         try:
-            said = plain.far.recv(1 << 20)
+            reply = fake_tls.remote.recv(1 << 20)
         except BlockingIOError:
-            said = b""
-        return got, "", said
+            reply = b""
+        return decoded, "", reply
     finally:
-        plain.close()
+        fake_tls.close()
 
 
 @pytest.mark.parametrize("seed", range(100))
-def test_frames_are_the_same_messages_and_the_same_errors(seed: int) -> None:
+def test_native_decoder_yields_the_same_messages_and_errors(seed: int) -> None:
     rng = random.Random(seed)
-    data = some_frames(rng)
-    got, why, _ = heard(data, rng, (), None, None, None, None)
-    assert (got, why) == in_python(data)
+    data = random_frames(rng)
+    decoded, error, _ = decode_in_native(data, rng, (), None, None, None, None)
+    assert (decoded, error) == decode_in_python(data)
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_a_receiver_writes_what_it_has_open_and_tells_python_the_rest(seed: int, tmp_path: Path) -> None:
+def test_receiver_writes_open_files_natively_and_passes_the_rest_to_python(seed: int, tmp_path: Path) -> None:
     rng, session = random.Random(seed), SimpleNamespace(done=0, confirmed=0)
-    data = some_frames(rng)
-    messages, why = in_python(data)
+    data = random_frames(rng)
+    messages, error = decode_in_python(data)
     with (tmp_path / "file").open("w+b", buffering=0) as file:
         node: Any = Node(5, 8, None, b"file", None)
         node.file = file.fileno()
         written: dict[Node, int] = {}
-        got, broken, said = heard(data, rng, (({FILE: node}, written),), lambda _: session, None, None, None)
-        if why:
-            assert broken == why
+        decoded, native_error, reply = decode_in_native(
+            data, rng, (({FILE_ID: node}, written),), lambda _: session, None, None, None
+        )
+        if error:
+            assert native_error == error
             return
         expected = bytearray()
-        own = [(number, one) for number, one in messages if isinstance(one, Written) and one.id == FILE]
-        for _, one in own:
-            expected += bytes(max(0, one.offset + len(one.data) - len(expected)) if one.data else 0)
-            expected[one.offset : one.offset + len(one.data)] = one.data
-        assert got == [one for one in messages if one not in own]
+        native_writes = [
+            (number, message) for number, message in messages if isinstance(message, Written) and message.id == FILE_ID
+        ]
+        for _, message in native_writes:
+            expected += bytes(max(0, message.offset + len(message.data) - len(expected)) if message.data else 0)
+            expected[message.offset : message.offset + len(message.data)] = message.data
+        assert decoded == [message for message in messages if message not in native_writes]
         assert (tmp_path / "file").read_bytes() == expected
-        assert written == ({node: own[-1][1].mtime} if own else {})
-        answers = [number for number, one in wire.Frames().feed(_opened(said)) if one == Applied()]
-        assert answers == sorted(answers)
-        assert session.confirmed == max(answers, default=0) <= session.done == max((n for n, _ in own), default=0)
+        assert written == ({node: native_writes[-1][1].mtime} if native_writes else {})
+        acknowledged = [
+            number for number, message in wire.FrameDecoder().feed(_record_payloads(reply)) if message == Applied()
+        ]
+        assert acknowledged == sorted(acknowledged)
+        assert (
+            session.confirmed
+            == max(acknowledged, default=0)
+            <= session.done
+            == max((n for n, _ in native_writes), default=0)
+        )
 
 
-def test_a_frame_that_cannot_be_encrypted_breaks_the_link(tmp_path: Path) -> None:
-    plain, why = Plain(), []
+def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
+    fake_tls, errors = FakeTls(), []
 
     def write(_: memoryview) -> None:
         raise ssl.SSLError("no more")
 
-    tls = SimpleNamespace(write=write, read=plain.tls.read)
-    link: Any = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None, fail=why.append)
+    tls = SimpleNamespace(write=write, read=fake_tls.tls.read)
+    link: Any = SimpleNamespace(open=True, quiet=True, pipe=None, push=lambda: None, fail=errors.append)
     with (tmp_path / "file").open("w+b", buffering=0) as file:
         node: Any = Node(5, 8, None, b"file", None)
         node.file = file.fileno()
-        ways: Any = (({FILE: node}, {}),), lambda _: SimpleNamespace(done=0, confirmed=0), None, None, None
-        stands_in: Any = plain
-        link.pipe = fastpath.native.Pipe(stands_in, tls, plain.incoming, plain.outgoing, plain.lock, wire, *ways)
-        plain.far.sendall(sealed(b"".join(bytes(part) for part in wire.pack(Written(FILE, 0, b"x", 5), 1))))
+        pipe_args: Any = (({FILE_ID: node}, {}),), lambda _: SimpleNamespace(done=0, confirmed=0), None, None, None
+        untyped_tls: Any = fake_tls
+        link.pipe = fastpath.extension.Pipe(
+            untyped_tls, tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args
+        )
+        fake_tls.remote.sendall(
+            tls_record(b"".join(bytes(part) for part in wire.pack(Written(FILE_ID, 0, b"x", 5), 1)))
+        )
         link.pipe.take()
         link.pipe.hear(link, lambda *_: None)
-    assert len(why) == 1
-    assert "no more" in str(why[0])
-    plain.close()
+    assert len(errors) == 1
+    assert "no more" in str(errors[0])
+    fake_tls.close()
 
 
-def _opened(records: bytes) -> bytes:
+def _record_payloads(records: bytes) -> bytes:
     data = b""
     while records:
         (size,) = struct.unpack_from(">H", records, 3)
@@ -223,64 +248,68 @@ def _opened(records: bytes) -> bytes:
     return data
 
 
-def test_c_has_the_numbers_of_python() -> None:
-    folder = Path(fastpath.__file__).parent
-    text = "".join(path.read_text() for path in sorted(folder.glob("*.[ch]")))
+def test_c_constants_match_python() -> None:
+    directory = Path(fastpath.__file__).parent
+    text = "".join(path.read_text() for path in sorted(directory.glob("*.[ch]")))
     kinds = {name.upper(): number for number, kind in wire._KINDS.items() for name in (kind.__name__,)}
-    named = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
-    assert f"enum kind {{ {named} }}" in text
-    for name, value in {"REGULAR": FILE_KIND, "RECORD": RECORD, "TOGETHER": _TOGETHER}.items():
+    enumerators = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
+    assert f"enum kind {{ {enumerators} }}" in text
+    for name, value in {"REGULAR": FILE_KIND, "RECORD": TLS_RECORD_BYTES, "TOGETHER": _REQUESTS_PER_ITERATION}.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     (extent,) = re.findall(r"^EXTENT = (.+)$", Path(port.__file__).read_text(), re.MULTILINE)  # simulations change it
     assert f"#define EXTENT ({extent})" in text
-    assert f"#define BUFFER (({REQUEST >> 20} << 20) + {BUFFER - REQUEST})" in text
+    assert f"#define BUFFER (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 
 
-class Mount:
+class FakeMount:
     """A file system of one file, with a socket in place of /dev/fuse."""
 
-    def __init__(self, folder: Path, fast: bool) -> None:
-        folder.mkdir()
-        self.file = folder / "file"
+    def __init__(self, directory: Path, fast: bool) -> None:
+        directory.mkdir()
+        self.file = directory / "file"
         self.file.write_bytes(bytes(5000))
         self.file.chmod(0o4755)
-        self.loop = Loop()
-        tree = Tree(os.open(folder, os.O_RDONLY | os.O_DIRECTORY))
-        disk = Disk(tree, self.loop)
-        node, _ = tree.look(tree.root, b"file")
-        node.lookups, node.id = 1, FILE
-        tree.ids[FILE] = node
+        self.loop = EventLoop()
+        tree = Tree(os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
+        disk = DiskStore(tree, self.loop)
+        node, _ = tree.lookup(tree.root, b"file")
+        node.lookups, node.id = 1, FILE_ID
+        tree.ids[FILE_ID] = node
         tree.open(node)
-        self.number = node.inode
-        kept = Kept(notes(), lambda _, then: then())  # type: ignore[arg-type]
-        self.writer = Writer(Copy("n1", "a", disk, kept, kept), None, ("n1",), os.urandom, print)  # type: ignore[arg-type]
-        self.marks = Marks(disk)
-        self.writer.stream.watchers = (self.marks,)
-        self.writer.pending.blocked = False
-        self.writer.checkpoints.cover.newest = b"\xff" * 16
+        self.inode = node.inode
+        metadata_files = FakeMetadataFiles(make_metadata_dir(), lambda _, callback: callback())  # type: ignore[arg-type]
+        self.primary = Primary(
+            LocalReplica("n1", "a", disk, metadata_files, metadata_files), None, ("n1",), os.urandom, print
+        )  # type: ignore[arg-type]
+        self.dirty_set = DirtySet(disk)
+        self.primary.stream.watchers = (self.dirty_set,)
+        self.primary.pending.blocked = False
+        self.primary.checkpoints.cover.newest = b"\xff" * 16
         self.kernel, device = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         device.setblocking(False)
         self.kernel.settimeout(1)
         self._device = device
-        connection = Connection(device.fileno(), lambda: None)
-        connection.handlers.update(Contents(Desk(disk, self.writer, connection, lambda _: False), self.loop).handlers)
+        connection = FuseConnection(device.fileno(), lambda: None)
+        connection.handlers.update(
+            FileHandlers(RequestContext(disk, self.primary, connection, lambda _: False), self.loop).handlers
+        )
         self.ready = connection.ready
         if fast:
             syncs: Any = self.loop.syncs
-            self.ready = fastpath.native.Requests(
-                connection, tree.nodes, disk.written, self.writer, self.writer.stream, self.writer.pending, syncs
+            self.ready = fastpath.extension.Requests(
+                connection, tree.nodes, disk.written, self.primary, self.primary.stream, self.primary.pending, syncs
             ).ready
 
-    def ask(self, request: bytes) -> object:
+    def request(self, data: bytes) -> object:
         """The answer, or what was wrong with the request."""
-        self.kernel.send(request)
+        self.kernel.send(data)
         try:
             self.ready(0)
         except struct.error:
             return "truncated"
         assert self.loop.syncs is not None
-        end = time.monotonic() + 10
-        while not select.select([self.kernel], [], [], 0.001)[0] and time.monotonic() < end:
+        deadline = time.monotonic() + 10
+        while not select.select([self.kernel], [], [], 0.001)[0] and time.monotonic() < deadline:
             self.loop.syncs.done()
         return self.kernel.recv(1 << 16)
 
@@ -290,55 +319,58 @@ class Mount:
         self._device.close()
 
 
-def notes() -> Folder:
-    folder = Folder(random.Random(1))
-    folder.do("notes", Notes("shop"))
-    return folder
+def make_metadata_dir() -> MetadataDirectory:
+    directory = MetadataDirectory(random.Random(1))
+    directory.apply("notes", Notes("shop"))
+    return directory
 
 
-def some_request(rng: random.Random, node: int, unique: int) -> bytes:
+def random_request(rng: random.Random, node: int, unique: int) -> bytes:
     data = rng.randbytes(rng.choice((0, 1, 4096)))
     size = len(data) + rng.choice((0, 0, 0, 7))
-    offset = rng.choice((0, 4095, EXTENT - 5, 3 * EXTENT, 1 << 62))
-    flags, how = rng.choice((0, 0, 2, WRITE_KILL_SUIDGID)), rng.choice((0, 0, os.O_DSYNC))
-    write = WRITE_IN.pack(1, offset, size, flags, 0, how, 0) + data
+    offset = rng.choice((0, 4095, EXTENT_BYTES - 5, 3 * EXTENT_BYTES, 1 << 62))
+    flags, open_flags = rng.choice((0, 0, 2, WRITE_KILL_SUIDGID)), rng.choice((0, 0, os.O_DSYNC))
+    write = WRITE_IN.pack(1, offset, size, flags, 0, open_flags, 0) + data
     operation, body = rng.choice(
         ((Op.WRITE, write), (Op.WRITE, write), (Op.FSYNC, FSYNC_IN.pack(1, rng.randrange(2), 0)))
     )
     if rng.random() < 0.1:
         body = body[: rng.randrange(len(body))]
-    return IN.pack(IN.size + len(body), operation, unique, rng.choice((node, node, node, 99)), 0, 0, 1, 0, 0) + body
+    return (
+        IN_HEADER.pack(IN_HEADER.size + len(body), operation, unique, rng.choice((node, node, node, 99)), 0, 0, 1, 0, 0)
+        + body
+    )
 
 
-def test_requests_of_the_kernel_have_the_same_answers_and_effects(tmp_path: Path) -> None:
-    mounts = [Mount(tmp_path / name, fast) for name, fast in (("python", False), ("fast", True))]
+def test_fuse_requests_have_the_same_replies_and_effects(tmp_path: Path) -> None:
+    mounts = [FakeMount(tmp_path / name, fast) for name, fast in (("python", False), ("fast", True))]
     for seed in range(400):
-        answers = [mount.ask(some_request(random.Random(seed), mount.number, seed + 1)) for mount in mounts]
-        assert answers[0] == answers[1], seed
-        states = [(m.writer.stream.number, m.file.stat().st_mode, m.file.stat().st_size) for m in mounts]
+        replies = [mount.request(random_request(random.Random(seed), mount.inode, seed + 1)) for mount in mounts]
+        assert replies[0] == replies[1], seed
+        states = [(m.primary.stream.number, m.file.stat().st_mode, m.file.stat().st_size) for m in mounts]
         assert states[0] == states[1], seed
-    assert mounts[0].marks.files == mounts[1].marks.files
+    assert mounts[0].dirty_set.files == mounts[1].dirty_set.files
     assert mounts[0].file.read_bytes() == mounts[1].file.read_bytes()
     for mount in mounts:
         mount.close()
 
 
-class Other:
+class FakeReplica:
     """A copy in the set, on another node: it confirms when it is told to."""
 
     pipe = None
 
-    def __init__(self, mount: Mount) -> None:
+    def __init__(self, mount: FakeMount) -> None:
         self.sent: list[tuple[int, Message]] = []
         self.quiet = True
-        self._frames, self._writer = wire.Frames(), mount.writer
-        self._peer = Peer("n2", self, 0.0, State.MEMBER)  # type: ignore[arg-type]
-        mount.writer.peers["n2"] = self._peer
-        mount.writer.stream.receivers = mount.writer.pending.needed = mount.writer.pending.followed = (self._peer,)
-        mount.writer.stream.located.add(FILE)
+        self._decoder, self._primary = wire.FrameDecoder(), mount.primary
+        self._peer = Peer("n2", self, 0.0, PeerState.IN_SYNC)  # type: ignore[arg-type]
+        mount.primary.peers["n2"] = self._peer
+        mount.primary.stream.receivers = mount.primary.pending.needed = mount.primary.pending.followed = (self._peer,)
+        mount.primary.stream.located.add(FILE_ID)
 
     def send(self, parts: tuple[Buffer, ...]) -> None:
-        self.sent += self._frames.feed(b"".join(parts))
+        self.sent += self._decoder.feed(b"".join(parts))
 
     def push(self) -> None:
         """Nothing waits here."""
@@ -348,43 +380,43 @@ class Other:
 
     def take(self) -> list[type]:
         """What came since the last time; its bytes are there now, and not yet on the disk."""
-        found, self.sent = self.sent, []
-        self._writer.confirmed("n2", self, found[-1][0] if found else 0, synced=False)  # type: ignore[arg-type]
-        return [type(message) for _, message in found]
+        received, self.sent = self.sent, []
+        self._primary.confirmed("n2", self, received[-1][0] if received else 0, synced=False)  # type: ignore[arg-type]
+        return [type(message) for _, message in received]
 
     def sync(self, number: int) -> None:
-        self._writer.confirmed("n2", self, number, synced=True)  # type: ignore[arg-type]
+        self._primary.confirmed("n2", self, number, synced=True)  # type: ignore[arg-type]
 
 
-class Program:
+class Application:
     """Writes to the file of a mount that has another copy."""
 
-    def __init__(self, mount: Mount) -> None:
-        self.mount, self.other, self._unique = mount, Other(mount), 0
+    def __init__(self, mount: FakeMount) -> None:
+        self.mount, self.replica, self._unique = mount, FakeReplica(mount), 0
 
-    def ask(self, operation: Op, body: bytes) -> None:
+    def request(self, operation: Op, body: bytes) -> None:
         self._unique += 1
-        head = IN.pack(IN.size + len(body), operation, self._unique, self.mount.number, 0, 0, 1, 0, 0)
+        head = IN_HEADER.pack(IN_HEADER.size + len(body), operation, self._unique, self.mount.inode, 0, 0, 1, 0, 0)
         self.mount.kernel.send(head + body)
         self.mount.ready(0)
 
     def write(self, data: bytes, offset: int = 0) -> None:
-        self.ask(Op.WRITE, WRITE_IN.pack(1, offset, len(data), 0, 0, 0, 0) + data)
+        self.request(Op.WRITE, WRITE_IN.pack(1, offset, len(data), 0, 0, 0, 0) + data)
 
     def sync(self) -> None:
-        self.ask(Op.FSYNC, FSYNC_IN.pack(1, 1, 0))
+        self.request(Op.FSYNC, FSYNC_IN.pack(1, 1, 0))
 
-    def answered(self) -> int | None:
+    def reply_errno(self) -> int | None:
         """The error of the last request; None: it still waits."""
         if not select.select([self.mount.kernel], [], [], 0)[0]:
             return None
-        _, error, unique = OUT.unpack_from(self.mount.kernel.recv(1 << 16))
+        _, error, unique = OUT_HEADER.unpack_from(self.mount.kernel.recv(1 << 16))
         assert unique == self._unique
         return -int(error)
 
-    def here(self) -> int:
+    def finish_local_syncs(self) -> int:
         """This disk has all that was to be synced; the number of the last sync."""
-        flushes = self.mount.writer.pending.flushes
+        flushes = self.mount.primary.pending.flushes
         while any(flush.here == inf for flush in flushes.values()):
             assert self.mount.loop.syncs is not None
             self.mount.loop.syncs.done()
@@ -393,109 +425,109 @@ class Program:
     def commit(self) -> None:
         """As databases do it."""
         self.write(b"row")
-        self.other.take()
-        assert self.answered() == 0
+        self.replica.take()
+        assert self.reply_errno() == 0
         self.sync()
-        self.other.sync(self.here())
-        assert self.answered() == 0
+        self.replica.sync(self.finish_local_syncs())
+        assert self.reply_errno() == 0
 
 
 @pytest.fixture
-def log(tmp_path: Path) -> Iterator[Program]:
+def wal(tmp_path: Path) -> Iterator[Application]:
     """A file that was always synced after a write."""
-    mount = Mount(tmp_path / "log", fast=True)
+    mount = FakeMount(tmp_path / "log", fast=True)
     mount.file.chmod(0o644)
-    program = Program(mount)
+    application = Application(mount)
     for _ in range(5):
-        program.commit()
-    program.other.sent.clear()
-    yield program
+        application.commit()
+    application.replica.sent.clear()
+    yield application
     mount.close()
 
 
-def test_the_sync_of_a_log_begins_with_its_write(log: Program) -> None:
-    log.write(b"row")
-    assert log.other.take() == [Written, Flush]
-    assert log.answered() == 0
-    log.sync()
-    assert log.other.take() == []
-    number = log.here()
-    assert log.answered() is None
-    log.other.sync(number)
-    assert log.answered() == 0
+def test_sync_starts_with_the_write_for_a_log_file(wal: Application) -> None:
+    wal.write(b"row")
+    assert wal.replica.take() == [Written, Flush]
+    assert wal.reply_errno() == 0
+    wal.sync()
+    assert wal.replica.take() == []
+    number = wal.finish_local_syncs()
+    assert wal.reply_errno() is None
+    wal.replica.sync(number)
+    assert wal.reply_errno() == 0
 
 
-def test_a_sync_that_is_done_already_is_answered_at_once(log: Program) -> None:
-    log.write(b"row")
-    log.other.take()
-    assert log.answered() == 0
-    log.other.sync(log.here())
-    log.sync()
-    assert log.answered() == 0
-    assert log.other.take() == []
+def test_already_completed_sync_is_answered_immediately(wal: Application) -> None:
+    wal.write(b"row")
+    wal.replica.take()
+    assert wal.reply_errno() == 0
+    wal.replica.sync(wal.finish_local_syncs())
+    wal.sync()
+    assert wal.reply_errno() == 0
+    assert wal.replica.take() == []
 
 
-def test_what_changed_since_is_synced_too(log: Program) -> None:
-    log.write(b"row")
-    log.other.take()
-    assert log.answered() == 0
-    log.ask(Op.FALLOCATE, FALLOCATE_IN.pack(1, 0, 9000, 0, 0))
-    log.other.take()
-    assert log.answered() == 0
-    log.sync()
-    assert log.other.take() == [Flush]
-    assert log.answered() is None
+def test_change_after_early_sync_is_synced_too(wal: Application) -> None:
+    wal.write(b"row")
+    wal.replica.take()
+    assert wal.reply_errno() == 0
+    wal.request(Op.FALLOCATE, FALLOCATE_IN.pack(1, 0, 9000, 0, 0))
+    wal.replica.take()
+    assert wal.reply_errno() == 0
+    wal.sync()
+    assert wal.replica.take() == [Flush]
+    assert wal.reply_errno() is None
 
 
-def test_a_second_write_before_the_sync_ends_the_habit(log: Program) -> None:
+def test_second_write_before_sync_disables_early_sync(wal: Application) -> None:
     for _ in range(2):
-        log.write(b"row")
-        log.other.take()
-        assert log.answered() == 0
-    log.sync()
-    assert log.other.take() == [Flush]
-    log.other.sync(log.here())
-    assert log.answered() == 0
-    log.write(b"row")
-    assert log.other.take() == [Written]
+        wal.write(b"row")
+        wal.replica.take()
+        assert wal.reply_errno() == 0
+    wal.sync()
+    assert wal.replica.take() == [Flush]
+    wal.replica.sync(wal.finish_local_syncs())
+    assert wal.reply_errno() == 0
+    wal.write(b"row")
+    assert wal.replica.take() == [Written]
 
 
-def test_a_sync_that_failed_before_anybody_asked_is_told_once(log: Program) -> None:
-    log.write(b"row")
-    log.other.take()
-    assert log.answered() == 0
-    log.mount.writer.pending.failed(log.here(), "gone")
-    log.sync()
-    assert log.answered() == errno.EIO
-    log.sync()
-    log.other.sync(log.here())
-    assert log.answered() == 0
+def test_failure_of_early_sync_is_reported_once(wal: Application) -> None:
+    wal.write(b"row")
+    wal.replica.take()
+    assert wal.reply_errno() == 0
+    wal.mount.primary.pending.fail_flush(wal.finish_local_syncs(), "gone")
+    wal.sync()
+    assert wal.reply_errno() == errno.EIO
+    wal.sync()
+    wal.replica.sync(wal.finish_local_syncs())
+    assert wal.reply_errno() == 0
 
 
 @pytest.mark.parametrize("limit", [0, 50000, 190000])
-def test_a_long_write_is_the_same_on_both_copies_also_when_this_disk_takes_a_part(tmp_path: Path, limit: int) -> None:
-    mount = Mount(tmp_path / "mount", fast=True)
+def test_large_write_is_identical_on_both_replicas_after_a_short_local_write(tmp_path: Path, limit: int) -> None:
+    mount = FakeMount(tmp_path / "mount", fast=True)
     mount.file.chmod(0o644)
-    program, data, before = Program(mount), os.urandom(200000), resource.getrlimit(resource.RLIMIT_FSIZE)
+    application, data, before = Application(mount), os.urandom(200000), resource.getrlimit(resource.RLIMIT_FSIZE)
     if limit:
         resource.setrlimit(resource.RLIMIT_FSIZE, (limit, before[1]))
     try:
-        program.write(data, 4096)
+        application.write(data, 4096)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    there, time_there = bytearray(5000), 0
-    for _, message in program.other.sent:
-        if isinstance(message, Whole):
-            size = message.present.attributes.size or 0
-            there = there[:size] + bytes(size - len(there))
+    remote_data, remote_mtime = bytearray(5000), 0
+    for _, message in application.replica.sent:
+        if isinstance(message, PutObject):
+            size = message.state.attributes.size or 0
+            remote_data = remote_data[:size] + bytes(size - len(remote_data))
         if isinstance(message, Written):
             end = message.offset + len(message.data)
-            there += bytes(max(0, end - len(there)))
-            there[message.offset : end] = message.data
-            time_there = message.mtime
-    assert there == mount.file.read_bytes()
-    assert time_there == mount.file.stat().st_mtime_ns
-    assert len(there) == (limit or 4096 + len(data))
-    program.other.take()
-    assert program.answered() == 0
+            remote_data += bytes(max(0, end - len(remote_data)))
+            remote_data[message.offset : end] = message.data
+            remote_mtime = message.mtime
+    assert remote_data == mount.file.read_bytes()
+    assert remote_mtime == mount.file.stat().st_mtime_ns
+    assert len(remote_data) == (limit or 4096 + len(data))
+    application.replica.take()
+    assert application.reply_errno() == 0
     mount.close()

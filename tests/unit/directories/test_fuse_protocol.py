@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from hasys.fuse import protocol
-from hasys.fuse.connection import Connection
-from hasys.fuse.loop import Loop
-from hasys.fuse.protocol import IN, INIT_IN, INIT_OUT, OUT, Init, Op
+from hasys.fuse.connection import FuseConnection
+from hasys.fuse.loop import EventLoop
+from hasys.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HEADER, InitFlag, Op
 
 
 @pytest.mark.parametrize(
@@ -25,43 +25,43 @@ from hasys.fuse.protocol import IN, INIT_IN, INIT_OUT, OUT, Init, Op
         ("STATFS_OUT", 80), ("WRITE_IN", 40), ("FALLOCATE_IN", 32), ("CREATE_IN", 16), ("OPEN_OUT", 16),
     ],
 )  # fmt: skip
-def test_structures_are_as_long_as_in_the_header_of_linux(structure: str, size: int) -> None:
+def test_structure_sizes_match_the_linux_header(structure: str, size: int) -> None:
     assert getattr(protocol, structure).size == size
 
 
 @pytest.mark.parametrize("time", [0, 1_700_000_000_123_456_789, -1, -5_000_000_001])
-def test_times_before_1970_are_times_too(time: int) -> None:
-    whole = time // 1_000_000_000 & (1 << 64) - 1
-    assert protocol.seconds(whole, time % 1_000_000_000) == time
+def test_timestamps_before_1970_are_converted(time: int) -> None:
+    seconds = time // 1_000_000_000 & (1 << 64) - 1
+    assert protocol.to_nanoseconds(seconds, time % 1_000_000_000) == time
 
 
-def test_names_in_a_listing_begin_at_multiples_of_eight() -> None:
+def test_directory_entries_are_aligned_to_eight_bytes() -> None:
     for length in range(1, 18):
-        found = protocol.dirent(5, 7, 8, b"n" * length)
-        assert len(found) % 8 == 0
-        assert len(found) - 24 - length < 8
+        entry = protocol.dirent(5, 7, 8, b"n" * length)
+        assert len(entry) % 8 == 0
+        assert len(entry) - 24 - length < 8
 
 
-class Kernel:
+class FakeKernel:
     """The other end."""
 
     def __init__(self) -> None:
         self._socket, self._device = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._device.setblocking(False)
         self.ended = False
-        self.connection = Connection(self._device.fileno(), self._end)
+        self.connection = FuseConnection(self._device.fileno(), self._end)
 
-    def ask(self, operation: int, body: bytes = b"", unique: int = 7) -> None:
-        self._socket.send(IN.pack(IN.size + len(body), operation, unique, 1, 1000, 100, 42, 0, 0) + body)
+    def send_request(self, operation: int, body: bytes = b"", unique: int = 7) -> None:
+        self._socket.send(IN_HEADER.pack(IN_HEADER.size + len(body), operation, unique, 1, 1000, 100, 42, 0, 0) + body)
         self.connection.ready(0)
 
-    def hear(self) -> tuple[int, int, bytes]:
+    def read_reply(self) -> tuple[int, int, bytes]:
         """Number, error, what follows."""
         self._socket.setblocking(False)
-        answer = self._socket.recv(1 << 16)
-        length, error, unique = OUT.unpack_from(answer)
-        assert length == len(answer)
-        return unique, -error, answer[OUT.size :]
+        reply = self._socket.recv(1 << 16)
+        length, error, unique = OUT_HEADER.unpack_from(reply)
+        assert length == len(reply)
+        return unique, -error, reply[OUT_HEADER.size :]
 
     def close(self) -> None:
         self._socket.close()
@@ -72,90 +72,90 @@ class Kernel:
 
 
 @pytest.fixture
-def kernel() -> Iterator[Kernel]:
-    made = Kernel()
-    yield made
-    made.close()
+def kernel() -> Iterator[FakeKernel]:
+    fake = FakeKernel()
+    yield fake
+    fake.close()
 
 
-def test_features_that_the_kernel_lacks_are_not_asked_for(kernel: Kernel) -> None:
-    offered = Init.POSIX_ACL | Init.MAX_PAGES | 1 << 16
-    kernel.ask(Op.INIT, INIT_IN.pack(7, 32, 131072, offered) + bytes(48))
-    _, error, answer = kernel.hear()
-    major, minor, readahead, accepted, *_ = INIT_OUT.unpack(answer)
+def test_features_that_the_kernel_lacks_are_not_requested(kernel: FakeKernel) -> None:
+    offered = InitFlag.POSIX_ACL | InitFlag.MAX_PAGES | 1 << 16
+    kernel.send_request(Op.INIT, INIT_IN.pack(7, 32, 131072, offered) + bytes(48))
+    _, error, reply = kernel.read_reply()
+    major, minor, readahead, accepted, *_ = INIT_OUT.unpack(reply)
     assert (error, major, minor, readahead) == (0, 7, 31, 131072)
-    assert accepted == kernel.connection.features == Init.POSIX_ACL | Init.MAX_PAGES
+    assert accepted == kernel.connection.features == InitFlag.POSIX_ACL | InitFlag.MAX_PAGES
 
 
-def test_an_error_is_the_answer(kernel: Kernel) -> None:
+def test_handler_error_becomes_the_reply(kernel: FakeKernel) -> None:
     def fail(*_: object) -> None:
         raise OSError(errno.ENOSPC, "full")
 
     kernel.connection.handlers[Op.WRITE] = fail
-    kernel.ask(Op.WRITE)
-    assert kernel.hear() == (7, errno.ENOSPC, b"")
+    kernel.send_request(Op.WRITE)
+    assert kernel.read_reply() == (7, errno.ENOSPC, b"")
 
 
-def test_what_is_not_offered_is_said_once_and_forgetting_wants_no_answer(kernel: Kernel) -> None:
-    kernel.ask(Op.TMPFILE)
-    assert kernel.hear() == (7, errno.ENOSYS, b"")
-    kernel.ask(Op.FORGET, bytes(8))
+def test_unsupported_request_gets_enosys_and_forget_gets_no_reply(kernel: FakeKernel) -> None:
+    kernel.send_request(Op.TMPFILE)
+    assert kernel.read_reply() == (7, errno.ENOSYS, b"")
+    kernel.send_request(Op.FORGET, bytes(8))
     with pytest.raises(BlockingIOError):
-        kernel.hear()
+        kernel.read_reply()
 
 
-def test_bytes_stay_as_they_are_while_somebody_holds_them(kernel: Kernel) -> None:
+def test_request_buffer_is_not_reused_while_referenced(kernel: FakeKernel) -> None:
     held = []
     kernel.connection.handlers[Op.WRITE] = lambda _unique, _node, body, _user, _group: held.append(body[2:])
     for text in (b"..first", b"..second", b"..third"):
-        kernel.ask(Op.WRITE, text)
+        kernel.send_request(Op.WRITE, text)
     assert [bytes(view) for view in held] == [b"first", b"second", b"third"]
 
 
-def test_a_request_whose_program_was_killed_is_no_error(kernel: Kernel) -> None:
+def test_request_of_a_killed_program_is_not_an_error(kernel: FakeKernel) -> None:
     kernel.connection.ready(0)
     assert not kernel.ended
 
 
-def test_a_loop_waits_for_descriptors_timers_and_threads() -> None:
-    loop, heard = Loop(threads=1), []
+def test_event_loop_runs_descriptors_timers_and_threads() -> None:
+    loop, results = EventLoop(max_threads=1), []
     reader, writer = os.pipe()
-    loop.watch(reader, lambda _: heard.append(os.read(reader, 1)))
-    loop.later(30, lambda: heard.append(b"never"))
-    late = loop.later(0, lambda: heard.append(b"cancelled"))
-    late.cancel()
+    loop.watch(reader, lambda _: results.append(os.read(reader, 1)))
+    loop.call_later(30, lambda: results.append(b"never"))
+    timer = loop.call_later(0, lambda: results.append(b"cancelled"))
+    timer.cancel()
 
-    def done(result: bytes) -> None:
-        heard.append(result)
+    def on_done(result: bytes) -> None:
+        results.append(result)
         os.write(writer, b"p")
-        loop.later(0.001, loop.stop)
+        loop.call_later(0.001, loop.stop)
 
-    loop.work(lambda: b"thread", done)
-    began = time.monotonic()
+    loop.run_in_thread(lambda: b"thread", on_done)
+    started_at = time.monotonic()
     loop.run()
     loop.unwatch(reader)
     loop.close()
     os.close(reader)
     os.close(writer)
-    assert heard == [b"thread", b"p"]
-    assert time.monotonic() - began < 20
+    assert results == [b"thread", b"p"]
+    assert time.monotonic() - started_at < 20
 
 
-def test_a_sync_says_when_it_is_done_and_what_failed(tmp_path: Path) -> None:
-    loop, heard = Loop(), []
+def test_fsync_reports_completion_and_errors(tmp_path: Path) -> None:
+    loop, results = EventLoop(), []
     reader, writer = os.pipe()
 
-    def done(why: str) -> None:
-        heard.append(why)
-        if len(heard) == 3:
+    def on_done(error: str) -> None:
+        results.append(error)
+        if len(results) == 3:
             loop.stop()
 
     with (tmp_path / "file").open("wb") as file:
         for data_only in (True, False):
-            loop.sync(file.fileno(), data_only, done)
-    loop.sync(writer, False, done)
+            loop.fsync(file.fileno(), data_only, on_done)
+    loop.fsync(writer, False, on_done)
     loop.run()
     loop.close()
     os.close(reader)
     os.close(writer)
-    assert sorted(heard) == ["", "", "Invalid argument"]
+    assert sorted(results) == ["", "", "Invalid argument"]

@@ -8,34 +8,34 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import talk
-from hasys.directories.holding import Holding
-from hasys.directories.notes import NotesFile
-from hasys.directories.scribe import Scribe
+from hasys.directories.holding import OpenReplica
+from hasys.directories.notes import MetadataFile
+from hasys.directories.scribe import MetadataWriter
 from hasys.model.copyset import CopySet, Notes
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.directories.test_notes_and_lists import Turns
+from tests.unit.directories.test_notes_and_lists import ManualLoop
 
 
 @proves("D6")
-@pytest.mark.parametrize("why", ["has lost its copy", "has a copy of c/other"])
-def test_a_copy_that_cannot_be_used_is_let_go_of(tmp_path: Path, why: str) -> None:
-    data, library, turns = tmp_path / "data", tmp_path / "lib", Turns()
+@pytest.mark.parametrize("message", ["has lost its copy", "has a copy of c/other"])
+def test_unusable_replica_is_released(tmp_path: Path, message: str) -> None:
+    data, state_dir, loop = tmp_path / "data", tmp_path / "lib", ManualLoop()
     (data / ".hasys").mkdir(parents=True)
-    (library / "directories").mkdir(parents=True)
-    if "lost" in why:
-        (library / "directories" / "shop.known").touch()
+    (state_dir / "directories").mkdir(parents=True)
+    if "lost" in message:
+        (state_dir / "directories" / "shop.known").touch()
     else:
-        folder = os.open(data / ".hasys", os.O_RDONLY)
-        notes = NotesFile(folder, Scribe(turns, pytest.fail))  # type: ignore[arg-type]
-        notes.write(Notes("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
-        turns.run()
-        notes.close()
-        os.close(folder)
+        directory_fd = os.open(data / ".hasys", os.O_RDONLY)
+        metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, pytest.fail))  # type: ignore[arg-type]
+        metadata_file.write(Notes("c/other", CopySet({"n1": "1"}, generation=1)), lambda: None)
+        loop.run()
+        metadata_file.close()
+        os.close(directory_fd)
     directories = (talk.Directory("data", str(data)),)
-    settings = talk.Settings("c/shop", "shop", "n1", directories, {}, "", "", "", str(library))
+    settings = talk.Settings("c/shop", "shop", "n1", directories, {}, "", "", "", str(state_dir))
     before = os.listdir("/proc/self/fd")
     for _ in range(2):
-        with pytest.raises(Refused, match=why):
-            Holding(settings, turns, tmp_path / "run", pytest.fail)  # type: ignore[arg-type]
+        with pytest.raises(Refused, match=message):
+            OpenReplica(settings, loop, tmp_path / "run", pytest.fail)  # type: ignore[arg-type]
     assert os.listdir("/proc/self/fd") == before

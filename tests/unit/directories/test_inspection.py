@@ -9,20 +9,20 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories.inspection import Cutoff, Finding, cutoff, inspect
-from hasys.directories.watermark import SECOND, Boot, Watermark
+from hasys.directories.inspection import Cutoff, Finding, compute_cutoff, inspect
+from hasys.directories.watermark import SECOND_NS, Boot, Watermark
 
-STOP = 1_800_000_000 * SECOND
-HOUR = 3600 * SECOND
-CRASH = Watermark(STOP, STOP, boot=1)
-
-
-def boot(start: int, stamped: int | None = None) -> Boot:
-    return Boot(2, start, start if stamped is None else stamped, start + 20 * SECOND)
+STOP_NS = 1_800_000_000 * SECOND_NS
+HOUR_NS = 3600 * SECOND_NS
+CRASH = Watermark(STOP_NS, STOP_NS, boot=1)
 
 
-def verdict(limit: Cutoff, ctime: int) -> str:
-    return "foreign" if ctime > limit.certain else "doubtful" if limit.is_suspect(ctime) else "own"
+def make_boot(start: int, stamped: int | None = None) -> Boot:
+    return Boot(2, start, start if stamped is None else stamped, start + 20 * SECOND_NS)
+
+
+def classify(cutoff: Cutoff, ctime: int) -> str:
+    return "foreign" if ctime > cutoff.certain else "doubtful" if cutoff.is_suspect(ctime) else "own"
 
 
 @pytest.mark.parametrize(
@@ -40,40 +40,48 @@ def verdict(limit: Cutoff, ctime: int) -> str:
         (False, False, False, 61, "foreign"),
     ],
 )
-def test_the_margin_depends_on_how_the_worker_ended(
+def test_margin_depends_on_how_the_worker_ended(
     final: bool, idle: bool, ordered: bool, seconds: float, expected: str
 ) -> None:
-    limit = cutoff(Watermark(STOP, STOP, 1, final), boot(STOP + HOUR), idle=idle, ordered=ordered)
-    assert verdict(limit, STOP + int(seconds * SECOND)) == expected
-    assert verdict(limit, STOP - HOUR) == "own"
+    cutoff = compute_cutoff(
+        Watermark(STOP_NS, STOP_NS, 1, final), make_boot(STOP_NS + HOUR_NS), idle=idle, ordered=ordered
+    )
+    assert classify(cutoff, STOP_NS + int(seconds * SECOND_NS)) == expected
+    assert classify(cutoff, STOP_NS - HOUR_NS) == "own"
 
 
-def test_every_change_since_the_boot_is_foreign_however_fast_the_machine_rebooted() -> None:
-    limit = cutoff(CRASH, boot(STOP + 3 * SECOND), idle=False, ordered=False)
-    assert [verdict(limit, STOP + seconds * SECOND) for seconds in (2, 4)] == ["own", "foreign"]
+def test_every_change_since_boot_is_foreign_even_after_a_fast_reboot() -> None:
+    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS + 3 * SECOND_NS), idle=False, ordered=False)
+    assert [classify(cutoff, STOP_NS + seconds * SECOND_NS) for seconds in (2, 4)] == ["own", "foreign"]
 
 
-def test_a_change_under_a_clock_that_is_still_behind_is_doubtful() -> None:
-    limit = cutoff(CRASH, boot(STOP - HOUR), idle=True, ordered=True)
-    assert verdict(limit, STOP - HOUR + 5 * SECOND) == "doubtful"
-    assert verdict(limit, STOP - SECOND) == "own"
+def test_change_while_the_clock_is_behind_is_doubtful() -> None:
+    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS - HOUR_NS), idle=True, ordered=True)
+    assert classify(cutoff, STOP_NS - HOUR_NS + 5 * SECOND_NS) == "doubtful"
+    assert classify(cutoff, STOP_NS - SECOND_NS) == "own"
 
 
-def test_a_change_before_the_clock_was_synchronized_is_doubtful() -> None:
-    limit = cutoff(CRASH, boot(STOP + HOUR, stamped=SECOND), idle=True, ordered=True)
-    assert verdict(limit, 5 * SECOND) == "doubtful"
-    assert verdict(limit, STOP - SECOND) == "own", "a machine without a hardware clock needs no resync at each boot"
+def test_change_before_clock_synchronization_is_doubtful() -> None:
+    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS + HOUR_NS, stamped=SECOND_NS), idle=True, ordered=True)
+    assert classify(cutoff, 5 * SECOND_NS) == "doubtful"
+    assert classify(cutoff, STOP_NS - SECOND_NS) == "own", (
+        "a machine without a hardware clock needs no resync at each boot"
+    )
 
 
-def test_after_the_clock_was_set_back_files_from_the_future_are_own_and_newer_changes_are_noticed() -> None:
-    limit = cutoff(Watermark(STOP, STOP + 24 * HOUR, 1), boot(STOP + HOUR), idle=False, ordered=True)
-    assert verdict(limit, STOP + 23 * HOUR) == "own"
-    assert verdict(limit, STOP + HOUR // 2) == "doubtful"
+def test_clock_set_back_keeps_future_files_own_and_detects_newer_changes() -> None:
+    cutoff = compute_cutoff(
+        Watermark(STOP_NS, STOP_NS + 24 * HOUR_NS, 1), make_boot(STOP_NS + HOUR_NS), idle=False, ordered=True
+    )
+    assert classify(cutoff, STOP_NS + 23 * HOUR_NS) == "own"
+    assert classify(cutoff, STOP_NS + HOUR_NS // 2) == "doubtful"
 
 
-def test_an_unmount_within_one_boot_casts_no_doubt_on_the_changes_of_that_boot() -> None:
-    limit = cutoff(CRASH, Boot(1, STOP - HOUR, STOP - HOUR, STOP + HOUR), idle=True, ordered=True)
-    assert verdict(limit, STOP - SECOND) == "own"
+def test_unmount_within_one_boot_casts_no_doubt_on_its_changes() -> None:
+    cutoff = compute_cutoff(
+        CRASH, Boot(1, STOP_NS - HOUR_NS, STOP_NS - HOUR_NS, STOP_NS + HOUR_NS), idle=True, ordered=True
+    )
+    assert classify(cutoff, STOP_NS - SECOND_NS) == "own"
 
 
 def watermark_now(directory: Path) -> int:
@@ -86,12 +94,12 @@ def watermark_now(directory: Path) -> int:
     return stamp
 
 
-def found(root: Path, since: int, exclude: Collection[str] = ()) -> Finding | None:
-    opened = os.open(root, os.O_RDONLY)
+def find_change(root: Path, since: int, exclude: Collection[str] = ()) -> Finding | None:
+    fd = os.open(root, os.O_RDONLY)
     try:
-        return inspect("/srv", opened, exclude, Cutoff(since, since))
+        return inspect("/srv", fd, exclude, Cutoff(since, since))
     finally:
-        os.close(opened)
+        os.close(fd)
 
 
 def overwrite(file: Path) -> None:
@@ -122,11 +130,11 @@ def test_each_kind_of_change_is_found(tmp_path: Path, change: Callable[[Path], o
     (root / "link").symlink_to(tmp_path)
     since = watermark_now(tmp_path)
     change(root)
-    finding = found(root, since, ["a/cache"])
+    finding = find_change(root, since, ["a/cache"])
     assert (finding.path if finding else None) == path
 
 
-def test_a_change_below_the_longest_possible_path_is_found(tmp_path: Path) -> None:
+def test_change_deeper_than_the_maximum_path_length_is_found(tmp_path: Path) -> None:
     (tmp_path / "root").mkdir()
     deepest = os.open(tmp_path / "root", os.O_RDONLY)
     try:
@@ -135,9 +143,9 @@ def test_a_change_below_the_longest_possible_path_is_found(tmp_path: Path) -> No
             parent, deepest = deepest, os.open("d" * 20, os.O_RDONLY, dir_fd=deepest)
             os.close(parent)
         since = watermark_now(tmp_path)
-        assert found(tmp_path / "root", since) is None
+        assert find_change(tmp_path / "root", since) is None
         os.fchmod(deepest, 0o700)
-        assert found(tmp_path / "root", since) is not None
+        assert find_change(tmp_path / "root", since) is not None
     finally:
         os.close(deepest)
         subprocess.run(["rm", "-rf", tmp_path / "root"], check=True)

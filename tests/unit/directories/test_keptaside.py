@@ -11,67 +11,67 @@ from stat import S_IFDIR, S_IFREG
 
 import pytest
 
-from hasys.directories.disk import Disk
+from hasys.directories.disk import DiskStore
 from hasys.directories.keptaside import remove_tree
 from hasys.directories.tree import Tree
-from hasys.replication.changes import ASIDE, ROOT, Made, Renamed, Written
-from hasys.replication.messages import Listing, Step
-from hasys.replication.mixture import Found, Mixture
-from hasys.replication.port import Depth
-from tests.unit.directories.test_bulk import Threads
+from hasys.replication.changes import ROOT, STAGING, Created, Renamed, Written
+from hasys.replication.messages import Listing, ListingStep
+from hasys.replication.mixture import LocatedObjects, ResyncReceiver
+from hasys.replication.port import DigestDepth
+from tests.unit.directories.test_bulk import InlineLoop
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")
 DIRECTORY, FILE, NEW = b"d" * 16, b"f" * 16, b"n" * 16
 
 
 @pytest.fixture
-def disk(tmp_path: Path) -> Disk:
-    return Disk(Tree(os.open(tmp_path, os.O_RDONLY)), Threads())
+def disk(tmp_path: Path) -> DiskStore:
+    return DiskStore(Tree(os.open(tmp_path, os.O_RDONLY)), InlineLoop())
 
 
-def _kept(root: Path) -> dict[str, bytes]:
+def _backed_up_files(root: Path) -> dict[str, bytes]:
     """Return the kept files by their paths within their directory."""
     files = (path for path in root.glob(".hasys/kept-*/**/*") if path.is_file())
     return {"/".join(path.relative_to(root).parts[2:]): path.read_bytes() for path in files}
 
 
-def test_ordinary_resync_deletes_replicated_files_and_keeps_foreign_ones(disk: Disk, tmp_path: Path) -> None:
-    disk.apply(Made(ROOT, b"superseded", FILE, S_IFREG | 0o644, 0, 0, 1))
+def test_ordinary_resync_deletes_replicated_files_and_backs_up_foreign_ones(disk: DiskStore, tmp_path: Path) -> None:
+    disk.apply(Created(ROOT, b"superseded", FILE, S_IFREG | 0o644, 0, 0, 1))
     disk.apply(Written(FILE, 0, b"replicated"))
     disk.forget(FILE)
     (tmp_path / "uploads").mkdir()
     (tmp_path / "uploads/photo").write_bytes(b"foreign")
     (tmp_path / "interrupted").touch()
-    mixture = Mixture(disk, Found(disk), keep=False)
-    mixture.listing(Listing(ROOT, Step.CLEAR, Depth.NOTHING, (), first=True, more=False))
-    (directory,) = mixture.finish("line")
-    assert _kept(tmp_path) == {"uploads/photo": b"foreign"}
-    assert disk.is_kept(directory)
+    receiver = ResyncReceiver(disk, LocatedObjects(disk), preserve_all=False)
+    receiver.handle_listing(Listing(ROOT, ListingStep.CLEAR, DigestDepth.NONE, (), first=True, more=False))
+    (directory,) = receiver.finish("line")
+    assert _backed_up_files(tmp_path) == {"uploads/photo": b"foreign"}
+    assert disk.has_backup(directory)
     assert disk.is_empty()
 
 
-def test_kept_directory_can_be_deleted_while_its_objects_are_in_use(disk: Disk, tmp_path: Path) -> None:
-    disk.apply(Made(ROOT, b"d", DIRECTORY, S_IFDIR | 0o755, 0, 0, 1))
-    disk.apply(Made(DIRECTORY, b"f", FILE, S_IFREG | 0o644, 0, 0, 1))
-    disk.apply(Renamed(ROOT, b"d", ASIDE, b"1.d", DIRECTORY))
-    (directory,) = disk.clear_aside("line", {})
+def test_backup_directory_can_be_deleted_while_its_objects_are_in_use(disk: DiskStore, tmp_path: Path) -> None:
+    disk.apply(Created(ROOT, b"d", DIRECTORY, S_IFDIR | 0o755, 0, 0, 1))
+    disk.apply(Created(DIRECTORY, b"f", FILE, S_IFREG | 0o644, 0, 0, 1))
+    disk.apply(Renamed(ROOT, b"d", STAGING, b"1.d", DIRECTORY))
+    (directory,) = disk.clear_staging("line", {})
     shutil.rmtree(tmp_path / directory)
-    assert not disk.is_kept(directory)
-    assert (disk.place(FILE), disk.place(DIRECTORY)) == (None, None)
-    disk.apply(Made(ROOT, b"new", NEW, S_IFREG | 0o644, 0, 0, 1))
+    assert not disk.has_backup(directory)
+    assert (disk.location(FILE), disk.location(DIRECTORY)) == (None, None)
+    disk.apply(Created(ROOT, b"new", NEW, S_IFREG | 0o644, 0, 0, 1))
     disk.forget(FILE)
     disk.forget(DIRECTORY)
-    disk.apply(Renamed(ROOT, b"new", ASIDE, b"2.new", NEW))
-    assert disk.names(ASIDE) == [b"2.new"]
+    disk.apply(Renamed(ROOT, b"new", STAGING, b"2.new", NEW))
+    assert disk.list_names(STAGING) == [b"2.new"]
 
 
-def test_kept_symbolic_link_does_not_redirect_another_kept_file(disk: Disk, tmp_path: Path) -> None:
+def test_backed_up_symbolic_link_does_not_redirect_another_backup(disk: DiskStore, tmp_path: Path) -> None:
     (tmp_path / "live").mkdir()
     (tmp_path / ".hasys/aside/1.a").symlink_to(tmp_path / "live")
     (tmp_path / ".hasys/aside/2.b").write_bytes(b"kept")
-    disk.clear_aside("line", {b"1.a": b"a", b"2.b": b"a/b"})
+    disk.clear_staging("line", {b"1.a": b"a", b"2.b": b"a/b"})
     assert not os.listdir(tmp_path / "live")
-    assert _kept(tmp_path) == {"2.b": b"kept"}
+    assert _backed_up_files(tmp_path) == {"2.b": b"kept"}
 
 
 @pytest.fixture
@@ -89,8 +89,8 @@ def test_tree_of_any_depth_is_deleted_without_following_links(deep_path: Path) -
     for _ in range(1500):
         os.mkdir("next", dir_fd=fd)
         os.symlink(deep_path / "outside", "link", dir_fd=fd)
-        above, fd = fd, os.open("next", os.O_RDONLY, dir_fd=fd)
-        os.close(above)
+        parent, fd = fd, os.open("next", os.O_RDONLY, dir_fd=fd)
+        os.close(parent)
     os.close(fd)
     remove_tree(str(deep_path / "top"))
     assert os.listdir(deep_path) == ["outside"]

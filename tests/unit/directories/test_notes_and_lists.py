@@ -10,190 +10,194 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import lists
-from hasys.directories.lists import ListsFile
-from hasys.directories.notes import NotesFile
-from hasys.directories.scribe import Scribe
-from hasys.fuse.loop import Loop
+from hasys.directories.lists import IntentLogFile
+from hasys.directories.notes import MetadataFile
+from hasys.directories.scribe import MetadataWriter
+from hasys.fuse.loop import EventLoop
 from hasys.model.copyset import CopySet, Notes
 from hasys.model.errors import Refused
-from hasys.replication.outside import Mark, Record
+from hasys.replication.outside import Checkpoint, IntentRecord
 
-A, B, C = (Mark(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
-FILE = Record(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, linked=True, name=b"f")
-FOLDER = Record(b"d" * 16)
+A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
+FILE_RECORD = IntentRecord(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, hard_linked=True, name=b"f")
+DIRECTORY_RECORD = IntentRecord(b"d" * 16)
 
 
-class Turns:
+class ManualLoop:
     """A loop whose threads have done their work when they are asked."""
 
     def __init__(self) -> None:
-        self.waiting: list[Callable[[], None]] = []
+        self.pending: list[Callable[[], None]] = []
 
-    def work(self, job: Callable[[], object], then: Callable[[object], None]) -> None:
-        self.waiting.append(lambda: then(job()))
+    def run_in_thread(self, job: Callable[[], object], on_done: Callable[[object], None]) -> None:
+        self.pending.append(lambda: on_done(job()))
 
     def run(self) -> None:
-        while self.waiting:
-            self.waiting.pop(0)()
+        while self.pending:
+            self.pending.pop(0)()
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[int]:
+def directory_fd(tmp_path: Path) -> Iterator[int]:
     fd = os.open(tmp_path, os.O_RDONLY)
     yield fd
     os.close(fd)
 
 
 @pytest.fixture
-def loop() -> Turns:
-    return Turns()
+def loop() -> ManualLoop:
+    return ManualLoop()
 
 
-def scribe(loop: object) -> Scribe:
-    def failed(why: str) -> None:
-        raise AssertionError(why)
+def make_writer(loop: object) -> MetadataWriter:
+    def on_failure(reason: str) -> None:
+        raise AssertionError(reason)
 
-    assert isinstance(loop, Turns | Loop)
-    return Scribe(loop, failed)  # type: ignore[arg-type]
+    assert isinstance(loop, ManualLoop | EventLoop)
+    return MetadataWriter(loop, on_failure)  # type: ignore[arg-type]
 
 
-def test_notes_are_read_again_and_a_torn_write_leaves_those_before(folder: int, loop: Turns, tmp_path: Path) -> None:
+def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
+) -> None:
     first, second = Notes("x", CopySet({"n1": "1"}, generation=1)), Notes("x", CopySet({"n1": "1"}, generation=2))
-    notes = NotesFile(folder, scribe(loop))
-    assert not notes.known
-    said: list[int] = []
-    notes.write(first, lambda: said.append(1))
-    assert not said
+    metadata_file = MetadataFile(directory_fd, make_writer(loop))
+    assert not metadata_file.initialized
+    confirmed: list[int] = []
+    metadata_file.write(first, lambda: confirmed.append(1))
+    assert not confirmed
     loop.run()
-    notes.write(second, lambda: said.append(2))
+    metadata_file.write(second, lambda: confirmed.append(2))
     loop.run()
-    assert said == [1, 2]
-    notes.close()
+    assert confirmed == [1, 2]
+    metadata_file.close()
 
-    read = NotesFile(folder, scribe(loop))
-    assert (read.known, read.notes) == (True, second)
-    read.close()
+    reopened = MetadataFile(directory_fd, make_writer(loop))
+    assert (reopened.initialized, reopened.metadata) == (True, second)
+    reopened.close()
     content = bytearray((tmp_path / "notes").read_bytes())
     content[40] ^= 1  # the second notes have the first place
     (tmp_path / "notes").write_bytes(content)
-    read = NotesFile(folder, scribe(loop))
-    assert read.notes == first
-    read.close()
+    reopened = MetadataFile(directory_fd, make_writer(loop))
+    assert reopened.metadata == first
+    reopened.close()
 
 
-def test_one_process_has_the_copy(folder: int, loop: Turns) -> None:
-    notes = NotesFile(folder, scribe(loop))
+def test_only_one_process_can_open_the_replica(directory_fd: int, loop: ManualLoop) -> None:
+    metadata_file = MetadataFile(directory_fd, make_writer(loop))
     with pytest.raises(Refused, match="another process"):
-        NotesFile(folder, scribe(loop))
-    notes.close()
+        MetadataFile(directory_fd, make_writer(loop))
+    metadata_file.close()
 
 
-def test_nothing_is_said_to_be_written_after_the_disk_failed(folder: int, loop: Turns) -> None:
-    why: list[str] = []
-    notes = NotesFile(folder, Scribe(loop, why.append))  # type: ignore[arg-type]
-    notes.close()
-    notes.write(Notes("x"), lambda: why.append("written"))
-    notes.write(Notes("x"), lambda: why.append("written"))
+def test_no_write_is_confirmed_after_a_disk_failure(directory_fd: int, loop: ManualLoop) -> None:
+    events: list[str] = []
+    metadata_file = MetadataFile(directory_fd, MetadataWriter(loop, events.append))  # type: ignore[arg-type]
+    metadata_file.close()
+    metadata_file.write(Notes("x"), lambda: events.append("written"))
+    metadata_file.write(Notes("x"), lambda: events.append("written"))
     loop.run()
-    assert len(why) == 1
-    assert "cannot be written" in why[0]
+    assert len(events) == 1
+    assert "cannot be written" in events[0]
 
 
-def filled(folder: int, loop: Turns) -> ListsFile:
-    found = ListsFile(folder, scribe(loop))
-    for mark, records in ((A, [FOLDER]), (B, [FILE]), (C, [FOLDER])):
-        found.open(mark)
-        found.add(records, lambda: None)
-        if mark is not C:
-            found.good(mark.name, lambda: None)
+def make_filled_log(folder: int, loop: ManualLoop) -> IntentLogFile:
+    log = IntentLogFile(folder, make_writer(loop))
+    for checkpoint, records in ((A, [DIRECTORY_RECORD]), (B, [FILE_RECORD]), (C, [DIRECTORY_RECORD])):
+        log.open(checkpoint)
+        log.add(records, lambda: None)
+        if checkpoint is not C:
+            log.mark_durable(checkpoint.name, lambda: None)
     loop.run()
-    return found
+    return log
 
 
-def test_lists_say_what_was_entered_since_each(folder: int, loop: Turns) -> None:
-    filled(folder, loop).close()
-    found = ListsFile(folder, scribe(loop))
-    assert found.marks() == [A, B]
-    assert set(found.since(b"a")) == {FOLDER, FILE}
-    assert list(found.since(b"c")) == [FOLDER]
-    found.merge(b"b")
-    assert (found.marks(), set(found.since(b"a"))) == ([A], {FOLDER, FILE})
-    found.drop_before(b"c")
-    assert (found.marks(), set(found.since(b"a"))) == ([], set())
+def test_log_returns_the_records_since_each_checkpoint(directory_fd: int, loop: ManualLoop) -> None:
+    make_filled_log(directory_fd, loop).close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert log.durable_checkpoints() == [A, B]
+    assert set(log.records_since(b"a")) == {DIRECTORY_RECORD, FILE_RECORD}
+    assert list(log.records_since(b"c")) == [DIRECTORY_RECORD]
+    log.merge(b"b")
+    assert (log.durable_checkpoints(), set(log.records_since(b"a"))) == ([A], {DIRECTORY_RECORD, FILE_RECORD})
+    log.drop_before(b"c")
+    assert (log.durable_checkpoints(), set(log.records_since(b"a"))) == ([], set())
     loop.run()
-    found.close()
-    found = ListsFile(folder, scribe(loop))
-    assert list(found.since(b"c")) == [FOLDER]
-    found.clear(lambda: None)
+    log.close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert list(log.records_since(b"c")) == [DIRECTORY_RECORD]
+    log.clear(lambda: None)
     loop.run()
-    assert not list(found.since(b"c"))
-    found.close()
+    assert not list(log.records_since(b"c"))
+    log.close()
 
 
-def test_entries_are_answered_in_order_once_they_are_on_the_disk(folder: int, loop: Turns) -> None:
-    found = ListsFile(folder, scribe(loop))
-    said: list[int] = []
-    found.add([FOLDER], lambda: said.append(0))
-    assert said == [0]  # there is no list in which it could stand
-    found.open(A)
+def test_records_are_confirmed_in_order_once_durable(directory_fd: int, loop: ManualLoop) -> None:
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    confirmed: list[int] = []
+    log.add([DIRECTORY_RECORD], lambda: confirmed.append(0))
+    assert confirmed == [0]  # there is no list in which it could stand
+    log.open(A)
     for number in (1, 2, 3):
-        found.add([FOLDER], lambda number=number: said.append(number))  # type: ignore[misc]
-    assert said == [0]
-    assert len(loop.waiting) == 1  # one sync for the first, one for all others
+        log.add([DIRECTORY_RECORD], lambda number=number: confirmed.append(number))  # type: ignore[misc]
+    assert confirmed == [0]
+    assert len(loop.pending) == 1  # one sync for the first, one for all others
     loop.run()
-    assert said == [0, 1, 2, 3]
-    found.close()
+    assert confirmed == [0, 1, 2, 3]
+    log.close()
 
 
-def test_a_power_cut_at_any_byte_costs_only_what_was_not_answered(folder: int, loop: Turns, tmp_path: Path) -> None:
-    found = filled(folder, loop)
-    before = found._end
-    found.add([FILE], lambda: None)
-    loop.run()
-    after = found._end
-    found.close()
-    whole = (tmp_path / "lists").read_bytes()
-    for cut in range(before, after):
-        (tmp_path / "lists").write_bytes(whole[:cut] + bytes(len(whole) - cut))
-        found = ListsFile(folder, scribe(loop))
-        assert (found.marks(), list(found.since(b"c"))) == ([A, B], [FOLDER])
-        found.good(b"c", lambda: None)
-        loop.run()
-        found.close()
-        found = ListsFile(folder, scribe(loop))
-        assert found.marks() == [A, B, C]
-        found.close()
-
-
-def test_a_long_life_does_not_make_the_file_long(
-    folder: int, loop: Turns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_power_cut_at_any_byte_loses_only_unconfirmed_records(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(lists, "ROOM", 4096)
-    found = filled(folder, loop)
-    said: list[int] = []
+    log = make_filled_log(directory_fd, loop)
+    before = log._end
+    log.add([FILE_RECORD], lambda: None)
+    loop.run()
+    after = log._end
+    log.close()
+    content = (tmp_path / "lists").read_bytes()
+    for offset in range(before, after):
+        (tmp_path / "lists").write_bytes(content[:offset] + bytes(len(content) - offset))
+        log = IntentLogFile(directory_fd, make_writer(loop))
+        assert (log.durable_checkpoints(), list(log.records_since(b"c"))) == ([A, B], [DIRECTORY_RECORD])
+        log.mark_durable(b"c", lambda: None)
+        loop.run()
+        log.close()
+        log = IntentLogFile(directory_fd, make_writer(loop))
+        assert log.durable_checkpoints() == [A, B, C]
+        log.close()
+
+
+def test_log_file_stays_small_over_time(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lists, "PREALLOCATE_BYTES", 4096)
+    log = make_filled_log(directory_fd, loop)
+    confirmed: list[int] = []
     for number in range(300):
-        found.add([Record(number.to_bytes(16, "big"))], lambda number=number: said.append(number))  # type: ignore[misc]
+        log.add([IntentRecord(number.to_bytes(16, "big"))], lambda number=number: confirmed.append(number))  # type: ignore[misc]
         if number % 10 == 0:
-            found.open(Mark(b"%d" % number, bytes(16)))
-            found.good(b"%d" % number, lambda: None)
-            found.drop_before(b"%d" % number)
+            log.open(Checkpoint(b"%d" % number, bytes(16)))
+            log.mark_durable(b"%d" % number, lambda: None)
+            log.drop_before(b"%d" % number)
             loop.run()
     loop.run()
-    assert said == list(range(300))
-    last = set(found.since(b"290"))
-    found.close()
+    assert confirmed == list(range(300))
+    last = set(log.records_since(b"290"))
+    log.close()
     assert (tmp_path / "lists").stat().st_size < 4 * 4096
-    found = ListsFile(folder, scribe(loop))
-    assert set(found.since(b"290")) == last == {Record(n.to_bytes(16, "big")) for n in range(291, 300)}
-    found.close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert set(log.records_since(b"290")) == last == {IntentRecord(n.to_bytes(16, "big")) for n in range(291, 300)}
+    log.close()
 
 
-def test_on_a_full_disk_the_lists_go_on_in_the_room_that_they_have(
-    folder: int, loop: Turns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_log_uses_its_preallocated_space_on_a_full_disk(
+    directory_fd: int, loop: ManualLoop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lists, "ROOM", 4096)
-    found = filled(folder, loop)
-    write, full = os.pwrite, (tmp_path / "lists").stat().st_size
+    monkeypatch.setattr(lists, "PREALLOCATE_BYTES", 4096)
+    log = make_filled_log(directory_fd, loop)
+    write, full_size = os.pwrite, (tmp_path / "lists").stat().st_size
 
     def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
         """No file grows any more: what fits is taken."""
@@ -203,36 +207,36 @@ def test_on_a_full_disk_the_lists_go_on_in_the_room_that_they_have(
         return write(fd, rest, offset)
 
     monkeypatch.setattr(os, "pwrite", pwrite)
-    said: list[int] = []
-    found._size = 1 << 20  # the file is due to be written anew
+    confirmed: list[int] = []
+    log._size = 1 << 20  # the file is due to be written anew
     for number in range(20):
-        found.add([Record(number.to_bytes(16, "big"))], lambda number=number: said.append(number))  # type: ignore[misc]
+        log.add([IntentRecord(number.to_bytes(16, "big"))], lambda number=number: confirmed.append(number))  # type: ignore[misc]
         loop.run()
-    found.close()
-    assert said == list(range(20))
-    assert (tmp_path / "lists").stat().st_size == full
+    log.close()
+    assert confirmed == list(range(20))
+    assert (tmp_path / "lists").stat().st_size == full_size
     assert os.listdir(tmp_path) == ["lists"]
-    found = ListsFile(folder, scribe(loop))
-    assert set(found.since(b"c")) == {FOLDER, *(Record(n.to_bytes(16, "big")) for n in range(20))}
-    found.close()
+    log = IntentLogFile(directory_fd, make_writer(loop))
+    assert set(log.records_since(b"c")) == {DIRECTORY_RECORD, *(IntentRecord(n.to_bytes(16, "big")) for n in range(20))}
+    log.close()
 
 
-def test_an_entry_that_a_full_disk_took_in_part_is_not_answered(
-    folder: int, monkeypatch: pytest.MonkeyPatch, loop: Turns
+def test_partly_written_record_on_a_full_disk_is_not_confirmed(
+    directory_fd: int, monkeypatch: pytest.MonkeyPatch, loop: ManualLoop
 ) -> None:
-    why: list[str] = []
-    found = ListsFile(folder, Scribe(loop, why.append))  # type: ignore[arg-type]
-    found.open(A)
+    events: list[str] = []
+    log = IntentLogFile(directory_fd, MetadataWriter(loop, events.append))  # type: ignore[arg-type]
+    log.open(A)
     loop.run()
-    taken = iter((5,))
+    write_sizes = iter((5,))
 
     def pwrite(fd: int, data: bytes | memoryview, offset: int) -> int:
-        if (done := next(taken, 0)) == 0:
+        if (written := next(write_sizes, 0)) == 0:
             raise OSError(errno.ENOSPC, "No space left on device")
-        return done
+        return written
 
     monkeypatch.setattr(os, "pwrite", pwrite)
-    found.add([FILE], lambda: why.append("answered"))
+    log.add([FILE_RECORD], lambda: events.append("answered"))
     loop.run()
-    assert why == ["No space left on device: the notes of the copy cannot be written"]
-    found.close()
+    assert events == ["No space left on device: the notes of the copy cannot be written"]
+    log.close()

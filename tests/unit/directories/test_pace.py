@@ -4,26 +4,26 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.directories.pace import ANY, LOOK, QUEUE, paced
+from hasys.directories.pace import MAX_QUEUE_DELAY_US, SAMPLE_SECONDS, UNLIMITED, next_rate
 
-KEPT = 0.25
+ROUTER_BUFFER_SECONDS = 0.25
 """Seconds of traffic that the router keeps."""
 
 
-@pytest.mark.parametrize("line", [20_000, 100_000, 1_000_000, 50_000_000])
-def test_a_narrow_line_is_used_well_and_its_queue_stays_short(line: int) -> None:
-    rate, queue, arrived, worst = ANY, 0.0, 0.0, 0.0
-    for look in range(200):
-        sent = min(rate, 4 * line) * LOOK + queue
-        gone = min(sent, line * LOOK)
-        queue = min(sent - gone, line * KEPT)
-        rate = paced(rate, gone / LOOK, round(queue / line * 1e6), True)
-        if look > 10:  # it has found the width
-            arrived, worst = arrived + gone, max(worst, queue / line)
-    assert arrived > 0.85 * line * LOOK * 189
-    assert worst < 3 * QUEUE / 1e6
+@pytest.mark.parametrize("bandwidth", [20_000, 100_000, 1_000_000, 50_000_000])
+def test_link_is_well_utilized_and_its_queue_stays_short(bandwidth: int) -> None:
+    rate, queue, total_delivered, max_delay = UNLIMITED, 0.0, 0.0, 0.0
+    for sample in range(200):
+        sent = min(rate, 4 * bandwidth) * SAMPLE_SECONDS + queue
+        delivered = min(sent, bandwidth * SAMPLE_SECONDS)
+        queue = min(sent - delivered, bandwidth * ROUTER_BUFFER_SECONDS)
+        rate = next_rate(rate, delivered / SAMPLE_SECONDS, round(queue / bandwidth * 1e6), True)
+        if sample > 10:  # it has found the width
+            total_delivered, max_delay = total_delivered + delivered, max(max_delay, queue / bandwidth)
+    assert total_delivered > 0.85 * bandwidth * SAMPLE_SECONDS * 189
+    assert max_delay < 3 * MAX_QUEUE_DELAY_US / 1e6
 
 
-def test_a_connection_that_has_nothing_to_send_keeps_its_pace() -> None:
-    assert paced(ANY, 0.0, 10 * QUEUE, False) == ANY
-    assert paced(70_000, 0.0, 0, False) == 70_000
+def test_idle_connection_keeps_its_rate() -> None:
+    assert next_rate(UNLIMITED, 0.0, 10 * MAX_QUEUE_DELAY_US, False) == UNLIMITED
+    assert next_rate(70_000, 0.0, 0, False) == 70_000

@@ -10,53 +10,53 @@ from typing import Any
 
 import pytest
 
-from hasys.directories.parcel import ParcelFile
+from hasys.directories.parcel import SpoolFile
 from hasys.replication.changes import ROOT, Written
-from hasys.replication.messages import Gone
+from hasys.replication.messages import AbsentNames
 
 ID = b"f" * 16
-MESSAGES = (Gone(ROOT, (b"a", b"b")), Written(ID, 0, b"x" * (3 << 20)), Written(ID, 5, b"y"))
+MESSAGES = (AbsentNames(ROOT, (b"a", b"b")), Written(ID, 0, b"x" * (3 << 20)), Written(ID, 5, b"y"))
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Iterator[int]:
+def directory_fd(tmp_path: Path) -> Iterator[int]:
     fd = os.open(tmp_path, os.O_RDONLY)
     yield fd
     os.close(fd)
 
 
-def at_once(turn: Callable[[], Callable[[], Any]], then: Callable[[Any], None]) -> None:
-    then(turn()())
+def run_inline(prepare: Callable[[], Callable[[], Any]], on_done: Callable[[Any], None]) -> None:
+    on_done(prepare()())
 
 
-def opened(folder: int, share: float = 0.5) -> ParcelFile:
-    scribe: Any = SimpleNamespace(do=at_once)
-    return ParcelFile(folder, "round", scribe, share, 1 << 40)
+def open_spool(folder: int, share: float = 0.5) -> SpoolFile:
+    writer: Any = SimpleNamespace(do=run_inline)
+    return SpoolFile(folder, "round", writer, share, 1 << 40)
 
 
-def test_what_was_sealed_is_there_for_the_next_worker(folder: int, tmp_path: Path) -> None:
-    parcel, done = opened(folder), []
-    assert all(parcel.add(message) for message in MESSAGES)
-    parcel.seal(lambda: done.append(True))
-    parcel.close()
-    later = opened(folder)
-    assert (done, later.whole) == ([True], True)
-    assert [bytes(m.data) if isinstance(m, Written) else m for m in later.read()] == [
+def test_sealed_batch_is_available_to_the_next_worker(directory_fd: int, tmp_path: Path) -> None:
+    spool, done = open_spool(directory_fd), []
+    assert all(spool.add(message) for message in MESSAGES)
+    spool.seal(lambda: done.append(True))
+    spool.close()
+    reopened = open_spool(directory_fd)
+    assert (done, reopened.sealed) == ([True], True)
+    assert [bytes(m.data) if isinstance(m, Written) else m for m in reopened.read()] == [
         m.data if isinstance(m, Written) else m for m in MESSAGES
     ]
-    later.clear()
+    reopened.clear()
     assert os.listdir(tmp_path) == []
 
 
-def test_what_was_not_sealed_is_gone(folder: int, tmp_path: Path) -> None:
-    parcel = opened(folder)
-    parcel.add(MESSAGES[0])
-    parcel.close()
-    assert not opened(folder).whole
+def test_unsealed_batch_is_discarded(directory_fd: int, tmp_path: Path) -> None:
+    spool = open_spool(directory_fd)
+    spool.add(MESSAGES[0])
+    spool.close()
+    assert not open_spool(directory_fd).sealed
     assert os.listdir(tmp_path) == []
 
 
-def test_a_round_takes_no_more_than_its_share_of_the_disk(folder: int) -> None:
-    parcel = opened(folder, share=0.0)
-    assert not parcel.add(MESSAGES[1])
-    assert parcel.room() < 0
+def test_batch_uses_no_more_than_its_share_of_the_disk(directory_fd: int) -> None:
+    spool = open_spool(directory_fd, share=0.0)
+    assert not spool.add(MESSAGES[1])
+    assert spool.free_bytes() < 0

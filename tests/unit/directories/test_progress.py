@@ -6,37 +6,37 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories.progress import FILE, SAMPLE, Progress, Size, measure
+from hasys.directories.progress import FILE_COST_BYTES, SAMPLE_INTERVAL, ResyncProgress, TreeSize, measure_trees
 
 
-def test_what_is_left_and_how_fast_it_goes() -> None:
-    progress = Progress(100.0)
-    progress.look(500, 1, 101.0)
-    assert progress.left() == Size()
-    progress.whole = Size(2000, 4)
-    progress.look(1000, 2, 102.0)
-    assert (progress.left(), progress.rate, progress.still(102.0)) == (Size(1000, 2), 500.0, 0.0)
-    progress.look(1000, 2, 107.0)
-    assert progress.still(107.0) == 5.0
+def test_progress_reports_remaining_work_rate_and_stall_time() -> None:
+    progress = ResyncProgress(100.0)
+    progress.update(500, 1, 101.0)
+    assert progress.remaining() == TreeSize()
+    progress.total = TreeSize(2000, 4)
+    progress.update(1000, 2, 102.0)
+    assert (progress.remaining(), progress.rate, progress.seconds_stalled(102.0)) == (TreeSize(1000, 2), 500.0, 0.0)
+    progress.update(1000, 2, 107.0)
+    assert progress.seconds_stalled(107.0) == 5.0
     assert progress.rate < 500.0
 
 
-def test_small_files_take_their_time_too() -> None:
-    progress = Progress(0.0)
-    progress.whole = Size(FILE, 101)
-    progress.look(FILE, 1, 1.0)  # the large one first
-    assert (progress.left(), progress.seconds()) == (Size(0, 100), 50.0)
+def test_time_estimate_includes_a_cost_per_file() -> None:
+    progress = ResyncProgress(0.0)
+    progress.total = TreeSize(FILE_COST_BYTES, 101)
+    progress.update(FILE_COST_BYTES, 1, 1.0)  # the large one first
+    assert (progress.remaining(), progress.seconds_left()) == (TreeSize(0, 100), 50.0)
 
 
-def test_a_directory_is_measured_without_what_is_the_copys_own(tmp_path: Path) -> None:
+def test_tree_size_excludes_replica_metadata(tmp_path: Path) -> None:
     for name, size in (("a", 10), ("b/c", 20), (".hasys/notes", 1000)):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(bytes(size))
-    assert measure([str(tmp_path)]) == Size(30, 2)
+    assert measure_trees([str(tmp_path)]) == TreeSize(30, 2)
 
 
-def test_of_very_many_files_some_are_asked_for_their_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.directories.progress.MANY", 10)
-    for number in range(10 + 3 * SAMPLE):
+def test_size_of_very_many_files_is_estimated_by_sampling(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.directories.progress.MAX_EXACT_FILES", 10)
+    for number in range(10 + 3 * SAMPLE_INTERVAL):
         (tmp_path / str(number)).write_bytes(b"12345")
-    assert measure([str(tmp_path)]) == Size(5 * (10 + 3 * SAMPLE), 10 + 3 * SAMPLE)
+    assert measure_trees([str(tmp_path)]) == TreeSize(5 * (10 + 3 * SAMPLE_INTERVAL), 10 + 3 * SAMPLE_INTERVAL)

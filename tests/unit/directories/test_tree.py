@@ -10,16 +10,16 @@ from tests.proofs import proves
 
 
 @proves("D4")
-def test_a_descriptor_in_use_outlives_the_opening_of_thousands(tmp_path: Path) -> None:
+def test_descriptor_in_use_is_not_evicted_when_other_files_are_opened(tmp_path: Path) -> None:
     (tmp_path / "folder").mkdir()
     for name in "abcd":
         (tmp_path / name).touch()
     tree = Tree(os.open(tmp_path, os.O_RDONLY))
-    tree._limit = 4
-    held = tree.open(tree.look(tree.root, b"folder")[0])
+    tree._max_open = 4
+    held = tree.open(tree.lookup(tree.root, b"folder")[0])
     inode = os.fstat(held).st_ino
     for name in "abcd":
-        node = tree.look(tree.root, name.encode())[0]
-        node.uses += 1
+        node = tree.lookup(tree.root, name.encode())[0]
+        node.refs += 1
         tree.open(node)
     assert os.fstat(held).st_ino == inode

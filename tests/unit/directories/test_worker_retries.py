@@ -9,9 +9,9 @@ def test_repeated_settings_start_no_second_series_of_retries(tmp_path, monkeypat
     """Two series would inspect the replica twice, the second time while it is already in use."""
     for name in ("Loop", "Agent", "listening", "Mounts"):
         monkeypatch.setattr(worker, name, Mock())
-    holding = Mock(side_effect=worker.Refused("mount its disk"))
-    monkeypatch.setattr(worker, "Holding", holding)
-    made = worker.Worker(tmp_path, "shop")
+    open_replica = Mock(side_effect=worker.Refused("mount its disk"))
+    monkeypatch.setattr(worker, "OpenReplica", open_replica)
+    process = worker.Worker(tmp_path, "shop")
     for _ in range(2):
-        made._heard(talk.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""))
-    assert [call.args[1] for call in made._loop.later.call_args_list].count(made._hold) == 1
+        process._on_agent_message(talk.Settings("c/shop", "shop", "n1", (), {}, "", "", "", ""))
+    assert [call.args[1] for call in process._loop.call_later.call_args_list].count(process._open_replica) == 1

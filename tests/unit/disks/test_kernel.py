@@ -9,56 +9,58 @@ import pytest
 
 from hasys.disks import device, kernel
 from hasys.disks.device import Disk
-from hasys.disks.kernel import LinuxKernel
-from hasys.model.mounts import Mount, parse
+from hasys.disks.kernel import LinuxDiskOperations
+from hasys.model.mounts import Mount, parse_mountinfo
 
 DISK = Disk("/dev/sdb", "8:9999", 5)
-MOUNTED = parse("22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /srv/data rw - ext4 /dev/sdb rw\n")
+MOUNTED = parse_mountinfo("22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /srv/data rw - ext4 /dev/sdb rw\n")
 
 
 @pytest.fixture
-def tables(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Mount, ...]]:
+def mount_tables(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Mount, ...]]:
     """What is mounted in each namespace."""
-    found: list[tuple[Mount, ...]] = [()]
+    by_namespace: list[tuple[Mount, ...]] = [()]
 
-    def each(_: LinuxKernel) -> Iterator[tuple[str, object]]:
-        for number, table in enumerate(found):
+    def fake_namespaces(_: LinuxDiskOperations) -> Iterator[tuple[str, object]]:
+        for number, table in enumerate(by_namespace):
             yield f"mnt:[{number}]", lambda table=table: table
 
-    monkeypatch.setattr(LinuxKernel, "_namespaces", each)
-    return found
+    monkeypatch.setattr(LinuxDiskOperations, "_namespaces", fake_namespaces)
+    return by_namespace
 
 
-def fails(code: int) -> object:
-    def ask(_: str) -> bool:
+def failing_with(code: int) -> object:
+    def check(_: str) -> bool:
         raise OSError(code, "")
 
-    return ask
+    return check
 
 
-def test_a_device_that_vanished_is_in_use_while_any_namespace_has_it_mounted(
-    tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
+def test_vanished_device_is_in_use_while_mounted_in_any_namespace(
+    mount_tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(device, "in_use", fails(errno.ENXIO))
-    assert not LinuxKernel(DISK, "/srv/data").in_use()
-    tables.append(MOUNTED)
-    assert LinuxKernel(DISK, "/srv/data").in_use()
+    monkeypatch.setattr(device, "is_in_use", failing_with(errno.ENXIO))
+    assert not LinuxDiskOperations(DISK, "/srv/data").is_in_use()
+    mount_tables.append(MOUNTED)
+    assert LinuxDiskOperations(DISK, "/srv/data").is_in_use()
 
 
-def test_a_device_that_may_not_be_asked_is_in_use(
-    tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
+def test_device_is_in_use_when_check_is_not_permitted(
+    mount_tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(device, "in_use", fails(errno.EPERM))
-    assert LinuxKernel(DISK, "/srv/data").in_use()
+    monkeypatch.setattr(device, "is_in_use", failing_with(errno.EPERM))
+    assert LinuxDiskOperations(DISK, "/srv/data").is_in_use()
 
 
-def test_nobody_touches_a_later_disk_that_has_the_number_now(
-    tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
+def test_new_disk_with_same_device_number_is_not_touched(
+    mount_tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(device, "in_use", lambda _: True)
+    monkeypatch.setattr(device, "is_in_use", lambda _: True)
     monkeypatch.setattr(device, "seq_of", lambda _: 6)
     monkeypatch.setattr(kernel.namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
-    tables[0] = parse("22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /backup rw - ext4 /dev/sdb rw\n")
-    later = LinuxKernel(DISK, "/srv/data")
-    later.unmount()
-    assert not later.in_use()
+    mount_tables[0] = parse_mountinfo(
+        "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /backup rw - ext4 /dev/sdb rw\n"
+    )
+    operations = LinuxDiskOperations(DISK, "/srv/data")
+    operations.unmount()
+    assert not operations.is_in_use()

@@ -9,7 +9,9 @@ import pytest
 from hasys.disks import device, size
 
 
-def test_a_volume_is_asked_for_after_the_disks_below_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logical_volume_is_refreshed_after_underlying_disks_are_rescanned(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     disk, volume = tmp_path / "devices/sdb", tmp_path / "devices/dm-0"
     (disk / "device").mkdir(parents=True)
     (disk / "device/rescan").write_text("")
@@ -20,10 +22,10 @@ def test_a_volume_is_asked_for_after_the_disks_below_it(tmp_path: Path, monkeypa
     (volume / "dm/uuid").write_text("LVM-x\n")
     (volume / "dm/name").write_text("vg-data\n")
     (tmp_path / "dev/block").mkdir(parents=True)
-    for number, folder in (("8:16", disk), ("252:0", volume)):
-        (tmp_path / "dev/block" / number).symlink_to(folder)
-    asked: list[tuple[str, ...]] = []
+    for number, directory in (("8:16", disk), ("252:0", volume)):
+        (tmp_path / "dev/block" / number).symlink_to(directory)
+    commands: list[tuple[str, ...]] = []
     monkeypatch.setattr(device, "SYS", tmp_path)
-    monkeypatch.setattr(size, "_run", lambda *words: asked.append((*words, (disk / "device/rescan").read_text())))
-    size.look_anew("252:0")
-    assert asked == [("lvchange", "--refresh", "/dev/mapper/vg-data", "1")]
+    monkeypatch.setattr(size, "_run", lambda *argv: commands.append((*argv, (disk / "device/rescan").read_text())))
+    size.rescan("252:0")
+    assert commands == [("lvchange", "--refresh", "/dev/mapper/vg-data", "1")]

@@ -10,22 +10,22 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from hasys.config import Watchdog
+from hasys.config import WatchdogConfig
 from hasys.guard import journal
 from hasys.guard.core import Guard
 from hasys.guard.entries import MountEntry, SharedEntry
-from hasys.guard.fence import LetGo
-from hasys.guard.gate import Gate, GateCounts, GateFailed
+from hasys.guard.fence import ReleaseProgress
+from hasys.guard.gate import AddressFilter, FilterError, FilterStats
 from hasys.guard.journal import Report
-from hasys.guard.loop import Loop
-from hasys.guard.parts import Notebook, Parts, Rounds, Writer
-from hasys.guard.plan import Agent, Book
-from hasys.guard.protocol import StoreAt
-from hasys.guard.watchdog import WatchdogKeeper
+from hasys.guard.loop import EventLoop
+from hasys.guard.parts import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
+from hasys.guard.plan import AgentProcess, PersistentState
+from hasys.guard.protocol import StoreEndpoint
+from hasys.guard.watchdog import WatchdogManager
 from hasys.lease import probing
-from hasys.lease.held import KeeperState, Planned
-from hasys.lease.keeping import Keeper
-from hasys.lease.probing import Question
+from hasys.lease.held import HolderState, PlannedGroup
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.probing import ProbeRequest
 from hasys.lease.wire import Grant, KeepAlive, decode, encode
 from hasys.model.timing import PROFILES
 from hasys.netlink import Link
@@ -34,7 +34,7 @@ KEY = bytes(32)
 TIMING = PROFILES["default"]
 
 
-class VirtualLoop(Loop):
+class VirtualLoop(EventLoop):
     """Timers only, run by :meth:`advance`."""
 
     def __init__(self) -> None:
@@ -48,174 +48,185 @@ class VirtualLoop(Loop):
         while self._timers and self._timers[0].when <= end:
             timer = heapq.heappop(self._timers)
             self.time = max(self.time, timer.when)
-            if timer.call is not None:
-                timer.call()
+            if timer.callback is not None:
+                timer.callback()
         self.time = end
 
 
-class FakeGate(Gate):
+class FakeAddressFilter(AddressFilter):
     """Remembers what is held and until when; fails when told to."""
 
     def __init__(self) -> None:
         self.table = "fake"
-        self.counts = GateCounts()
-        self.gated = frozenset()
+        self.stats = FilterStats()
+        self.filtered = frozenset()
         self.held = {}
-        self.named = self.others = frozenset()
+        self.address_interfaces = self.other_interfaces = frozenset()
         self.until: dict[str, float] = {}
-        self.fails: GateFailed | None = None
+        self.next_error: FilterError | None = None
         """Raised by the next hold, or returned by the next extend."""
         self.broken = False
-        self.unchanged = True
-        self._installed = ""
+        self.intact_result = True
+        self._installed_listing = ""
 
     def install(
-        self, named: Collection[str], others: Collection[str], gated: Collection[str], *, anew: bool = False
+        self,
+        address_interfaces: Collection[str],
+        other_interfaces: Collection[str],
+        addresses: Collection[str],
+        *,
+        recreate: bool = False,
     ) -> None:
         if self.broken:
-            raise GateFailed("gate: no memory")
-        self.named, self.others, self.gated = frozenset(named), frozenset(others), frozenset(gated)
-        self._installed = "yes"
+            raise FilterError("gate: no memory")
+        self.address_interfaces, self.other_interfaces, self.filtered = (
+            frozenset(address_interfaces),
+            frozenset(other_interfaces),
+            frozenset(addresses),
+        )
+        self._installed_listing = "yes"
 
-    def intact(self) -> bool:
-        return self.unchanged
+    def is_intact(self) -> bool:
+        return self.intact_result
 
-    def repair(self, named: Collection[str], others: Collection[str], noticed: float) -> None:
+    def repair(
+        self, address_interfaces: Collection[str], other_interfaces: Collection[str], detected_at: float
+    ) -> None:
         if self.broken:
             self.held = {}
-        self.install(named, others, self.gated)
-        self.counts.reinstalled += 1
-        self.unchanged = True
+        self.install(address_interfaces, other_interfaces, self.filtered)
+        self.stats.reinstalled += 1
+        self.intact_result = True
 
     def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
-        self._fail()
-        assert frozenset(addresses) <= self.gated
+        self._raise_next_error()
+        assert frozenset(addresses) <= self.filtered
         self.held[group], self.until[group] = frozenset(addresses), until
 
-    def extend(self, until: Mapping[str, float]) -> dict[str, GateFailed]:
-        wanted = {g: t for g, t in until.items() if g in self.held}
+    def extend(self, until: Mapping[str, float]) -> dict[str, FilterError]:
+        extensions = {g: t for g, t in until.items() if g in self.held}
         try:
-            self._fail()
-        except GateFailed as e:
-            return dict.fromkeys(wanted, e)
-        self.until.update(wanted)
+            self._raise_next_error()
+        except FilterError as e:
+            return dict.fromkeys(extensions, e)
+        self.until.update(extensions)
         return {}
 
     def drop(self, groups: Collection[str]) -> None:
         for group in groups:
             self.held.pop(group, None)
 
-    def mute(self, group: str, addresses: Iterable[str]) -> None:
-        muted = frozenset(addresses)
-        self.held = {g: live - muted for g, live in self.held.items()}
+    def block(self, group: str, addresses: Iterable[str]) -> None:
+        blocked = frozenset(addresses)
+        self.held = {g: live - blocked for g, live in self.held.items()}
 
-    def _fail(self) -> None:
-        fails, self.fails = self.fails, None
-        if fails is not None:
-            raise fails
+    def _raise_next_error(self) -> None:
+        error, self.next_error = self.next_error, None
+        if error is not None:
+            raise error
 
 
-class FakeFilter:
+class FakeFarmFilter:
     """Remembers what is open; fails when told to. Somebody may flush it."""
 
     def __init__(self) -> None:
         self.shared: dict[str, frozenset[SharedEntry]] = {}
         self.open: dict[str, tuple[int, int]] = {}
-        self.kept = 0
+        self.draining = 0
         """Buckets given away that clients still use."""
-        self.fails = self.flushed = False
+        self.failing = self.flushed = False
         self.repairs = 0
 
     def install(self, shared: Mapping[str, Collection[SharedEntry]]) -> None:
-        self._fail()
+        self._raise_if_failing()
         self.shared = {group: frozenset(entries) for group, entries in shared.items()}
         self.open = {group: self.open.get(group, (0, 0)) for group in shared}
 
-    def share(self, group: str, mine: int, whole: int) -> None:
-        self._fail()
+    def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
+        self._raise_if_failing()
         if self.flushed:
-            raise GateFailed("filter: no such table")
+            raise FilterError("filter: no such table")
         assert group in self.shared
-        assert whole & ~mine == 0
-        self.open[group] = mine, whole
+        assert exclusive & ~owned == 0
+        self.open[group] = owned, exclusive
 
-    def opened(self, group: str) -> int:
+    def open_buckets(self, group: str) -> int:
         return self.open[group][0]
 
-    def left(self, group: str) -> int:
-        return self.kept
+    def draining_buckets(self, group: str) -> int:
+        return self.draining
 
     def repair(self) -> bool:
-        self._fail()
+        self._raise_if_failing()
         if self.flushed:
             self.flushed, self.open = False, dict.fromkeys(self.shared, (0, 0))
             self.repairs += 1
             return True
         return False
 
-    def _fail(self) -> None:
-        if self.fails:
-            raise GateFailed("filter: no memory")
+    def _raise_if_failing(self) -> None:
+        if self.failing:
+            raise FilterError("filter: no memory")
 
 
 class FakeMachine:
     """What is on interfaces and in cgroups, and what was killed."""
 
     def __init__(self) -> None:
-        self.there: set[str] = set()
+        self.existing: set[str] = set()
         """Addresses on an interface, populated cgroups and mount points."""
-        self.immortal: set[str] = set()
-        self.agent = True
+        self.unkillable: set[str] = set()
+        self.agent_running = True
         self.agents_killed = 0
 
-    def kill_agent(self, agent: Agent) -> None:
+    def kill_agent(self, agent: AgentProcess) -> None:
         self.agents_killed += 1
-        self.agent = False
+        self.agent_running = False
 
-    def agent_alive(self, agent: Agent) -> bool:
-        return self.agent
+    def is_agent_alive(self, agent: AgentProcess) -> bool:
+        return self.agent_running
 
     def remove_addresses(self, addresses: Iterable[str], interface: str = "") -> None:
-        self.there -= set(addresses)
+        self.existing -= set(addresses)
 
-    def present(self, addresses: Iterable[str], interface: str = "") -> list[str]:
-        return sorted(set(addresses) & self.there)
+    def present_addresses(self, addresses: Iterable[str], interface: str = "") -> list[str]:
+        return sorted(set(addresses) & self.existing)
 
     def kill_cgroup(self, path: str) -> None:
-        if path not in self.immortal:
-            self.there.discard(path)
+        if path not in self.unkillable:
+            self.existing.discard(path)
 
-    def populated(self, path: str) -> bool:
-        return path in self.there
+    def has_live_processes(self, path: str) -> bool:
+        return path in self.existing
 
-    def hanging(self, path: str) -> list[str]:
+    def hung_processes(self, path: str) -> list[str]:
         return []
 
-    def let_go(self, entry: MountEntry) -> LetGo:
-        if entry.path not in self.immortal:
-            self.there.discard(entry.path)
-        return LetGo(entry.path not in self.there, f"n1 still uses {entry.device}")
+    def release_disk(self, entry: MountEntry) -> ReleaseProgress:
+        if entry.path not in self.unkillable:
+            self.existing.discard(entry.path)
+        return ReleaseProgress(entry.path not in self.existing, f"n1 still uses {entry.device}")
 
-    def mounted(self, entry: MountEntry) -> bool:
-        return entry.path in self.there
+    def is_disk_in_use(self, entry: MountEntry) -> bool:
+        return entry.path in self.existing
 
 
-class FakeStore:
+class FakeStateFile:
     """The disk."""
 
     def __init__(self) -> None:
-        self.saved = Book()
+        self.saved = PersistentState()
         self.full = False
 
-    def save(self, book: Book) -> None:
+    def save(self, state: PersistentState) -> None:
         if self.full:
             raise OSError(28, "No space left on device")
-        self.saved = book
+        self.saved = state
 
 
 class FakeLinks:
     def __init__(self) -> None:
-        self.found = [
+        self.interfaces = [
             Link("lo", 1, b"", True, True),
             Link("eth0", 2, b"", True, True),
             Link("eth1", 3, b"", True, True),
@@ -223,43 +234,43 @@ class FakeLinks:
         ]
 
     def links(self) -> list[Link]:
-        return self.found
+        return self.interfaces
 
 
-class FakeNetwork:
+class FakeLeaseSockets:
     """The leader at the other end: it sees every keep-alive, and grants while ``granting``."""
 
     def __init__(self) -> None:
         self.sent: list[KeepAlive] = []
-        self.to: list[tuple[str, ...]] = []
+        self.recipients: list[tuple[str, ...]] = []
         """To whom each of them went."""
-        self.everywhere: list[bool] = []
+        self.used_all_networks: list[bool] = []
         """Whether each of them went over every network."""
-        self.stores: tuple[StoreAt, ...] = ()
-        self.reached: dict[tuple[str, int], list[Question]] = {}
+        self.stores: tuple[StoreEndpoint, ...] = ()
+        self.probes: dict[tuple[str, int], list[ProbeRequest]] = {}
         """Way to a store (name, network) -> what was asked there. The test says which ways there are."""
 
-    def set_stores(self, stores: Iterable[StoreAt]) -> None:
+    def set_stores(self, stores: Iterable[StoreEndpoint]) -> None:
         self.stores = tuple(stores)
 
-    def ways(self) -> Collection[tuple[str, int]]:
-        return self.reached.keys()
+    def paths(self) -> Collection[tuple[str, int]]:
+        return self.probes.keys()
 
-    def ask(self, store: str, network: int, datagram: bytes) -> None:
-        question = probing.decode(datagram, "demo", lambda _: KEY)
-        assert isinstance(question, Question)
-        assert len(datagram) >= self.longest(store, network) * question.way.large
-        self.reached[store, network].append(question)
+    def send_on_path(self, store: str, network: int, datagram: bytes) -> None:
+        request = probing.decode(datagram, "demo", lambda _: KEY)
+        assert isinstance(request, ProbeRequest)
+        assert len(datagram) >= self.max_payload(store, network) * request.path.large
+        self.probes[store, network].append(request)
 
-    def longest(self, store: str, network: int) -> int:
+    def max_payload(self, store: str, network: int) -> int:
         return 1472
 
-    def send(self, stores: Iterable[str], datagram: bytes, now: float, *, everywhere: bool = True) -> None:
+    def send(self, stores: Iterable[str], datagram: bytes, now: float, *, all_networks: bool = True) -> None:
         message = decode(datagram, "demo", lambda _: KEY)
         assert isinstance(message, KeepAlive)
         self.sent.append(message)
-        self.to.append(tuple(stores))
-        self.everywhere.append(everywhere)
+        self.recipients.append(tuple(stores))
+        self.used_all_networks.append(all_networks)
 
 
 class FakeWatchdog:
@@ -267,72 +278,72 @@ class FakeWatchdog:
     it is started, when its timeout is set, and when its last descriptor is closed without the magic word. It remembers
     when, so that a test can ask when it would bark."""
 
-    NUMBER = 7
+    FD = 7
 
-    def __init__(self, clock: Callable[[], float], *, there: bool = True, stoppable: bool = True) -> None:
+    def __init__(self, clock: Callable[[], float], *, present: bool = True, stoppable: bool = True) -> None:
         self.timeout, self.stoppable = 60.0, stoppable
         self.clock = clock
-        self.there, self.armed = there, False
-        self.opened, self.kept = False, False
-        """``kept``: whoever started the guard has a descriptor too."""
-        self.fixed: float | None = None
+        self.present, self.armed = present, False
+        self.opened, self.supervisor_has_fd = False, False
+        """``supervisor_has_fd``: whoever started the guard has a descriptor too."""
+        self.fixed_timeout: float | None = None
         """The only timeout that its driver knows."""
         self.pets: list[float] = []
-        self._magic = False
+        self._magic_written = False
 
-    def open(self, settings: Watchdog, left: int | None = None, *, held: bool = False) -> FakeWatchdog:
-        if not self.there or settings.device.name not in ("watchdog", "watchdog0"):
+    def open(self, settings: WatchdogConfig, inherited_fd: int | None = None, *, held: bool = False) -> FakeWatchdog:
+        if not self.present or settings.device.name not in ("watchdog", "watchdog0"):
             raise FileNotFoundError(2, "No such file or directory")
-        assert left in (None, self.NUMBER)
-        if left is None:
-            if self.opened or self.kept:
+        assert inherited_fd in (None, self.FD)
+        if inherited_fd is None:
+            if self.opened or self.supervisor_has_fd:
                 raise OSError(errno.EBUSY, "Device or resource busy")
             if not self.armed:
                 self.pets.append(self.clock())
         self.opened = self.armed = True
-        if self.timeout != settings.timeout and not (left and held):
-            self.timeout = self.fixed or float(settings.timeout)
+        if self.timeout != settings.timeout and not (inherited_fd and held):
+            self.timeout = self.fixed_timeout or float(settings.timeout)
             self.pets.append(self.clock())
         return self
 
     def fileno(self) -> int:
-        return self.NUMBER
+        return self.FD
 
     def pet(self) -> None:
-        if not self.there:
+        if not self.present:
             raise OSError(19, "No such device")
         self.pets.append(self.clock())
-        self._magic = False
+        self._magic_written = False
 
     def close(self) -> None:
         self.opened = False
-        self._closed()
+        self._on_fd_closed()
 
     def disarm(self) -> None:
         self.pet()
-        self._magic = True
+        self._magic_written = True
         self.close()
 
-    def release(self) -> None:
+    def close_supervisor_fd(self) -> None:
         """Whoever kept a descriptor closes it."""
-        self.kept = False
-        self._closed()
+        self.supervisor_has_fd = False
+        self._on_fd_closed()
 
-    def _closed(self) -> None:
-        if self.opened or self.kept:
+    def _on_fd_closed(self) -> None:
+        if self.opened or self.supervisor_has_fd:
             return
-        if self._magic and self.stoppable:
+        if self._magic_written and self.stoppable:
             self.armed = False
         else:
             self.pets.append(self.clock())
 
     @property
-    def barks(self) -> float:
+    def resets_at(self) -> float:
         """When it resets the machine."""
         return self.pets[-1] + self.timeout
 
 
-class FakeDisk(Writer):
+class FakeFileWriter(FileWriter):
     """Where the guard's notes are: written at once, or never, or with an error."""
 
     def __init__(self, *, hangs: bool = False) -> None:
@@ -340,91 +351,93 @@ class FakeDisk(Writer):
         self.hangs = hangs
         self.error: OSError | None = None
 
-    def book(self, boot: str, *, barked: bool = False) -> Notebook:
+    def crash_log_file(self, boot: str, *, reset_by_watchdog: bool = False) -> CrashLogFile:
         """What a guard of this boot of the machine finds."""
-        return Notebook(self, boot, json.loads(json.dumps(self.content)), barked)
+        return CrashLogFile(self, boot, json.loads(json.dumps(self.content)), reset_by_watchdog)
 
-    def put(self, asked: Mapping[str, Any], done: Callable[[OSError | None], None]) -> None:
+    def submit(self, request: Mapping[str, Any], on_done: Callable[[OSError | None], None]) -> None:
         if self.hangs:
             return
         if self.error is None:
-            self.content = dict(asked)
-        done(self.error)
+            self.content = dict(request)
+        on_done(self.error)
 
 
-class Bench:
+class GuardHarness:
     """A guard and everything around it."""
 
     def __init__(
         self,
-        book: Book | None = None,
+        state: PersistentState | None = None,
         remaining: Mapping[str, float] | None = None,
         *,
-        disk: Writer | None = None,
-        kept: Mapping[str, int] | None = None,
+        disk: FileWriter | None = None,
+        tokens: Mapping[str, int] | None = None,
         watchdog: FakeWatchdog | None = None,
-        left: int | None = None,
+        inherited_fd: int | None = None,
         mode: str = "off",
-        notes: Notebook | None = None,
+        crash_log_file: CrashLogFile | None = None,
         policy: str = "safe",
-        arbiter: Rounds | None = None,
-        filter: FakeFilter | None = None,
+        arbiter: ArbiterWorker | None = None,
+        farm_filter: FakeFarmFilter | None = None,
     ) -> None:
-        book = book or Book()
-        self.loop, self.gate, self.machine = VirtualLoop(), FakeGate(), FakeMachine()
-        self.store, self.links, self.network = FakeStore(), FakeLinks(), FakeNetwork()
-        self.store.saved = book
-        self.device = watchdog or FakeWatchdog(lambda: self.loop.time)
-        self.watchdog = WatchdogKeeper(Watchdog(mode), self.loop, TIMING.ttl / 2, self.device.open, left)
+        state = state or PersistentState()
+        self.loop, self.address_filter, self.machine = VirtualLoop(), FakeAddressFilter(), FakeMachine()
+        self.state_file, self.links, self.sockets = FakeStateFile(), FakeLinks(), FakeLeaseSockets()
+        self.state_file.saved = state
+        self.watchdog_device = watchdog or FakeWatchdog(lambda: self.loop.time)
+        self.watchdog = WatchdogManager(
+            WatchdogConfig(mode), self.loop, TIMING.ttl / 2, self.watchdog_device.open, inherited_fd
+        )
         self.pushed: list[Mapping[str, Any]] = []
         nonces = itertools.count(1)
-        permitted = {g: Planned(s.plan.epoch, s.plan.version) for g, s in book.plans.items() if s.permitted}
-        ends = {g: self.loop.time + t for g, t in (remaining or {}).items()}
-        self.keeper = Keeper(
+        permitted = {g: PlannedGroup(s.plan.epoch, s.plan.version) for g, s in state.plans.items() if s.permitted}
+        expiries = {g: self.loop.time + t for g, t in (remaining or {}).items()}
+        self.holder = LeaseHolder(
             "demo",
             "n1",
             ("n1", "n2", "w"),
             TIMING,
             "boot",
             lambda: next(nonces),
-            KeeperState(book.floors, permitted),
-            ends,
+            HolderState(state.min_epochs, permitted),
+            expiries,
             policy="" if disk is None else policy if arbiter is None else "arbiter",
-            tokens=kept,
+            tokens=tokens,
         )
-        parts = Parts(
+        deps = GuardDependencies(
             cluster="demo", node="n1", key=KEY, version="1", agent_grace=TIMING.agent_grace,
-            clock=lambda: self.loop.time, loop=self.loop, keeper=self.keeper, gate=self.gate, gateless="",
-            machine=self.machine, links=self.links, store=self.store, network=self.network, watchdog=self.watchdog,
-            push=self.pushed.append, tokens=disk, arbiter=arbiter, notes=notes,
-            filter=filter,
+            clock=lambda: self.loop.time, loop=self.loop, holder=self.holder, address_filter=self.address_filter, filter_error="",
+            machine=self.machine, links=self.links, state_file=self.state_file, sockets=self.sockets, watchdog=self.watchdog,
+            push=self.pushed.append, token_writer=disk, arbiter=arbiter, crash_log_file=crash_log_file,
+            farm_filter=farm_filter,
         )  # fmt: skip
-        self.guard = Guard(parts, book)
+        self.guard = Guard(deps, state)
         self._version = 0
 
     def grant(self, **groups: tuple[int, int]) -> None:
         """The leader answers the last keep-alive: these groups at (epoch, version)."""
-        last = self.network.sent[-1]
+        last = self.sockets.sent[-1]
         self._version += 1
-        named = tuple((g, e, v) for g, (e, v) in groups.items())
-        grant = Grant("demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, named)
-        self.guard.datagram(encode(grant, KEY))
+        granted = tuple((g, e, v) for g, (e, v) in groups.items())
+        grant = Grant("demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, granted)
+        self.guard.on_datagram(encode(grant, KEY))
 
     def advance(self, seconds: float, **groups: tuple[int, int]) -> None:
         """Time passes, and the leader answers every keep-alive."""
         end = self.loop.time + seconds
         while self.loop.time < end:
-            self.guard.agent_seen = self.loop.time
+            self.guard.agent_seen_at = self.loop.time
             self.loop.advance(min(0.02, end - self.loop.time))
             self.grant(**groups)
 
-    def understood(self, level: int) -> None:
+    def set_level(self, level: int) -> None:
         """What every store understands."""
-        self.guard.ledger.keep(replace(self.guard.book, level=level))
+        self.guard.state.save_best_effort(replace(self.guard.persistent, level=level))
 
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
         """What the agent is to tell the store."""
-        return journal.to_json(self.guard.book.reports, kind)
+        return journal.to_json(self.guard.persistent.reports, kind)
 
     def events(self, kind: str) -> list[Mapping[str, Any]]:
         return [e for e in self.pushed if e["event"] == kind]

@@ -20,16 +20,16 @@ from hasys.model.errors import Refused
 pytestmark = pytest.mark.anyio
 
 
-Answer = Callable[[asyncio.StreamWriter, dict[str, Any]], Awaitable[None]]
+Responder = Callable[[asyncio.StreamWriter, dict[str, Any]], Awaitable[None]]
 
 
 @asynccontextmanager
-async def scripted(tmp_path: Path, answer: Answer) -> AsyncIterator[client.GuardClient]:
+async def scripted_guard(tmp_path: Path, respond: Responder) -> AsyncIterator[client.GuardClient]:
     """A connected client whose requests the given function answers."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         async for line in reader:
-            await answer(writer, json.loads(line))
+            await respond(writer, json.loads(line))
         writer.close()
 
     server = await asyncio.start_unix_server(serve, tmp_path / "guard.sock")
@@ -37,7 +37,7 @@ async def scripted(tmp_path: Path, answer: Answer) -> AsyncIterator[client.Guard
         yield guard
 
 
-async def say(writer: asyncio.StreamWriter, *messages: dict[str, Any]) -> None:
+async def send(writer: asyncio.StreamWriter, *messages: dict[str, Any]) -> None:
     writer.write(b"".join(json.dumps(m).encode() + b"\n" for m in messages))
     await writer.drain()
 
@@ -45,96 +45,96 @@ async def say(writer: asyncio.StreamWriter, *messages: dict[str, Any]) -> None:
 PLAN = Plan("web", 7, 120, (AddressEntry("eth0", "10.77.0.100", "web-ip"),))
 
 
-async def test_a_plan_that_the_grant_names_is_permitted_at_once(tmp_path: Path) -> None:
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+async def test_plan_is_permitted_immediately_when_already_granted(tmp_path: Path) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         assert (request["group"], request["epoch"], request["version"]) == ("web", 7, 120)
-        await say(writer, {"id": request["id"], "ok": True, "state": "permitted"})
+        await send(writer, {"id": request["id"], "ok": True, "state": "permitted"})
 
-    async with scripted(tmp_path, answer) as guard:
+    async with scripted_guard(tmp_path, respond) as guard:
         assert await guard.plan(PLAN) is True
 
 
-async def test_a_pending_plan_is_followed_by_its_event(tmp_path: Path) -> None:
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+async def test_pending_plan_is_followed_by_permitted_event(tmp_path: Path) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         pushed = {"event": "permitted", "group": "web", "epoch": 7}
-        await say(writer, {"id": request["id"], "ok": True, "state": "pending"}, pushed, {"event": "unheard of"})
+        await send(writer, {"id": request["id"], "ok": True, "state": "pending"}, pushed, {"event": "unheard of"})
 
-    async with scripted(tmp_path, answer) as guard:
+    async with scripted_guard(tmp_path, respond) as guard:
         assert await guard.plan(PLAN) is False
         assert await guard.events.receive() == client.Permitted("web", 7)
 
 
 @pytest.mark.parametrize(
-    ("code", "error"), [("stale", client.Stale), ("blocked", client.ReleaseBlocked), ("refused", Refused)]
+    ("code", "error"), [("stale", client.StaleEpoch), ("blocked", client.ReleaseBlocked), ("refused", Refused)]
 )
-async def test_each_refusal_has_its_own_error_class(tmp_path: Path, code: str, error: type[Exception]) -> None:
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
-        await say(writer, {"id": request["id"], "ok": False, "error": "because", "code": code})
+async def test_each_refusal_code_raises_its_own_error_class(tmp_path: Path, code: str, error: type[Exception]) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+        await send(writer, {"id": request["id"], "ok": False, "error": "because", "code": code})
 
-    async with scripted(tmp_path, answer) as guard:
+    async with scripted_guard(tmp_path, respond) as guard:
         with pytest.raises(error, match="guard: because") as caught:
             await guard.release("web", 7)
         assert type(caught.value).__name__ == error.__name__
 
 
-async def test_answers_may_come_in_another_order_than_requests(tmp_path: Path) -> None:
+async def test_replies_may_arrive_out_of_order(tmp_path: Path) -> None:
     waiting: list[dict[str, Any]] = []
 
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         waiting.append(request)
         if len(waiting) == 2:
             for r in reversed(waiting):
                 state = "permitted" if r["group"] == "web" else "pending"
-                await say(writer, {"id": r["id"], "ok": True, "state": state})
+                await send(writer, {"id": r["id"], "ok": True, "state": state})
 
-    seen: dict[str, bool] = {}
-    async with scripted(tmp_path, answer) as guard:
+    permitted: dict[str, bool] = {}
+    async with scripted_guard(tmp_path, respond) as guard:
 
-        async def ask(group: str) -> None:
-            seen[group] = await guard.permit(group, 1)
+        async def query(group: str) -> None:
+            permitted[group] = await guard.is_permitted(group, 1)
 
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(ask, "web")
-            tasks.start_soon(ask, "db")
-    assert seen == {"web": True, "db": False}
+            tasks.start_soon(query, "web")
+            tasks.start_soon(query, "db")
+    assert permitted == {"web": True, "db": False}
 
 
-async def test_a_guard_that_goes_away_ends_requests_and_events(tmp_path: Path) -> None:
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+async def test_closed_connection_fails_requests_and_ends_events(tmp_path: Path) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         writer.close()
 
-    async with scripted(tmp_path, answer) as guard:
-        with pytest.raises(client.GuardGone):
-            await guard.tell(Gate((Address("eth0", "10.77.0.100"),)))
+    async with scripted_guard(tmp_path, respond) as guard:
+        with pytest.raises(client.GuardUnavailable):
+            await guard.submit(Gate((Address("eth0", "10.77.0.100"),)))
         with pytest.raises(anyio.EndOfStream):
             await guard.events.receive()
-        with pytest.raises(client.GuardGone):
-            await guard.permit("web", 7)
+        with pytest.raises(client.GuardUnavailable):
+            await guard.is_permitted("web", 7)
 
 
-async def test_an_answer_that_is_not_understood_ends_the_connection(tmp_path: Path) -> None:
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+async def test_malformed_reply_closes_connection(tmp_path: Path) -> None:
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
         writer.write(b"[]\n")
 
-    async with scripted(tmp_path, answer) as guard:
-        with pytest.raises(client.GuardGone, match="not understood"):
+    async with scripted_guard(tmp_path, respond) as guard:
+        with pytest.raises(client.GuardUnavailable, match="not understood"):
             await guard.status()
 
 
-async def test_a_guard_of_a_version_without_oaths_is_understood(tmp_path: Path) -> None:
+async def test_client_supports_guard_version_without_overrides(tmp_path: Path) -> None:
     """In an upgrade, the agent of a node may be restarted before its guard."""
 
-    async def answer(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
-        told = {"instance": "demo-n1", "lease": {"valid": True, "epoch": 3, "remaining_ms": 900}, "plans": []}
-        await say(writer, {"id": request["id"], "ok": True, **told, "permitted": [["web", 7]], "released": []})
+    async def respond(writer: asyncio.StreamWriter, request: dict[str, Any]) -> None:
+        status = {"instance": "demo-n1", "lease": {"valid": True, "epoch": 3, "remaining_ms": 900}, "plans": []}
+        await send(writer, {"id": request["id"], "ok": True, **status, "permitted": [["web", 7]], "released": []})
 
-    async with scripted(tmp_path, answer) as guard:
-        known = await guard.hello(1, "")
-        assert (known.permitted, known.oaths, known.reports) == ((("web", 7),), (), ())
-        assert client.reports_of(await guard.status()) == ()
+    async with scripted_guard(tmp_path, respond) as guard:
+        snapshot = await guard.hello(1, "")
+        assert (snapshot.permitted, snapshot.overrides, snapshot.override_reports) == ((("web", 7),), (), ())
+        assert client.parse_override_reports(await guard.status()) == ()
 
 
-async def test_nobody_listening_is_one_clear_error(tmp_path: Path) -> None:
-    with pytest.raises(client.GuardGone, match="is 'hasys guard run' running"):
+async def test_connect_fails_with_clear_error_when_guard_is_not_running(tmp_path: Path) -> None:
+    with pytest.raises(client.GuardUnavailable, match="is 'hasys guard run' running"):
         async with client.connect(tmp_path / "guard.sock"):
             pass

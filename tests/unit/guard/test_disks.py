@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.disks.child import Say
-from hasys.disks.letting_go import End
+from hasys.disks.child import ProgressCallback
+from hasys.disks.letting_go import ReleaseResult
 from hasys.guard import disks
-from hasys.guard.disks import Disks, LetGo
+from hasys.guard.disks import DiskReleaser, ReleaseProgress
 from hasys.guard.entries import MountEntry
 from tests.proofs import proves
 
@@ -24,97 +24,101 @@ def hang(*_: object) -> str:
     return ""
 
 
-def ended(child: disks.Child) -> None:
-    os.kill(child._pid, signal.SIGKILL)
-    assert child.wait(10)
+def kill_worker(worker: disks.ForkedWorker) -> None:
+    os.kill(worker._pid, signal.SIGKILL)
+    assert worker.wait(10)
 
 
-def answered(found: Disks) -> LetGo:
+def release_and_wait(releaser: DiskReleaser) -> ReleaseProgress:
     """What it says of the disk once the process that lets go of it has ended."""
-    said = found.let_go(DISK)
-    for child in found._letting_go.values():
-        assert child.wait(10)
-        said = found.let_go(DISK)
+    progress = releaser.release(DISK)
+    for worker in releaser._releases.values():
+        assert worker.wait(10)
+        progress = releaser.release(DISK)
         break
-    return said
+    return progress
 
 
 @proves("S1b")
-def test_a_disk_that_does_not_answer_is_in_use_and_is_asked_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(disks, "_ask", hang)
-    found = Disks("n1")
-    begun = time.monotonic()
-    assert found.in_use(DISK)
-    (child,) = found._asking.values()
-    assert found.in_use(DISK)
-    assert list(found._asking.values()) == [child]
-    assert time.monotonic() - begun < 5
-    ended(child)
+def test_unresponsive_disk_is_in_use_and_probed_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(disks, "_probe", hang)
+    releaser = DiskReleaser("n1")
+    started_at = time.monotonic()
+    assert releaser.is_in_use(DISK)
+    (worker,) = releaser._probes.values()
+    assert releaser.is_in_use(DISK)
+    assert list(releaser._probes.values()) == [worker]
+    assert time.monotonic() - started_at < 5
+    kill_worker(worker)
 
 
-def test_an_answer_that_comes_late_does_not_count(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_stale_probe_result_is_ignored(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     now = 100.0
-    found = Disks("n1", lambda: now)
+    releaser = DiskReleaser("n1", lambda: now)
 
-    def slow(_: MountEntry) -> str:
+    def slow_probe(_: MountEntry) -> str:
         while not (tmp_path / "go").exists():
             time.sleep(0.001)
-        return str(End.FREE.value)
+        return str(ReleaseResult.FREE.value)
 
-    monkeypatch.setattr(disks, "_ask", slow)
-    assert found.in_use(DISK)
-    (child,) = found._asking.values()
+    monkeypatch.setattr(disks, "_probe", slow_probe)
+    assert releaser.is_in_use(DISK)
+    (worker,) = releaser._probes.values()
     (tmp_path / "go").touch()
-    assert child.wait(10)
-    now += disks.LATE + 0.1
-    monkeypatch.setattr(disks, "SOON", 10.0)
-    monkeypatch.setattr(disks, "_ask", lambda _: End.IN_USE.value)
-    assert found.in_use(DISK)
-    monkeypatch.setattr(disks, "_ask", lambda _: End.FREE.value)
-    assert not found.in_use(DISK)
+    assert worker.wait(10)
+    now += disks.PROBE_MAX_AGE_SECONDS + 0.1
+    monkeypatch.setattr(disks, "PROBE_WAIT_SECONDS", 10.0)
+    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.IN_USE.value)
+    assert releaser.is_in_use(DISK)
+    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.FREE.value)
+    assert not releaser.is_in_use(DISK)
 
 
-def test_who_uses_the_disk_is_said_while_it_is_let_go_of(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_holder_is_reported_while_release_is_in_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
 
-    def work(_: MountEntry, say: Say) -> str:
-        say("process 812 (qemu) hangs in the kernel")
+    def work(_: MountEntry, report_progress: ProgressCallback) -> str:
+        report_progress("process 812 (qemu) hangs in the kernel")
         return hang()
 
-    monkeypatch.setattr(disks, "_let_go", work)
-    found = Disks("n1", lambda: now)
-    assert not found.let_go(DISK).done
-    (child,) = found._letting_go.values()
-    while not child.said:
-        assert not child.wait(0.01)
-    assert found.let_go(DISK) == LetGo(False, "n1 still uses /dev/sdb: process 812 (qemu) hangs in the kernel")
-    now += disks.SILENT + 0.1
-    assert "its unmount waits for the disk" in found.let_go(DISK).text
-    ended(child)
+    monkeypatch.setattr(disks, "_release", work)
+    releaser = DiskReleaser("n1", lambda: now)
+    assert not releaser.release(DISK).done
+    (worker,) = releaser._releases.values()
+    while not worker.progress:
+        assert not worker.wait(0.01)
+    assert releaser.release(DISK) == ReleaseProgress(
+        False, "n1 still uses /dev/sdb: process 812 (qemu) hangs in the kernel"
+    )
+    now += disks.UNMOUNT_STALL_SECONDS + 0.1
+    assert "its unmount waits for the disk" in releaser.release(DISK).text
+    kill_worker(worker)
 
 
-def test_a_file_system_that_was_made_to_stop_writing_is_let_go_of_and_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    def work(_: MountEntry, say: Say) -> str:
-        say("in.img on this disk is /dev/loop7: losetup -d /dev/loop7")
-        return str(End.STOPPED.value)
+def test_shut_down_file_system_counts_as_released_and_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    def work(_: MountEntry, report_progress: ProgressCallback) -> str:
+        report_progress("in.img on this disk is /dev/loop7: losetup -d /dev/loop7")
+        return str(ReleaseResult.SHUT_DOWN.value)
 
-    monkeypatch.setattr(disks, "_let_go", work)
-    said = answered(Disks("n1"))
-    assert said.done
+    monkeypatch.setattr(disks, "_release", work)
+    progress = release_and_wait(DiskReleaser("n1"))
+    assert progress.done
     begins = "n1 cannot unmount /dev/sdb and was made to stop writing: in.img on this disk is /dev/loop7"
-    assert said.text.startswith(begins)
+    assert progress.text.startswith(begins)
 
 
-def test_a_process_that_failed_is_followed_by_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    found = Disks("n1")
-    monkeypatch.setattr(disks, "_let_go", lambda *_: str(1 // 0))
-    assert not answered(found).done
-    monkeypatch.setattr(disks, "_let_go", lambda *_: End.FREE.value)
-    assert answered(found) == LetGo(True)
+def test_failed_release_worker_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    releaser = DiskReleaser("n1")
+    monkeypatch.setattr(disks, "_release", lambda *_: str(1 // 0))
+    assert not release_and_wait(releaser).done
+    monkeypatch.setattr(disks, "_release", lambda *_: ReleaseResult.FREE.value)
+    assert release_and_wait(releaser) == ReleaseProgress(True)
 
 
-def test_of_what_was_never_permitted_only_a_mount_that_can_be_seen_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(disks, "_ask", lambda _: End.IN_USE.value)  # by the node that has the group, in a lab
-    never = MountEntry("/dev/sdb", "/srv/data", "disk", "8:9999", permitted=False)
-    assert not Disks("n1").in_use(never)
-    assert Disks("n1").let_go(never) == LetGo(True)
+def test_never_permitted_disk_is_in_use_only_when_visibly_mounted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        disks, "_probe", lambda _: ReleaseResult.IN_USE.value
+    )  # by the node that has the group, in a lab
+    entry = MountEntry("/dev/sdb", "/srv/data", "disk", "8:9999", permitted=False)
+    assert not DiskReleaser("n1").is_in_use(entry)
+    assert DiskReleaser("n1").release(entry) == ReleaseProgress(True)

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.guard import ruleset
-from hasys.guard.elements import Operation
-from hasys.guard.gate import FUSE, MARGIN, Gate, GateChanged, GateFailed, LeaseOver
+from hasys.guard.elements import ElementOperation
+from hasys.guard.gate import FUSE_SECONDS, MARGIN_SECONDS, AddressFilter, FilterError, FilterModified, LeaseExpired
 from hasys.guard.nft import NftError
 from tests.proofs import proves
 
@@ -19,58 +19,58 @@ TABLE = "hasys_demo_n1"
 WEB, DB = "10.0.0.1", "fd77::2"
 
 
-class Time:
+class PausingClock:
     """True time. Every look at the clock and every entry into the kernel may be preceded by a stop of the process."""
 
     def __init__(self) -> None:
         self.now = 1000.0
-        self.stops: list[float] = []
+        self.pauses: list[float] = []
         """How long the process is stopped before its next steps; afterwards it is not."""
 
-    def pass_step(self) -> None:
-        self.now += self.stops.pop(0) if self.stops else STEP
+    def step(self) -> None:
+        self.now += self.pauses.pop(0) if self.pauses else STEP_SECONDS
 
     def read(self) -> float:
-        self.pass_step()
+        self.step()
         return self.now
 
 
-class Kernel:
+class FakeElements:
     """Sets with timeouts; a transaction is done as a whole or not at all, and finds expired elements gone."""
 
-    def __init__(self, time: Time) -> None:
-        self.time = time
-        self.ends: dict[tuple[str, bytes], float] = {}
-        self.ends_set: defaultdict[bytes, list[float]] = defaultdict(list)
+    def __init__(self, clock: PausingClock) -> None:
+        self.clock = clock
+        self.expiries: dict[tuple[str, bytes], float] = {}
+        self.expiry_history: defaultdict[bytes, list[float]] = defaultdict(list)
         """Key of an address -> every end that was ever set for it."""
-        self.unmuted_at: list[tuple[float, bytes]] = []
+        self.unblocked_at: list[tuple[float, bytes]] = []
 
-    def run(self, operations: Sequence[Operation]) -> None:
-        self.time.pass_step()
-        now, ends = self.time.now, dict(self.ends)
-        self.ends = {k: t for k, t in self.ends.items() if t > now}
-        work = dict(self.ends)
+    def run(self, operations: Sequence[ElementOperation]) -> None:
+        self.clock.step()
+        now, previous = self.clock.now, dict(self.expiries)
+        self.expiries = {k: t for k, t in self.expiries.items() if t > now}
+        updated = dict(self.expiries)
         for o in operations:
             k = (o.set_name, o.key)
             if o.add:
-                work.setdefault(k, float("inf") if o.ms is None else now + o.ms / 1000)
-            elif work.pop(k, None) is None:
-                self.ends = ends
+                updated.setdefault(k, float("inf") if o.timeout_ms is None else now + o.timeout_ms / 1000)
+            elif updated.pop(k, None) is None:
+                self.expiries = previous
                 raise NftError("No such file or directory", missing=True)
-        self.unmuted_at += [(now, k[1]) for k in work if k not in self.ends and k[0].startswith("live")]
-        for (name, key), end in work.items():
+        self.unblocked_at += [(now, k[1]) for k in updated if k not in self.expiries and k[0].startswith("live")]
+        for (name, key), end in updated.items():
             if name.startswith("live"):
-                self.ends_set[key].append(end)
-        self.ends = work
+                self.expiry_history[key].append(end)
+        self.expiries = updated
 
-    def live(self, address: str) -> bool:
-        return self.ends.get((ruleset.live_set(address), ruleset.key(address)), 0.0) > self.time.now
+    def is_live(self, address: str) -> bool:
+        return self.expiries.get((ruleset.live_set(address), ruleset.address_key(address)), 0.0) > self.clock.now
 
-    def end(self, address: str) -> float:
-        return self.ends.get((ruleset.live_set(address), ruleset.key(address)), 0.0)
+    def expiry(self, address: str) -> float:
+        return self.expiries.get((ruleset.live_set(address), ruleset.address_key(address)), 0.0)
 
 
-class Text:
+class FakeNft:
     """The part of libnftables that the gate needs here: the structure is never in question."""
 
     def run(self, commands: str, *, flags: int = 0) -> str:
@@ -78,158 +78,163 @@ class Text:
 
 
 @pytest.fixture
-def time() -> Time:
-    return Time()
+def clock() -> PausingClock:
+    return PausingClock()
 
 
-def make(time: Time) -> tuple[Gate, Kernel]:
-    kernel = Kernel(time)
-    gate = Gate(Text(), kernel, TABLE, time.read)
-    gate.install((), (), {WEB, DB})
-    return gate, kernel
+def make_filter(clock: PausingClock) -> tuple[AddressFilter, FakeElements]:
+    kernel = FakeElements(clock)
+    address_filter = AddressFilter(FakeNft(), kernel, TABLE, clock.read)
+    address_filter.install((), (), {WEB, DB})
+    return address_filter, kernel
 
 
-STEP = 0.00005
+STEP_SECONDS = 0.00005
 """Seconds that a step takes when nothing stops the process."""
-stops = st.dictionaries(
+pause_schedules = st.dictionaries(
     st.integers(0, 24), st.sampled_from([0.0001, 0.004, 0.006, 0.1, 0.5, 1.0, 30.0]), min_size=1, max_size=4
-).map(lambda at: [at.get(step, STEP) for step in range(max(at) + 1)])
+).map(lambda at: [at.get(step, STEP_SECONDS) for step in range(max(at) + 1)])
 """Where, counted in steps, the process is stopped, and for how many seconds."""
 
 
 @proves("S1a")
 @settings(max_examples=400)
-@given(stops, st.floats(0.02, 1.2), st.lists(st.floats(0.0, 0.4), min_size=1, max_size=4))
-def test_no_address_begins_to_speak_after_its_lease_wherever_the_process_is_stopped(
+@given(pause_schedules, st.floats(0.02, 1.2), st.lists(st.floats(0.0, 0.4), min_size=1, max_size=4))
+def test_address_is_never_unblocked_after_lease_wherever_process_pauses(
     stops: list[float], ttl: float, pauses: list[float]
 ) -> None:
-    time = Time()
-    gate, kernel = make(time)
-    until = time.now + ttl
-    time.stops = list(stops)
-    lease = [until]
+    clock = PausingClock()
+    address_filter, kernel = make_filter(clock)
+    until = clock.now + ttl
+    clock.pauses = list(stops)
+    lease_ends = [until]
     try:
-        gate.hold("web", {WEB}, until)
-    except GateFailed:
-        assert not kernel.live(WEB)
+        address_filter.hold("web", {WEB}, until)
+    except FilterError:
+        assert not kernel.is_live(WEB)
     for pause in pauses:
-        time.now += pause
-        lease.append(time.now + ttl)
-        gate.extend({"web": lease[-1]})
-        if kernel.live(WEB):
-            assert time.now <= max(lease)
-    for end in kernel.ends_set[ruleset.key(WEB)]:
-        assert end <= max(lease) + 1e-6
-    for at, key in kernel.unmuted_at:
-        assert key == ruleset.key(WEB)
-        assert at <= lease[0] + 1e-6
+        clock.now += pause
+        lease_ends.append(clock.now + ttl)
+        address_filter.extend({"web": lease_ends[-1]})
+        if kernel.is_live(WEB):
+            assert clock.now <= max(lease_ends)
+    for end in kernel.expiry_history[ruleset.address_key(WEB)]:
+        assert end <= max(lease_ends) + 1e-6
+    for at, key in kernel.unblocked_at:
+        assert key == ruleset.address_key(WEB)
+        assert at <= lease_ends[0] + 1e-6
 
 
 @settings(max_examples=300)
-@given(stops)
-def test_a_refresh_never_lets_an_expired_address_speak_again(stops: list[float]) -> None:
-    time = Time()
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 0.2)
-    first = list(kernel.unmuted_at)
-    time.stops = list(stops)
-    gate.extend({"web": time.now + 1.0})
-    gate.extend({"web": time.now + 1.0})
-    assert kernel.unmuted_at == first
+@given(pause_schedules)
+def test_extension_never_unblocks_expired_address(stops: list[float]) -> None:
+    clock = PausingClock()
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 0.2)
+    first = list(kernel.unblocked_at)
+    clock.pauses = list(stops)
+    address_filter.extend({"web": clock.now + 1.0})
+    address_filter.extend({"web": clock.now + 1.0})
+    assert kernel.unblocked_at == first
 
 
-def test_a_lease_that_ended_is_told_from_a_table_that_was_removed(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 0.2)
-    kernel.ends.clear()
-    assert isinstance(gate.extend({"web": time.now + 1.0})["web"], GateChanged)
-    time.now += 0.2
-    assert isinstance(gate.extend({"web": time.now + 1.0})["web"], LeaseOver)
+def test_expired_lease_is_distinguished_from_removed_table(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 0.2)
+    kernel.expiries.clear()
+    assert isinstance(address_filter.extend({"web": clock.now + 1.0})["web"], FilterModified)
+    clock.now += 0.2
+    assert isinstance(address_filter.extend({"web": clock.now + 1.0})["web"], LeaseExpired)
 
 
-def test_one_group_whose_lease_ended_does_not_keep_the_others_from_being_extended(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 0.2)
-    gate.hold("db", {DB}, time.now + 1.0)
-    time.now += 0.3
-    failed = gate.extend({"web": time.now + 1.0, "db": time.now + 1.0})
+def test_expired_group_does_not_prevent_extension_of_others(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 0.2)
+    address_filter.hold("db", {DB}, clock.now + 1.0)
+    clock.now += 0.3
+    failed = address_filter.extend({"web": clock.now + 1.0, "db": clock.now + 1.0})
     assert set(failed) == {"web"}
-    assert not kernel.live(WEB)
-    assert kernel.end(DB) > time.now + 0.9
+    assert not kernel.is_live(WEB)
+    assert kernel.expiry(DB) > clock.now + 0.9
 
 
-def test_a_transaction_that_comes_late_is_refused_by_the_kernel_and_computed_anew(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 0.5)
-    until = time.now + 0.6
-    time.stops = [STEP, STEP, STEP, 0.1]  # a look at what is worth it, the fuse, the start, then late in the kernel
-    assert gate.extend({"web": until}) == {}
-    assert gate.counts.overslept == 1
-    assert until - MARGIN - 0.002 <= kernel.end(WEB) <= until - MARGIN + FUSE
+def test_late_transaction_is_rejected_by_kernel_and_recomputed(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 0.5)
+    until = clock.now + 0.6
+    clock.pauses = [
+        STEP_SECONDS,
+        STEP_SECONDS,
+        STEP_SECONDS,
+        0.1,
+    ]  # a look at what is worth it, the fuse, the start, then late in the kernel
+    assert address_filter.extend({"web": until}) == {}
+    assert address_filter.stats.expired_fuses == 1
+    assert until - MARGIN_SECONDS - 0.002 <= kernel.expiry(WEB) <= until - MARGIN_SECONDS + FUSE_SECONDS
 
 
-def test_a_process_that_is_always_late_gives_up_and_mutes(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 0.9)
-    time.stops = [0.021] * 40
-    assert isinstance(gate.extend({"web": time.now + 1.0})["web"], LeaseOver)
-    assert not kernel.live(WEB)
+def test_extension_gives_up_and_blocks_when_process_is_always_late(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 0.9)
+    clock.pauses = [0.021] * 40
+    assert isinstance(address_filter.extend({"web": clock.now + 1.0})["web"], LeaseExpired)
+    assert not kernel.is_live(WEB)
 
 
-def test_an_address_that_is_not_gated_is_never_made_live(time: Time) -> None:
-    gate, kernel = make(time)
-    with pytest.raises(GateFailed, match=r"not gated: 10\.0\.0\.9"):
-        gate.hold("web", {WEB, "10.0.0.9"}, time.now + 1.0)
-    assert not kernel.live(WEB)
+def test_unfiltered_address_is_never_made_live(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    with pytest.raises(FilterError, match=r"not gated: 10\.0\.0\.9"):
+        address_filter.hold("web", {WEB, "10.0.0.9"}, clock.now + 1.0)
+    assert not kernel.is_live(WEB)
 
 
-def test_holding_with_fewer_addresses_silences_the_others(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB, DB}, time.now + 1.0)
-    gate.hold("web", {WEB}, time.now + 1.0)
-    assert kernel.live(WEB)
-    assert not kernel.live(DB)
+def test_hold_with_fewer_addresses_blocks_the_others(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB, DB}, clock.now + 1.0)
+    address_filter.hold("web", {WEB}, clock.now + 1.0)
+    assert kernel.is_live(WEB)
+    assert not kernel.is_live(DB)
 
 
-def test_a_dropped_group_is_silent_and_cannot_be_extended(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 1.0)
-    gate.drop(["web"])
-    assert gate.extend({"web": time.now + 2.0}) == {}
-    assert not kernel.live(WEB)
+def test_dropped_group_is_blocked_and_cannot_be_extended(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 1.0)
+    address_filter.drop(["web"])
+    assert address_filter.extend({"web": clock.now + 2.0}) == {}
+    assert not kernel.is_live(WEB)
 
 
-class NotedText:
-    def __init__(self, said: list[object]) -> None:
-        self.said = said
+class RecordingNft:
+    def __init__(self, calls: list[object]) -> None:
+        self.calls = calls
 
     def run(self, commands: str, *, flags: int = 0) -> str:
-        self.said.append(commands)
+        self.calls.append(commands)
         return ""
 
 
-class NotedElements:
-    def __init__(self, said: list[object]) -> None:
-        self.said = said
+class RecordingElements:
+    def __init__(self, calls: list[object]) -> None:
+        self.calls = calls
 
-    def run(self, operations: Sequence[Operation]) -> None:
-        self.said.append(operations)
-
-
-def test_a_gate_that_somebody_removed_is_closed_by_one_transaction_before_anything_else_is_done(time: Time) -> None:
-    said: list[object] = []
-    gate = Gate(NotedText(said), NotedElements(said), TABLE, time.read)
-    gate.install({"eth0"}, {"eth1"}, {WEB, DB})
-    closing = str(said[0])
-    assert WEB in closing
-    assert ruleset.element(DB) in closing
-    said.clear()
-    gate.repair({"eth0"}, {"eth1"}, time.read())
-    assert said[0] == f"add table netdev {TABLE}\ndelete table netdev {TABLE}\n{closing}"
-    assert gate.counts.reinstalled == 1
+    def run(self, operations: Sequence[ElementOperation]) -> None:
+        self.calls.append(operations)
 
 
-class Vanishing(Text):
+def test_repair_of_removed_filter_first_blocks_in_one_transaction(clock: PausingClock) -> None:
+    calls: list[object] = []
+    address_filter = AddressFilter(RecordingNft(calls), RecordingElements(calls), TABLE, clock.read)
+    address_filter.install({"eth0"}, {"eth1"}, {WEB, DB})
+    install_commands = str(calls[0])
+    assert WEB in install_commands
+    assert ruleset.format_element(DB) in install_commands
+    calls.clear()
+    address_filter.repair({"eth0"}, {"eth1"}, clock.read())
+    assert calls[0] == f"add table netdev {TABLE}\ndelete table netdev {TABLE}\n{install_commands}"
+    assert address_filter.stats.reinstalled == 1
+
+
+class VanishingChainNft(FakeNft):
     """A chain that is listed, and gone when it is to be deleted: its interface went meanwhile."""
 
     def __init__(self) -> None:
@@ -242,47 +247,51 @@ class Vanishing(Text):
         return "chain in_ieth9 {\n" if commands.startswith("list table") else ""
 
 
-def test_a_chain_that_is_gone_before_it_is_deleted_is_no_failure(time: Time) -> None:
-    text = Vanishing()
-    Gate(text, Kernel(time), TABLE, time.read).install((), (), {WEB})
-    assert [command.split()[-1] for command in text.deleted] == ["in_ieth9", "out_ieth9"]
+def test_install_tolerates_chain_that_vanishes_before_deletion(clock: PausingClock) -> None:
+    nft = VanishingChainNft()
+    AddressFilter(nft, FakeElements(clock), TABLE, clock.read).install((), (), {WEB})
+    assert [command.split()[-1] for command in nft.deleted] == ["in_ieth9", "out_ieth9"]
 
 
-SEAT = "web@n1"
+INSTANCE = "web@n1"
 
 
-def speaking(kernel: Kernel, address: str) -> set[str]:
+def allowing_sets(kernel: FakeElements, address: str) -> set[str]:
     """The sets that let the address do something now."""
-    found = {name for (name, key), end in kernel.ends.items() if key == ruleset.key(address) and end > kernel.time.now}
-    return found - {ruleset.gated_set(address)}
+    names = {
+        name
+        for (name, key), end in kernel.expiries.items()
+        if key == ruleset.address_key(address) and end > kernel.clock.now
+    }
+    return names - {ruleset.filtered_set(address)}
 
 
-def test_a_seat_serves_and_a_relay_announces_and_neither_needs_the_other(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold(SEAT, {WEB}, time.now + 1.0)
-    assert speaking(kernel, WEB) == {"served4"}
-    gate.hold("web", {WEB}, time.now + 1.0, relays=True)
-    assert speaking(kernel, WEB) == {"served4", "announced4"}
-    gate.drop([SEAT])
-    assert speaking(kernel, WEB) == {"announced4"}
-    assert gate.extend({"web": time.now + 2.0}) == {}
-    gate.hold(SEAT, {WEB}, time.now + 1.0)
-    gate.mute("web", {WEB})
-    assert speaking(kernel, WEB) == {"served4"}
-    assert gate.extend({SEAT: time.now + 2.0, "web": time.now + 2.0}) == {}
+def test_farm_instance_and_relay_permissions_are_independent(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold(INSTANCE, {WEB}, clock.now + 1.0)
+    assert allowing_sets(kernel, WEB) == {"served4"}
+    address_filter.hold("web", {WEB}, clock.now + 1.0, relays=True)
+    assert allowing_sets(kernel, WEB) == {"served4", "announced4"}
+    address_filter.drop([INSTANCE])
+    assert allowing_sets(kernel, WEB) == {"announced4"}
+    assert address_filter.extend({"web": clock.now + 2.0}) == {}
+    address_filter.hold(INSTANCE, {WEB}, clock.now + 1.0)
+    address_filter.block("web", {WEB})
+    assert allowing_sets(kernel, WEB) == {"served4"}
+    assert address_filter.extend({INSTANCE: clock.now + 2.0, "web": clock.now + 2.0}) == {}
 
 
-def test_a_repair_gives_each_address_of_a_farm_its_own_permission_again(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold(SEAT, {DB}, time.now + 5.0)
-    gate.hold("web", {DB}, time.now + 5.0, relays=True)
-    kernel.ends.clear()
-    gate.repair((), (), time.read())
-    assert speaking(kernel, DB) == {"served6", "announced6"}
+def test_repair_restores_instance_and_relay_permissions_of_farm_address(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold(INSTANCE, {DB}, clock.now + 5.0)
+    address_filter.hold("web", {DB}, clock.now + 5.0, relays=True)
+    kernel.expiries.clear()
+    address_filter.repair((), (), clock.read())
+    assert allowing_sets(kernel, DB) == {"served6", "announced6"}
 
 
-def test_a_group_that_stops_being_a_farm_speaks_with_all_permissions(time: Time) -> None:
-    gate, kernel = make(time)
-    gate.hold("web", {WEB}, time.now + 1.0, relays=True)
-    gate.hold("web", {WEB}, time.now + 1.0)
-    assert speaking(kernel, WEB) == {"live4"}
+def test_group_that_stops_being_a_farm_gets_full_permission(clock: PausingClock) -> None:
+    address_filter, kernel = make_filter(clock)
+    address_filter.hold("web", {WEB}, clock.now + 1.0, relays=True)
+    address_filter.hold("web", {WEB}, clock.now + 1.0)
+    assert allowing_sets(kernel, WEB) == {"live4"}

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from hasys.guard.entries import Address
-from hasys.guard.gated import Kept, read
+from hasys.guard.gated import AddressSaver, load
 
 ADDRESSES = frozenset({Address("eth0", "10.0.0.9"), Address("eth1", "fd00::9")})
 
 
-class AtOnce:
+class SyncWriter:
     """Writes when it is asked; ``error`` is what goes wrong."""
 
     def __init__(self, path: Path) -> None:
@@ -23,32 +23,32 @@ class AtOnce:
         self.error: OSError | None = None
         self.written = 0
 
-    def put(self, asked: Mapping[str, Any], done: Callable[[OSError | None], None]) -> None:
+    def submit(self, request: Mapping[str, Any], on_done: Callable[[OSError | None], None]) -> None:
         if self.error is None:
-            self.path.write_text(json.dumps(asked))
+            self.path.write_text(json.dumps(request))
             self.written += 1
-        done(self.error)
+        on_done(self.error)
 
 
-def test_what_is_kept_is_read_again_and_written_only_when_it_changed(tmp_path: Path) -> None:
-    disk = AtOnce(tmp_path / "gated")
-    kept = Kept(disk, read(disk.path))
-    for wanted in (ADDRESSES, ADDRESSES, frozenset[Address](), ADDRESSES):
-        kept.keep(wanted)
-        assert read(disk.path) == wanted
-    assert disk.written == 3
+def test_addresses_round_trip_and_are_written_only_when_changed(tmp_path: Path) -> None:
+    writer = SyncWriter(tmp_path / "gated")
+    saver = AddressSaver(writer, load(writer.path))
+    for addresses in (ADDRESSES, ADDRESSES, frozenset[Address](), ADDRESSES):
+        saver.save(addresses)
+        assert load(writer.path) == addresses
+    assert writer.written == 3
 
 
-def test_a_disk_that_failed_is_tried_again(tmp_path: Path) -> None:
-    disk = AtOnce(tmp_path / "gated")
-    kept, disk.error = Kept(disk, frozenset()), OSError(28, "No space left on device")
-    kept.keep(ADDRESSES)
-    disk.error = None
-    kept.keep(ADDRESSES)
-    assert read(disk.path) == ADDRESSES
+def test_failed_write_is_retried(tmp_path: Path) -> None:
+    writer = SyncWriter(tmp_path / "gated")
+    saver, writer.error = AddressSaver(writer, frozenset()), OSError(28, "No space left on device")
+    saver.save(ADDRESSES)
+    writer.error = None
+    saver.save(ADDRESSES)
+    assert load(writer.path) == ADDRESSES
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"10.0.0.9": 7}', '{"x": "eth0"}', "\0"])
-def test_what_cannot_be_read_gates_nothing(tmp_path: Path, content: str) -> None:
+def test_unreadable_file_yields_no_addresses(tmp_path: Path, content: str) -> None:
     (tmp_path / "gated").write_text(content)
-    assert read(tmp_path / "gated") == frozenset()
+    assert load(tmp_path / "gated") == frozenset()

@@ -13,159 +13,164 @@ from typing import Any
 import pytest
 
 from hasys.guard import ipc
-from hasys.guard.desk import Desk, Line
-from hasys.guard.ipc import LOOK, Server
-from hasys.guard.loop import Loop
+from hasys.guard.desk import AgentChannel, RequestHandler
+from hasys.guard.ipc import SOCKET_CHECK_SECONDS, SocketServer
+from hasys.guard.loop import EventLoop
 from tests.proofs import proves
-from tests.unit.guard.fakes import Bench
+from tests.unit.guard.fakes import GuardHarness
 
 
-class Table:
-    """A desk with its server; ``peer`` connects to it."""
+class IpcHarness:
+    """A desk with its server; ``connect`` connects to it."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.bench = Bench()
-        self.bench.guard.start()
+        self.guard_harness = GuardHarness()
+        self.guard_harness.guard.start()
         self.time = 0.0
-        self.loop = Loop(lambda: self.time)
-        self.line = Line()
-        self.desk = Desk(self.bench.guard, self.line, "demo-n1", Path("/cg/hasys.demo-n1"), [])
-        self.server = Server(path, self.loop, self.desk.request, self.desk.closed)
+        self.loop = EventLoop(lambda: self.time)
+        self.channel = AgentChannel()
+        self.handler = RequestHandler(self.guard_harness.guard, self.channel, "demo-n1", Path("/cg/hasys.demo-n1"), [])
+        self.server = SocketServer(path, self.loop, self.handler.on_request, self.handler.on_closed)
         self.peers: list[socket.socket] = []
 
-    def peer(self) -> socket.socket:
+    def connect(self) -> socket.socket:
         sock = socket.socket(socket.AF_UNIX)
         sock.settimeout(2)
         sock.connect(str(self.path))
         self.peers.append(sock)
-        self.loop.once()
+        self.loop.run_once()
         return sock
 
-    def ask(self, sock: socket.socket, **message: Any) -> dict[str, Any]:
-        return self.say(sock, json.dumps({"id": 1, **message}).encode() + b"\n")
+    def request(self, sock: socket.socket, **message: Any) -> dict[str, Any]:
+        return self.send_line(sock, json.dumps({"id": 1, **message}).encode() + b"\n")
 
-    def say(self, sock: socket.socket, line: bytes) -> dict[str, Any]:
+    def send_line(self, sock: socket.socket, line: bytes) -> dict[str, Any]:
         sock.sendall(line)
-        self.loop.once()
-        answer: dict[str, Any] = json.loads(sock.recv(65536).partition(b"\n")[0])
-        return answer
+        self.loop.run_once()
+        reply: dict[str, Any] = json.loads(sock.recv(65536).partition(b"\n")[0])
+        return reply
 
-    def agent(self) -> socket.socket:
-        sock = self.peer()
-        assert self.ask(sock, op="hello", pid=os.getpid(), cgroup="/cg/hasys.demo-n1/agent")["ok"]
+    def connect_agent(self) -> socket.socket:
+        sock = self.connect()
+        assert self.request(sock, op="hello", pid=os.getpid(), cgroup="/cg/hasys.demo-n1/agent")["ok"]
         return sock
 
 
 @pytest.fixture
-def table(tmp_path: Path) -> Iterator[Table]:
-    made = Table(tmp_path / "guard.sock")
-    yield made
-    made.server.close()
-    for sock in made.peers:
+def harness(tmp_path: Path) -> Iterator[IpcHarness]:
+    harness = IpcHarness(tmp_path / "guard.sock")
+    yield harness
+    harness.server.close()
+    for sock in harness.peers:
         sock.close()
 
 
 @proves("T49")
-def test_only_the_owner_may_connect(table: Table) -> None:
-    assert table.path.stat().st_mode & 0o777 == 0o600
+def test_only_owner_may_connect(harness: IpcHarness) -> None:
+    assert harness.path.stat().st_mode & 0o777 == 0o600
 
 
-def test_without_hello_only_status_is_answered(table: Table) -> None:
-    sock = table.peer()
-    assert table.ask(sock, op="permit", group="web", epoch=1)["error"] == "say hello first"
-    assert table.ask(sock, op="status")["instance"] == "demo-n1"
+def test_only_status_is_answered_before_hello(harness: IpcHarness) -> None:
+    sock = harness.connect()
+    assert harness.request(sock, op="permit", group="web", epoch=1)["error"] == "say hello first"
+    assert harness.request(sock, op="status")["instance"] == "demo-n1"
 
 
 @proves("T50")
-def test_a_process_cannot_speak_for_another(table: Table) -> None:
-    assert "cannot speak for process 1" in table.ask(table.peer(), op="hello", pid=1, cgroup="")["error"]
+def test_hello_with_pid_of_another_process_is_refused(harness: IpcHarness) -> None:
+    assert "cannot speak for process 1" in harness.request(harness.connect(), op="hello", pid=1, cgroup="")["error"]
 
 
 @pytest.mark.parametrize("cgroup", ["/cg", "/cg/hasys.demo-n1", "/cg/hasys.demo-n1/agent/x", "/cg/hasys.demo-n2/agent"])
-def test_no_other_cgroup_than_the_agents_is_taken_as_the_agents(table: Table, cgroup: str) -> None:
-    answer = table.ask(table.peer(), op="hello", pid=os.getpid(), cgroup=cgroup)
-    assert answer["error"] == f"{cgroup} is not /cg/hasys.demo-n1/agent"
+def test_hello_with_wrong_cgroup_is_refused(harness: IpcHarness, cgroup: str) -> None:
+    reply = harness.request(harness.connect(), op="hello", pid=os.getpid(), cgroup=cgroup)
+    assert reply["error"] == f"{cgroup} is not /cg/hasys.demo-n1/agent"
 
 
-def test_a_new_agent_takes_the_place_of_the_old_one(table: Table) -> None:
-    old = table.agent()
-    new = table.agent()
+def test_new_agent_replaces_old_one(harness: IpcHarness) -> None:
+    old = harness.connect_agent()
+    new = harness.connect_agent()
     assert old.recv(1) == b""
-    assert table.ask(new, op="permit", group="web", epoch=1)["state"] == "pending"
-    assert table.bench.guard.agent_here
+    assert harness.request(new, op="permit", group="web", epoch=1)["state"] == "pending"
+    assert harness.guard_harness.guard.agent_connected
 
 
-def test_an_agent_that_hangs_up_is_not_here_any_more(table: Table) -> None:
-    table.agent().close()
-    table.loop.once()
-    assert not table.bench.guard.agent_here
+def test_agent_is_disconnected_when_it_closes_socket(harness: IpcHarness) -> None:
+    harness.connect_agent().close()
+    harness.loop.run_once()
+    assert not harness.guard_harness.guard.agent_connected
 
 
-def test_a_line_that_is_no_request_costs_one_answer_and_nothing_else(table: Table) -> None:
-    sock = table.agent()
-    assert table.say(sock, b"nonsense\n") == {"id": 0, "ok": False, "error": "not a line of JSON", "code": "refused"}
-    assert table.ask(sock, op="status")["ok"]
+def test_malformed_line_gets_error_reply_and_connection_stays_usable(harness: IpcHarness) -> None:
+    sock = harness.connect_agent()
+    assert harness.send_line(sock, b"nonsense\n") == {
+        "id": 0,
+        "ok": False,
+        "error": "not a line of JSON",
+        "code": "refused",
+    }
+    assert harness.request(sock, op="status")["ok"]
 
 
 @proves("T52")
-def test_a_line_without_an_end_is_cut_off_at_the_limit(table: Table) -> None:
-    sock = table.peer()
-    for piece in [b"x" * 16384] * 4 + [b"x"]:
-        sock.sendall(piece)
-        table.loop.once()
+def test_unterminated_line_closes_connection_at_size_limit(harness: IpcHarness) -> None:
+    sock = harness.connect()
+    for chunk in [b"x" * 16384] * 4 + [b"x"]:
+        sock.sendall(chunk)
+        harness.loop.run_once()
     assert b"line longer than 65536 bytes" in sock.recv(4096)
     assert sock.recv(1) == b""
 
 
-def test_several_requests_in_one_piece_are_all_answered_in_order(table: Table) -> None:
-    sock = table.agent()
+def test_pipelined_requests_are_answered_in_order(harness: IpcHarness) -> None:
+    sock = harness.connect_agent()
     sock.sendall(
         b"".join(json.dumps({"id": n, "op": "permit", "group": "web", "epoch": n}).encode() + b"\n" for n in range(5))
     )
-    table.loop.once()
-    answers = [json.loads(line) for line in sock.recv(65536).splitlines()]
-    assert [a["id"] for a in answers] == [0, 1, 2, 3, 4]
+    harness.loop.run_once()
+    replies = [json.loads(line) for line in sock.recv(65536).splitlines()]
+    assert [a["id"] for a in replies] == [0, 1, 2, 3, 4]
 
 
 @proves("T52")
-def test_a_peer_that_does_not_read_is_cut_off_and_the_guard_goes_on(
-    table: Table, monkeypatch: pytest.MonkeyPatch
+def test_peer_that_does_not_read_is_disconnected_and_guard_keeps_serving(
+    harness: IpcHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ipc, "MAX_UNSENT", 4096)
-    deaf = table.agent()
+    monkeypatch.setattr(ipc, "MAX_UNSENT_BYTES", 4096)
+    stalled = harness.connect_agent()
     for _ in range(10_000):
-        table.line.push({"event": "revoked", "group": "web", "epoch": 1, "reason": "x" * 200})
-    assert not table.bench.guard.agent_here
-    assert table.ask(table.peer(), op="status")["ok"]
-    deaf.close()
+        harness.channel.push({"event": "revoked", "group": "web", "epoch": 1, "reason": "x" * 200})
+    assert not harness.guard_harness.guard.agent_connected
+    assert harness.request(harness.connect(), op="status")["ok"]
+    stalled.close()
 
 
-def test_a_removed_socket_file_returns_and_who_is_connected_stays(table: Table) -> None:
-    agent = table.agent()
-    shutil.rmtree(table.path.parent)
-    table.time += LOOK
-    table.loop.once()
-    assert table.ask(table.peer(), op="status")["ok"]
-    assert table.ask(agent, op="status")["agent"]["connected"]
+def test_removed_socket_file_is_recreated_and_connections_stay_open(harness: IpcHarness) -> None:
+    agent = harness.connect_agent()
+    shutil.rmtree(harness.path.parent)
+    harness.time += SOCKET_CHECK_SECONDS
+    harness.loop.run_once()
+    assert harness.request(harness.connect(), op="status")["ok"]
+    assert harness.request(agent, op="status")["agent"]["connected"]
 
 
 @proves("T52")
-def test_more_connections_than_the_limit_are_closed(table: Table) -> None:
-    peers = [table.peer() for _ in range(ipc.MAX_CONNECTIONS + 1)]
+def test_connections_beyond_limit_are_closed(harness: IpcHarness) -> None:
+    peers = [harness.connect() for _ in range(ipc.MAX_CONNECTIONS + 1)]
     assert peers[-1].recv(1) == b""
-    assert table.ask(peers[0], op="status")["ok"]
+    assert harness.request(peers[0], op="status")["ok"]
 
 
-def test_a_cgroup_of_another_group_is_refused_before_anything_is_stored(table: Table) -> None:
+def test_plan_with_cgroup_of_another_group_is_refused_before_storing(harness: IpcHarness) -> None:
     entry = {"kind": "cgroup", "path": "/cg/hasys.demo-n1/groups/db/x", "resource": "x"}
-    answer = table.ask(table.agent(), op="plan", group="web", epoch=1, version=1, entries=[entry])
-    assert answer["error"] == "/cg/hasys.demo-n1/groups/db/x is not below /cg/hasys.demo-n1/groups/web/"
-    assert table.bench.store.saved.plans == {}
+    reply = harness.request(harness.connect_agent(), op="plan", group="web", epoch=1, version=1, entries=[entry])
+    assert reply["error"] == "/cg/hasys.demo-n1/groups/db/x is not below /cg/hasys.demo-n1/groups/web/"
+    assert harness.guard_harness.state_file.saved.plans == {}
 
 
 @pytest.mark.parametrize(
-    ("path", "taken"),
+    ("path", "accepted"),
     [
         ("system.slice/web.service", True),
         ("a.slice/a-b.slice/_memory.service", True),
@@ -177,25 +182,28 @@ def test_a_cgroup_of_another_group_is_refused_before_anything_is_stored(table: T
         ("system.slice/../init.scope/x.service", False),
     ],
 )
-def test_of_systemd_s_cgroups_those_of_services_may_be_fenced(table: Table, path: str, taken: bool) -> None:
+def test_only_service_cgroups_of_systemd_are_accepted_in_plans(harness: IpcHarness, path: str, accepted: bool) -> None:
     entry = {"kind": "cgroup", "path": f"/cg/{path}", "resource": "x"}
-    assert table.ask(table.agent(), op="plan", group="web", epoch=1, version=1, entries=[entry])["ok"] is taken
+    assert (
+        harness.request(harness.connect_agent(), op="plan", group="web", epoch=1, version=1, entries=[entry])["ok"]
+        is accepted
+    )
 
 
-def test_a_blocked_release_names_its_blockers(table: Table) -> None:
-    sock = table.agent()
+def test_blocked_release_names_its_blockers(harness: IpcHarness) -> None:
+    sock = harness.connect_agent()
     entry = {"kind": "address", "interface": "eth0", "address": "10.0.0.5/24", "resource": "ip"}
-    assert table.ask(sock, op="plan", group="web", epoch=1, version=1, entries=[entry])["state"] == "pending"
-    table.bench.machine.there.add("10.0.0.5")
-    answer = table.ask(sock, op="release", group="web", epoch=1)
-    assert (answer["code"], answer["error"]) == ("blocked", "ip: address 10.0.0.5 is still on eth0")
+    assert harness.request(sock, op="plan", group="web", epoch=1, version=1, entries=[entry])["state"] == "pending"
+    harness.guard_harness.machine.existing.add("10.0.0.5")
+    reply = harness.request(sock, op="release", group="web", epoch=1)
+    assert (reply["code"], reply["error"]) == ("blocked", "ip: address 10.0.0.5 is still on eth0")
 
 
-def test_hello_tells_a_new_agent_what_may_go_on(table: Table) -> None:
-    sock = table.agent()
-    table.bench.grant(web=(1, 1))
-    assert table.ask(sock, op="plan", group="web", epoch=1, version=1, entries=[])["state"] == "permitted"
-    again = table.ask(table.peer(), op="hello", pid=os.getpid(), cgroup="")
-    assert again["permitted"] == [["web", 1]]
-    assert again["plans"] == [{"group": "web", "epoch": 1, "version": 1, "entries": []}]
-    assert again["lease"]["valid"] is True
+def test_hello_returns_plans_and_permits_to_new_agent(harness: IpcHarness) -> None:
+    sock = harness.connect_agent()
+    harness.guard_harness.grant(web=(1, 1))
+    assert harness.request(sock, op="plan", group="web", epoch=1, version=1, entries=[])["state"] == "permitted"
+    reply = harness.request(harness.connect(), op="hello", pid=os.getpid(), cgroup="")
+    assert reply["permitted"] == [["web", 1]]
+    assert reply["plans"] == [{"group": "web", "epoch": 1, "version": 1, "entries": []}]
+    assert reply["lease"]["valid"] is True

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from hasys.guard.entries import AddressEntry, CgroupEntry, MountEntry
-from hasys.guard.plan import Agent, Book, Stored
+from hasys.guard.plan import AgentProcess, PersistentState, StoredPlan
 from hasys.guard.protocol import Plan
 from hasys.model import level
 from tests.proofs import proves
-from tests.unit.guard.fakes import TIMING, Bench
+from tests.unit.guard.fakes import TIMING, GuardHarness
 
 pytestmark = proves("S1b")
 
@@ -17,110 +17,110 @@ DISK = MountEntry("/dev/sdb", "/srv/data", "disk")
 APP = CgroupEntry("/cg/groups/web/app", "app")
 IP = AddressEntry("eth0", "10.77.0.100", "ip")
 PLAN = Plan("web", 1, 7, (IP, APP, DISK), patience=3.0)
-AGENT = Agent(7, 99, "/cg/agent")
+AGENT = AgentProcess(7, 99, "/cg/agent")
 
 
-def bench(book: Book | None = None, **more: object) -> Bench:
-    made = Bench(book or Book(agent=AGENT), **more)  # type: ignore[arg-type]
-    made.ended: list[float] = []  # type: ignore[attr-defined]
-    made.guard.parts.end_machine = lambda: made.ended.append(made.loop.time)  # type: ignore[attr-defined]
-    made.understood(level.STILL_HERE)
-    made.guard.start()
-    return made
+def start_guard(state: PersistentState | None = None, **options: object) -> GuardHarness:
+    harness = GuardHarness(state or PersistentState(agent=AGENT), **options)  # type: ignore[arg-type]
+    harness.ended: list[float] = []  # type: ignore[attr-defined]
+    harness.guard.deps.reset_machine = lambda: harness.ended.append(harness.loop.time)  # type: ignore[attr-defined]
+    harness.set_level(level.GROUPS_IN_USE)
+    harness.guard.start()
+    return harness
 
 
-def hold(made: Bench) -> None:
-    made.grant(web=(1, 7))
-    assert made.guard.plan(PLAN) == "permitted"
-    made.machine.there |= {IP.address, APP.path, DISK.path}
+def hold_group(harness: GuardHarness) -> None:
+    harness.grant(web=(1, 7))
+    assert harness.guard.plan(PLAN) == "permitted"
+    harness.machine.existing |= {IP.address, APP.path, DISK.path}
 
 
-def test_a_hung_unmount_ends_the_machine_one_unmount_timeout_after_its_lease() -> None:
-    made = bench()
-    hold(made)
-    made.machine.immortal.add(DISK.path)
-    lease = made.loop.time + TIMING.ttl
-    made.loop.advance(10)
-    assert made.ended[0] == pytest.approx(lease + PLAN.patience, abs=0.11)
+def test_hung_unmount_resets_machine_one_unmount_timeout_after_lease() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.machine.unkillable.add(DISK.path)
+    lease_end = harness.loop.time + TIMING.ttl
+    harness.loop.advance(10)
+    assert harness.ended[0] == pytest.approx(lease_end + PLAN.patience, abs=0.11)
 
 
-def test_what_unmounts_in_time_ends_nothing() -> None:
-    made = bench()
-    hold(made)
-    made.loop.advance(60)
-    assert made.ended == []
-    assert made.machine.there == set()
+def test_no_reset_when_unmount_finishes_in_time() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.loop.advance(60)
+    assert harness.ended == []
+    assert harness.machine.existing == set()
 
 
-def test_a_program_that_does_not_die_ends_nothing_where_there_is_no_disk() -> None:
-    made = bench()
-    made.grant(web=(1, 7))
-    assert made.guard.plan(Plan("web", 1, 7, (IP, APP), patience=3.0)) == "permitted"
-    made.machine.there |= {IP.address, APP.path}
-    made.machine.immortal.add(APP.path)
-    made.loop.advance(60)
-    assert made.ended == []
+def test_no_reset_for_unkillable_process_without_disk() -> None:
+    harness = start_guard()
+    harness.grant(web=(1, 7))
+    assert harness.guard.plan(Plan("web", 1, 7, (IP, APP), patience=3.0)) == "permitted"
+    harness.machine.existing |= {IP.address, APP.path}
+    harness.machine.unkillable.add(APP.path)
+    harness.loop.advance(60)
+    assert harness.ended == []
 
 
-def test_a_machine_that_a_leader_hears_is_not_ended_though_it_cannot_let_go() -> None:
-    made = bench()
-    hold(made)
-    made.machine.immortal.add(DISK.path)
-    made.advance(30)
-    assert made.ended == []
-    assert made.network.sent[-1].still == (("web", 1, True),)
+def test_no_reset_for_hung_unmount_while_leader_is_reachable() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.machine.unkillable.add(DISK.path)
+    harness.advance(30)
+    assert harness.ended == []
+    assert harness.sockets.sent[-1].lingering == (("web", 1, True),)
 
 
-def test_a_guard_that_wakes_too_late_writes_nothing_back() -> None:
+def test_guard_that_wakes_too_late_resets_without_unmounting() -> None:
     """Others may use the disk by now: an unmount would write old data over theirs."""
-    made = bench()
-    hold(made)
-    made.loop.time += 30
-    made.guard.tick()
-    assert made.ended == [made.loop.time]
-    assert DISK.path in made.machine.there
+    harness = start_guard()
+    hold_group(harness)
+    harness.loop.time += 30
+    harness.guard.tick()
+    assert harness.ended == [harness.loop.time]
+    assert DISK.path in harness.machine.existing
 
 
-def test_a_new_guard_counts_from_the_lease_of_the_one_before() -> None:
-    book = Book({"web": Stored(PLAN, permitted=True)}, agent=AGENT)
-    made = Bench(book)
-    made.machine.there |= {APP.path, DISK.path}
-    made.machine.immortal.add(DISK.path)
-    made.keeper.earlier_lease = made.loop.time - 1.0
-    ended: list[float] = []
-    made.guard.parts.end_machine = lambda: ended.append(made.loop.time)
-    begun = made.loop.time
-    made.guard.start()
-    made.loop.advance(10)
-    assert ended[0] == pytest.approx(begun - 1.0 + PLAN.patience, abs=0.11)
+def test_restarted_guard_counts_from_lease_end_of_previous_guard() -> None:
+    state = PersistentState({"web": StoredPlan(PLAN, permitted=True)}, agent=AGENT)
+    harness = GuardHarness(state)
+    harness.machine.existing |= {APP.path, DISK.path}
+    harness.machine.unkillable.add(DISK.path)
+    harness.holder.previous_lease_end = harness.loop.time - 1.0
+    resets: list[float] = []
+    harness.guard.deps.reset_machine = lambda: resets.append(harness.loop.time)
+    started_at = harness.loop.time
+    harness.guard.start()
+    harness.loop.advance(10)
+    assert resets[0] == pytest.approx(started_at - 1.0 + PLAN.patience, abs=0.11)
 
 
-def test_a_guard_that_starts_anew_says_what_is_left_before_any_agent_came() -> None:
-    made = bench()
-    made.understood(level.FIRST)
-    made.guard.set_stores([], level.STILL_HERE)
-    hold(made)
-    made.machine.immortal.add(DISK.path)
-    after = Bench(made.store.saved)
-    after.machine.there, after.machine.immortal = made.machine.there, made.machine.immortal
-    after.guard.start()
-    assert [(group, epoch) for group, epoch, _ in after.network.sent[-1].still] == [("web", 1)]
+def test_restarted_guard_reports_lingering_groups_before_agent_connects() -> None:
+    harness = start_guard()
+    harness.set_level(level.BASE_LEVEL)
+    harness.guard.set_stores([], level.GROUPS_IN_USE)
+    hold_group(harness)
+    harness.machine.unkillable.add(DISK.path)
+    restarted = GuardHarness(harness.state_file.saved)
+    restarted.machine.existing, restarted.machine.unkillable = harness.machine.existing, harness.machine.unkillable
+    restarted.guard.start()
+    assert [(group, epoch) for group, epoch, _ in restarted.sockets.sent[-1].lingering] == [("web", 1)]
 
 
-def test_where_it_is_forbidden_nothing_ends_and_every_store_is_told() -> None:
-    made = bench()
-    made.guard.parts.end_machine = None
-    hold(made)
-    made.machine.immortal.add(DISK.path)
-    made.loop.advance(60)
-    assert made.ended == []
-    assert made.network.sent[-1].stays_up
+def test_disabled_reset_never_fires_and_is_reported_to_stores() -> None:
+    harness = start_guard()
+    harness.guard.deps.reset_machine = None
+    hold_group(harness)
+    harness.machine.unkillable.add(DISK.path)
+    harness.loop.advance(60)
+    assert harness.ended == []
+    assert harness.sockets.sent[-1].cannot_self_fence
 
 
-def test_an_armed_watchdog_does_it_instead() -> None:
-    made = bench(mode="required")
-    hold(made)
-    made.machine.immortal.add(DISK.path)
-    made.loop.advance(60)
-    assert made.ended == []
-    assert not made.network.sent[-1].stays_up
+def test_no_reset_when_watchdog_is_armed() -> None:
+    harness = start_guard(mode="required")
+    hold_group(harness)
+    harness.machine.unkillable.add(DISK.path)
+    harness.loop.advance(60)
+    assert harness.ended == []
+    assert not harness.sockets.sent[-1].cannot_self_fence

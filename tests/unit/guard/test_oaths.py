@@ -7,171 +7,179 @@ from pathlib import Path
 import pytest
 
 from hasys.guard.entries import AddressEntry, CgroupEntry
-from hasys.guard.journal import OathReport
-from hasys.guard.main import keeper_state
-from hasys.guard.plan import Agent, Book, PlanFile, Sworn
+from hasys.guard.journal import OverrideReport
+from hasys.guard.main import holder_state
+from hasys.guard.plan import AgentProcess, PersistentState, StateFile, StoredOverride
 from hasys.guard.protocol import Plan
-from hasys.lease.held import Planned
+from hasys.lease.held import PlannedGroup
 from hasys.model.errors import Refused
-from hasys.model.timing import over
-from tests.unit.guard.fakes import TIMING, Bench
+from hasys.model.timing import with_drift
+from tests.unit.guard.fakes import TIMING, GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
 PLAN = Plan("web", 5, 7, (IP, APP))
-BEGIN = over(TIMING.ttl) + TIMING.keepalive
+START_DELAY_SECONDS = with_drift(TIMING.ttl) + TIMING.keepalive
 """Seconds after which an oath is permitted."""
 
 
 @pytest.fixture
-def bench() -> Bench:
-    made = Bench(Book(agent=Agent(7, 99, "/cg/agent"), floors={"web": 4}))
-    made.guard.start()
-    made.guard.agent_here = True
-    return made
+def harness() -> GuardHarness:
+    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent"), min_epochs={"web": 4}))
+    harness.guard.start()
+    harness.guard.agent_connected = True
+    return harness
 
 
-def silence(bench: Bench, seconds: float) -> None:
+def advance_isolated(harness: GuardHarness, seconds: float) -> None:
     """Time passes, the agent lives, no leader answers."""
-    end = bench.loop.time + seconds
-    while bench.loop.time < end:
-        bench.guard.agent_seen = bench.loop.time
-        bench.loop.advance(min(0.5, end - bench.loop.time))
+    end = harness.loop.time + seconds
+    while harness.loop.time < end:
+        harness.guard.agent_seen_at = harness.loop.time
+        harness.loop.advance(min(0.5, end - harness.loop.time))
 
 
-def serve(bench: Bench) -> None:
-    assert bench.guard.swear("web", 1, "by root: fire") == 5
-    assert bench.guard.plan(PLAN) == "pending"
-    silence(bench, BEGIN)
-    assert bench.gate.held == {"web": {IP.address}}
-    bench.machine.there |= {IP.address, APP.path}
+def serve_under_override(harness: GuardHarness) -> None:
+    assert harness.guard.start_override("web", 1, "by root: fire") == 5
+    assert harness.guard.plan(PLAN) == "pending"
+    advance_isolated(harness, START_DELAY_SECONDS)
+    assert harness.address_filter.held == {"web": {IP.address}}
+    harness.machine.existing |= {IP.address, APP.path}
 
 
-def oath_reports(bench: Bench) -> list[OathReport]:
-    return [r for r in bench.store.saved.reports if isinstance(r, OathReport)]
+def override_reports(harness: GuardHarness) -> list[OverrideReport]:
+    return [r for r in harness.state_file.saved.reports if isinstance(r, OverrideReport)]
 
 
-def ends(bench: Bench) -> list[str]:
-    return [r.cause for r in oath_reports(bench) if not r.begun]
+def end_causes(harness: GuardHarness) -> list[str]:
+    return [r.cause for r in override_reports(harness) if not r.begun]
 
 
-def test_an_oath_is_durable_told_to_the_agent_and_to_every_store(bench: Bench) -> None:
-    bench.guard.swear("web", 1, "by root: fire")
-    assert bench.store.saved.oaths["web"].epoch == 5
-    assert bench.events("oath") == [
+def test_override_is_persisted_and_sent_to_agent_and_stores(harness: GuardHarness) -> None:
+    harness.guard.start_override("web", 1, "by root: fire")
+    assert harness.state_file.saved.overrides["web"].epoch == 5
+    assert harness.events("oath") == [
         {"event": "oath", "group": "web", "epoch": 5, "leaving": False, "free": True, "byPolicy": False}
     ]
-    assert bench.network.sent[-1].sworn == (("web", 5, True),)
+    assert harness.sockets.sent[-1].overrides == (("web", 5, True),)
 
 
-def test_an_oath_opens_the_gate_and_keeps_it_open_without_any_leader(bench: Bench) -> None:
-    serve(bench)
-    silence(bench, 60.0)
-    assert bench.gate.held == {"web": {IP.address}}
-    assert bench.loop.time < bench.gate.until["web"] <= bench.loop.time + TIMING.ttl
+def test_override_keeps_address_unblocked_without_leader(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    advance_isolated(harness, 60.0)
+    assert harness.address_filter.held == {"web": {IP.address}}
+    assert harness.loop.time < harness.address_filter.until["web"] <= harness.loop.time + TIMING.ttl
 
 
-def test_an_oath_that_cannot_be_stored_holds_nothing(bench: Bench) -> None:
-    bench.store.full = True
+def test_override_has_no_effect_when_it_cannot_be_stored(harness: GuardHarness) -> None:
+    harness.state_file.full = True
     with pytest.raises(Refused, match="No space left"):
-        bench.guard.swear("web", 1, "by root")
-    bench.store.full = False
-    silence(bench, 5.0)
-    assert bench.keeper.oaths() == {}
-    assert bench.store.saved.oaths == {}
+        harness.guard.start_override("web", 1, "by root")
+    harness.state_file.full = False
+    advance_isolated(harness, 5.0)
+    assert harness.holder.overrides() == {}
+    assert harness.state_file.saved.overrides == {}
 
 
-def test_an_oath_is_refused_while_a_leader_answers(bench: Bench) -> None:
-    bench.grant()
+def test_override_is_refused_while_leader_answers(harness: GuardHarness) -> None:
+    harness.grant()
     with pytest.raises(Refused, match="there is a majority"):
-        bench.guard.swear("web", 1, "by root")
-    assert bench.store.saved.oaths == {}
+        harness.guard.start_override("web", 1, "by root")
+    assert harness.state_file.saved.overrides == {}
 
 
-def test_a_leader_that_does_not_keep_the_oath_fences_the_group_at_once(bench: Bench) -> None:
-    serve(bench)
-    bench.grant()
-    assert bench.gate.held == {}
-    assert bench.machine.there == set()
-    assert bench.store.saved.oaths == {}
-    assert bench.store.saved.floors == {"web": 5}
-    assert ends(bench) == ["revoked by n2 in term 1"]
+def test_group_is_fenced_immediately_when_leader_does_not_adopt_override(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    harness.grant()
+    assert harness.address_filter.held == {}
+    assert harness.machine.existing == set()
+    assert harness.state_file.saved.overrides == {}
+    assert harness.state_file.saved.min_epochs == {"web": 5}
+    assert end_causes(harness) == ["revoked by n2 in term 1"]
 
 
-def test_the_leaders_own_epoch_replaces_the_oath_without_a_moment_of_silence(bench: Bench) -> None:
-    serve(bench)
-    bench.grant(web=(6, 7))
-    assert bench.gate.held == {"web": {IP.address}}
-    assert bench.guard.plan(Plan("web", 6, 7, (IP, APP))) == "permitted"
-    assert bench.machine.there == {IP.address, APP.path}
-    assert bench.machine.agents_killed == 0
-    assert bench.store.saved.oaths == {}
-    assert bench.store.saved.plans["web"].permitted
-    assert ends(bench) == ["the leader took it over as epoch 6"]
-    assert bench.events("oath-ended") == [{"event": "oath-ended", "group": "web", "epoch": 5}]
+def test_leader_epoch_replaces_override_without_interruption(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    harness.grant(web=(6, 7))
+    assert harness.address_filter.held == {"web": {IP.address}}
+    assert harness.guard.plan(Plan("web", 6, 7, (IP, APP))) == "permitted"
+    assert harness.machine.existing == {IP.address, APP.path}
+    assert harness.machine.agents_killed == 0
+    assert harness.state_file.saved.overrides == {}
+    assert harness.state_file.saved.plans["web"].permitted
+    assert end_causes(harness) == ["the leader took it over as epoch 6"]
+    assert harness.events("oath-ended") == [{"event": "oath-ended", "group": "web", "epoch": 5}]
 
 
-def test_a_group_that_is_fenced_between_two_plans_costs_the_agent_its_life(bench: Bench) -> None:
+def test_fence_between_override_plan_and_leader_plan_kills_agent(harness: GuardHarness) -> None:
     """The plan of the leader's epoch is stored, but what runs was permitted under the oath."""
-    serve(bench)
-    assert bench.guard.plan(Plan("web", 6, 7, (IP, APP))) == "pending"
-    bench.grant()
-    assert bench.machine.agents_killed == 1
-    assert bench.machine.there == set()
+    serve_under_override(harness)
+    assert harness.guard.plan(Plan("web", 6, 7, (IP, APP))) == "pending"
+    harness.grant()
+    assert harness.machine.agents_killed == 1
+    assert harness.machine.existing == set()
 
 
-def test_an_oath_that_is_given_up_is_stopped_by_the_agent_and_then_over(bench: Bench) -> None:
-    serve(bench)
-    bench.guard.forswear("web", "by root")
-    assert bench.events("oath")[-1]["leaving"]
-    assert bench.gate.held == {"web": {IP.address}}
-    bench.machine.there.clear()
-    assert bench.guard.release("web", 5) == []
-    assert bench.store.saved.oaths == {}
-    assert ends(bench) == ["it was stopped in order"]
+def test_ended_override_lasts_until_agent_has_stopped_group(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    harness.guard.end_override("web", "by root")
+    assert harness.events("oath")[-1]["leaving"]
+    assert harness.address_filter.held == {"web": {IP.address}}
+    harness.machine.existing.clear()
+    assert harness.guard.release("web", 5) == []
+    assert harness.state_file.saved.overrides == {}
+    assert end_causes(harness) == ["it was stopped in order"]
 
 
-def test_an_oath_that_is_given_up_without_an_agent_is_fenced(bench: Bench) -> None:
-    serve(bench)
-    bench.guard.agent_here = False
-    bench.guard.forswear("web", "by root")
-    assert bench.machine.there == set()
-    assert ends(bench) == ["by root"]
+def test_ended_override_is_fenced_when_no_agent_is_connected(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    harness.guard.agent_connected = False
+    harness.guard.end_override("web", "by root")
+    assert harness.machine.existing == set()
+    assert end_causes(harness) == ["by root"]
 
 
-def test_what_is_not_sworn_cannot_be_given_up(bench: Bench) -> None:
+def test_end_override_is_refused_without_override(harness: GuardHarness) -> None:
     with pytest.raises(Refused, match="not held here by an operator's oath"):
-        bench.guard.forswear("web", "by root")
+        harness.guard.end_override("web", "by root")
 
 
-def test_reports_stay_until_the_store_knows_them(bench: Bench) -> None:
-    serve(bench)
-    (sworn,) = oath_reports(bench)
-    assert (sworn.group, sworn.epoch, sworn.begun, sworn.cause) == ("web", 5, True, "by root: fire")
-    bench.grant()
-    bench.guard.told(OathReport, sworn.serial)
-    assert [r.begun for r in oath_reports(bench)] == [False]
+def test_override_reports_are_kept_until_acknowledged(harness: GuardHarness) -> None:
+    serve_under_override(harness)
+    (report,) = override_reports(harness)
+    assert (report.group, report.epoch, report.begun, report.cause) == ("web", 5, True, "by root: fire")
+    harness.grant()
+    harness.guard.acknowledge_reports(OverrideReport, report.serial)
+    assert [r.begun for r in override_reports(harness)] == [False]
 
 
-def test_a_restarted_guard_ends_an_oath_that_the_kernel_does_not_carry() -> None:
-    bench = Bench(Book(oaths={"web": Sworn(5, 90.0)}))
-    bench.guard.start()
-    assert bench.store.saved.oaths == {}
-    assert bench.store.saved.floors == {"web": 5}
-    assert ends(bench) == ["the guard was away for too long"]
+def test_restarted_guard_ends_override_that_expired_in_kernel() -> None:
+    harness = GuardHarness(PersistentState(overrides={"web": StoredOverride(5, 90.0)}))
+    harness.guard.start()
+    assert harness.state_file.saved.overrides == {}
+    assert harness.state_file.saved.min_epochs == {"web": 5}
+    assert end_causes(harness) == ["the guard was away for too long"]
 
 
-def test_under_an_oath_a_restarted_keeper_holds_the_oaths_epoch_and_no_other() -> None:
+def test_restarted_holder_keeps_override_epoch_and_no_other() -> None:
     """The agent may have planned the leader's epoch already; no grant has named it yet."""
-    book = Book().with_oath("web", Sworn(5, 90.0), "by root", 1.0).with_plan(PLAN).with_permitted("web")
-    book = book.with_plan(Plan("web", 6, 8, (IP, APP)))
-    state = keeper_state(book)
-    assert state.plans == {"web": Planned(5, 8)}
-    assert (state.oaths["web"].epoch, state.oaths["web"].start) == (5, 90.0)
+    persistent = (
+        PersistentState()
+        .with_override("web", StoredOverride(5, 90.0), "by root", 1.0)
+        .with_plan(PLAN)
+        .with_permitted("web")
+    )
+    persistent = persistent.with_plan(Plan("web", 6, 8, (IP, APP)))
+    state = holder_state(persistent)
+    assert state.plans == {"web": PlannedGroup(5, 8)}
+    assert (state.overrides["web"].epoch, state.overrides["web"].not_before) == (5, 90.0)
 
 
-def test_oaths_and_reports_survive_on_disk(tmp_path: Path) -> None:
-    file = PlanFile(tmp_path)
-    book = Book(oaths={"web": Sworn(5, 1.5, False, True)}, reports=(OathReport(1, 2.5, "web", 5, True, "by root"),))
-    file.save(book)
-    assert file.load() == book
+def test_overrides_and_reports_round_trip_through_state_file(tmp_path: Path) -> None:
+    state_file = StateFile(tmp_path)
+    persistent = PersistentState(
+        overrides={"web": StoredOverride(5, 1.5, False, True)},
+        reports=(OverrideReport(1, 2.5, "web", 5, True, "by root"),),
+    )
+    state_file.save(persistent)
+    assert state_file.load() == persistent

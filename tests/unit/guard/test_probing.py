@@ -4,88 +4,90 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.guard.probing import HURRY, PERIOD
+from hasys.guard.probing import INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS
 from hasys.lease import probing
-from hasys.lease.probing import Echo, Question, Way
+from hasys.lease.probing import NetworkPath, ProbeReply, ProbeRequest
 from hasys.lease.wire import DatagramRefused
 from hasys.model import level
 from tests.proofs import proves
-from tests.unit.guard.fakes import KEY, Bench
+from tests.unit.guard.fakes import KEY, GuardHarness
 
 N2, W = ("n2", 0), ("w", 0)
 
 
 @pytest.fixture
-def bench() -> Bench:
-    bench = Bench()
-    bench.network.reached = {N2: [], W: []}
-    bench.guard.start()
-    return bench
+def harness() -> GuardHarness:
+    harness = GuardHarness()
+    harness.sockets.probes = {N2: [], W: []}
+    harness.guard.start()
+    return harness
 
 
-def echo(bench: Bench, question: Question) -> None:
+def reply_to(harness: GuardHarness, request: ProbeRequest) -> None:
     """Its store sends it back."""
-    bench.guard.datagram(probing.encode(Echo("n1", question.number, question.way), "demo", KEY), foreign=True)
+    harness.guard.on_datagram(probing.encode(ProbeReply("n1", request.number, request.path), "demo", KEY), remote=True)
 
 
-def test_nothing_is_asked_before_every_store_understands_it(bench: Bench) -> None:
-    bench.loop.advance(2.0)
-    assert bench.network.reached == {N2: [], W: []}
+def test_no_probes_are_sent_until_all_stores_support_them(harness: GuardHarness) -> None:
+    harness.loop.advance(2.0)
+    assert harness.sockets.probes == {N2: [], W: []}
 
 
-def test_who_answers_small_questions_alone_is_told_to_all_as_lost_for_large_ones(bench: Bench) -> None:
-    bench.understood(level.PROBES)
-    for _ in range(round(5.0 / PERIOD)):
-        bench.advance(PERIOD)  # the leader answers, so nothing is urgent
-        for asked in bench.network.reached.values():
-            if asked and not (asked[-1].way.store == "w" and asked[-1].way.large):
-                echo(bench, asked[-1])
-    assert {q.way.large for q in bench.network.reached[N2]} == {True, False}
-    assert bench.network.reached[N2][-1].lost == {Way("w", 0, large=True)}
+def test_store_that_answers_only_small_probes_is_reported_lost_for_large(harness: GuardHarness) -> None:
+    harness.set_level(level.PROBES)
+    for _ in range(round(5.0 / INTERVAL_SECONDS)):
+        harness.advance(INTERVAL_SECONDS)  # the leader answers, so nothing is urgent
+        for requests in harness.sockets.probes.values():
+            if requests and not (requests[-1].path.store == "w" and requests[-1].path.large):
+                reply_to(harness, requests[-1])
+    assert {q.path.large for q in harness.sockets.probes[N2]} == {True, False}
+    assert harness.sockets.probes[N2][-1].lost == {NetworkPath("w", 0, large=True)}
 
 
 @pytest.mark.parametrize("rounds", range(1, 7))
-def test_who_was_cut_off_for_a_while_is_not_told_as_lost_for_large_packets_when_it_is_back(
-    bench: Bench, rounds: int
-) -> None:
+def test_store_back_from_partition_is_not_reported_lost_for_large_packets(harness: GuardHarness, rounds: int) -> None:
     """That word would move the leadership, at the very moment at which the next machine may be lost."""
-    bench.understood(level.PROBES)
+    harness.set_level(level.PROBES)
     for number in range(4 + rounds + 8):
-        bench.advance(PERIOD)
-        for store, asked in bench.network.reached.items():
+        harness.advance(INTERVAL_SECONDS)
+        for store, requests in harness.sockets.probes.items():
             if store == N2 or not 4 <= number < 4 + rounds:
-                echo(bench, asked[-1])
-    back = [q.lost for q in bench.network.reached[N2][4 + rounds :]]
-    assert back
-    assert [lost for lost in back if lost == {Way("w", 0, large=True)}] == []
+                reply_to(harness, requests[-1])
+    after_partition = [q.lost for q in harness.sockets.probes[N2][4 + rounds :]]
+    assert after_partition
+    assert [lost for lost in after_partition if lost == {NetworkPath("w", 0, large=True)}] == []
 
 
-def test_while_the_leader_is_silent_its_loss_is_told_in_less_than_half_a_second(bench: Bench) -> None:
-    bench.understood(level.PROBES)
+def test_lost_store_is_reported_within_half_a_second_when_leader_is_silent(harness: GuardHarness) -> None:
+    harness.set_level(level.PROBES)
     for _ in range(4):
-        bench.advance(PERIOD)
-        for asked in bench.network.reached.values():
-            echo(bench, asked[-1])
-    silent = bench.loop.time
-    while not bench.network.reached[N2][-1].lost:
-        bench.loop.advance(HURRY / 2)
-        echo(bench, bench.network.reached[N2][-1])
-    assert bench.network.reached[N2][-1].lost == {Way("w", 0)}
-    assert bench.loop.time - silent < 0.5
+        harness.advance(INTERVAL_SECONDS)
+        for requests in harness.sockets.probes.values():
+            reply_to(harness, requests[-1])
+    silent_since = harness.loop.time
+    while not harness.sockets.probes[N2][-1].lost:
+        harness.loop.advance(URGENT_INTERVAL_SECONDS / 2)
+        reply_to(harness, harness.sockets.probes[N2][-1])
+    assert harness.sockets.probes[N2][-1].lost == {NetworkPath("w", 0)}
+    assert harness.loop.time - silent_since < 0.5
 
 
-def test_a_store_that_is_no_member_any_more_is_forgotten(bench: Bench) -> None:
-    bench.understood(level.PROBES)
-    bench.loop.advance(2.0)
-    del bench.network.reached[W]
-    bench.loop.advance(2.0)
-    assert {way.store for way in bench.network.reached[N2][-1].lost} == {"n2"}
+def test_removed_store_is_forgotten(harness: GuardHarness) -> None:
+    harness.set_level(level.PROBES)
+    harness.loop.advance(2.0)
+    del harness.sockets.probes[W]
+    harness.loop.advance(2.0)
+    assert {path.store for path in harness.sockets.probes[N2][-1].lost} == {"n2"}
 
 
 @pytest.mark.parametrize(
-    "message", [Question("n1", 7, Way("w", 1), frozenset({Way("n2", 0, True)})), Echo("n1", 7, Way("w", 1))]
+    "message",
+    [
+        ProbeRequest("n1", 7, NetworkPath("w", 1), frozenset({NetworkPath("n2", 0, True)})),
+        ProbeReply("n1", 7, NetworkPath("w", 1)),
+    ],
 )
-def test_a_probe_is_read_as_it_was_written_however_long_it_was_made(message: Question | Echo) -> None:
+def test_probe_round_trips_with_any_padding(message: ProbeRequest | ProbeReply) -> None:
     for length in (0, 1472):
         datagram = probing.encode(message, "demo", KEY, length)
         assert len(datagram) >= length
@@ -94,7 +96,7 @@ def test_a_probe_is_read_as_it_was_written_however_long_it_was_made(message: Que
 
 @proves("T32")
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("corrupt", "reason"),
     [
         (lambda d: d[:-1], "wrong-key"),
         (lambda d: d[:10], "not-ours"),
@@ -103,7 +105,9 @@ def test_a_probe_is_read_as_it_was_written_however_long_it_was_made(message: Que
         (lambda d: d[:22] + b"n9" + d[24:], "unknown-node"),
     ],
 )
-def test_what_is_no_probe_of_a_member_is_refused(change: object, why: str) -> None:
-    assert callable(change)
-    with pytest.raises(DatagramRefused, match=why):
-        probing.decode(change(probing.encode(Echo("n1", 7, Way("w", 1)), "demo", KEY)), "demo", {"n1": KEY}.get)
+def test_invalid_or_foreign_probe_is_refused(corrupt: object, reason: str) -> None:
+    assert callable(corrupt)
+    with pytest.raises(DatagramRefused, match=reason):
+        probing.decode(
+            corrupt(probing.encode(ProbeReply("n1", 7, NetworkPath("w", 1)), "demo", KEY)), "demo", {"n1": KEY}.get
+        )

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.guard import protocol
-from hasys.guard.entries import Address, AddressEntry, CgroupEntry, MountEntry, address
-from hasys.guard.fields import MAX_LINE, MAX_NUMBER, BadMessage, encode
+from hasys.guard.entries import Address, AddressEntry, CgroupEntry, MountEntry, parse_address
+from hasys.guard.fields import MAX_LINE_BYTES, MAX_NUMBER, BadMessage, encode
 from hasys.guard.protocol import (
     Alive,
     Gate,
@@ -21,13 +21,13 @@ from hasys.guard.protocol import (
     Release,
     Serving,
     Status,
-    StoreAt,
+    StoreEndpoint,
     Stores,
     parse_request,
     request_to_json,
 )
-from hasys.model.farms import seat
-from hasys.model.networks import Fault, Trouble
+from hasys.model.farms import instance_name
+from hasys.model.networks import FaultLevel, InterfaceFault
 from tests.proofs import proves
 
 names = st.from_regex(r"[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?", fullmatch=True)
@@ -41,24 +41,31 @@ entries = (
     | st.builds(MountEntry, paths, paths, names)
 )
 plans = st.builds(Plan, names, numbers, numbers, st.lists(entries, max_size=5, unique=True).map(tuple))
-gates = st.lists(st.builds(Address, interfaces, ips), max_size=5, unique=True).map(lambda a: Gate(tuple(sorted(a))))
-stores = st.builds(StoreAt, names, st.lists(ips, min_size=1, max_size=3).map(tuple), st.integers(1, 65535))
+filter_requests = st.lists(st.builds(Address, interfaces, ips), max_size=5, unique=True).map(
+    lambda a: Gate(tuple(sorted(a)))
+)
+stores = st.builds(StoreEndpoint, names, st.lists(ips, min_size=1, max_size=3).map(tuple), st.integers(1, 65535))
 store_lists = st.lists(stores, min_size=1, max_size=5, unique_by=lambda s: s.name).map(lambda s: Stores(tuple(s)))
-troubles = st.lists(
+faults = st.lists(
     st.builds(
-        Trouble, interfaces, st.sampled_from(Fault), names, st.lists(names, max_size=3).map(tuple), st.booleans()
+        InterfaceFault,
+        interfaces,
+        st.sampled_from(FaultLevel),
+        names,
+        st.lists(names, max_size=3).map(tuple),
+        st.booleans(),
     ),
     max_size=3,
 ).map(tuple)
 requests = st.one_of(
-    st.builds(Networks, troubles),
+    st.builds(Networks, faults),
     plans,
-    gates,
+    filter_requests,
     store_lists,
-    st.builds(Hello, numbers, paths | st.just(""), st.none() | troubles),
+    st.builds(Hello, numbers, paths | st.just(""), st.none() | faults),
     st.builds(Permit, names, numbers),
     st.builds(Release, names, numbers),
-    st.builds(Serving, names | st.builds(seat, names, names), numbers, st.booleans()),
+    st.builds(Serving, names | st.builds(instance_name, names, names), numbers, st.booleans()),
     st.just(Status()),
     st.just(Alive()),
 )
@@ -89,14 +96,14 @@ ops = st.sampled_from(
 
 
 @given(numbers, requests)
-def test_every_request_comes_back_as_it_was_sent(id: int, request: protocol.Request) -> None:
+def test_every_request_round_trips(id: int, request: protocol.Request) -> None:
     line = encode({"id": id, **request_to_json(request)})
     assert parse_request(line) == (id, request)
 
 
 @proves("S4")
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_request_or_one_clear_refusal(line: bytes) -> None:
+def test_arbitrary_bytes_are_refused_with_printable_error(line: bytes) -> None:
     with pytest.raises(BadMessage) as caught:
         parse_request(line)
     assert str(caught.value).isprintable()
@@ -104,7 +111,7 @@ def test_any_bytes_are_a_request_or_one_clear_refusal(line: bytes) -> None:
 
 @settings(max_examples=60)
 @given(st.dictionaries(fields, json_values), ops)
-def test_any_json_with_known_fields_is_a_request_or_one_clear_refusal(raw: dict[str, object], op: str) -> None:
+def test_json_with_known_fields_round_trips_or_is_refused_cleanly(raw: dict[str, object], op: str) -> None:
     try:
         id, request = parse_request(json.dumps({**raw, "op": op}).encode())
     except BadMessage as e:
@@ -117,7 +124,7 @@ def test_any_json_with_known_fields_is_a_request_or_one_clear_refusal(raw: dict[
 
 @proves("T51")
 @pytest.mark.parametrize(
-    ("stores", "why"),
+    ("stores", "reason"),
     [
         ([], "expected 1 to 100"),
         ([{"name": "n1", "addresses": ["10.0.0.1"], "port": 7413}] * 2, "of different names"),
@@ -128,14 +135,14 @@ def test_any_json_with_known_fields_is_a_request_or_one_clear_refusal(raw: dict[
         ([{"name": "n1", "addresses": ["10.0.0.1"], "port": True}], "no port"),
     ],
 )
-def test_a_list_of_stores_that_could_cut_the_guard_off_is_refused(stores: list[object], why: str) -> None:
-    with pytest.raises(BadMessage, match=why):
+def test_store_list_that_could_isolate_guard_is_refused(stores: list[object], reason: str) -> None:
+    with pytest.raises(BadMessage, match=reason):
         parse_request(json.dumps({"id": 1, "op": "stores", "stores": stores}).encode())
 
 
 @proves("T50")
 @pytest.mark.parametrize(
-    ("entry", "why"),
+    ("entry", "reason"),
     [
         ({"kind": "address", "interface": "eth0;drop", "address": "10.0.0.1", "resource": "x"}, "no interface name"),
         ({"kind": "address", "interface": 'e"0', "address": "10.0.0.1", "resource": "x"}, "no interface name"),
@@ -153,28 +160,28 @@ def test_a_list_of_stores_that_could_cut_the_guard_off_is_refused(stores: list[o
         ("x", "expected a JSON object"),
     ],
 )
-def test_an_entry_that_could_reach_further_than_it_says_is_refused(entry: object, why: str) -> None:
+def test_unsafe_or_malformed_plan_entry_is_refused(entry: object, reason: str) -> None:
     raw = {"id": 1, "op": "plan", "group": "web", "epoch": 1, "version": 1, "entries": [entry]}
-    with pytest.raises(BadMessage, match=why):
+    with pytest.raises(BadMessage, match=reason):
         parse_request(json.dumps(raw).encode())
 
 
-def test_a_prefix_length_is_dropped_and_the_address_is_spelled_one_way() -> None:
-    assert address("eth0", "10.0.0.1/24") == Address("eth0", "10.0.0.1")
-    assert address("eth0", "FD77:0::0100/64") == Address("eth0", "fd77::100")
+def test_parse_address_drops_prefix_length_and_normalizes() -> None:
+    assert parse_address("eth0", "10.0.0.1/24") == Address("eth0", "10.0.0.1")
+    assert parse_address("eth0", "FD77:0::0100/64") == Address("eth0", "fd77::100")
 
 
-def test_a_refusal_carries_the_id_of_its_request() -> None:
+def test_refusal_carries_request_id() -> None:
     with pytest.raises(BadMessage) as caught:
         parse_request(b'{"id":7,"op":"permit","group":"web","epoch":-1}')
     assert caught.value.id == 7
 
 
-def test_a_line_over_the_limit_is_refused_before_it_is_parsed() -> None:
+def test_oversized_line_is_refused_before_parsing() -> None:
     with pytest.raises(BadMessage, match="longer than 65536 bytes"):
-        parse_request(b"[" * (MAX_LINE + 1))
+        parse_request(b"[" * (MAX_LINE_BYTES + 1))
 
 
-def test_deep_nesting_is_refused_and_does_not_end_the_process() -> None:
+def test_deeply_nested_json_is_refused_without_crash() -> None:
     with pytest.raises(BadMessage, match="not a line of JSON"):
         parse_request(b"[" * 60_000)

@@ -7,220 +7,224 @@ import itertools
 import pytest
 
 from hasys.guard.core import Guard
-from hasys.guard.desk import Desk, Line
+from hasys.guard.desk import AgentChannel, RequestHandler
 from hasys.guard.entries import RelayEntry, SharedEntry
-from hasys.guard.gate import GateChanged, LeaseOver
-from hasys.guard.plan import Book
+from hasys.guard.gate import FilterModified, LeaseExpired
+from hasys.guard.plan import PersistentState
 from hasys.guard.protocol import Plan
-from hasys.lease.effects import Stale
-from hasys.lease.keeping import ALONE_AFTER
+from hasys.lease.effects import StaleEpoch
+from hasys.lease.keeping import ISOLATION_TTLS
 from hasys.lease.wire import Grant, encode
 from hasys.model import level
-from hasys.model.buckets import ALL, to_hex
+from hasys.model.buckets import ALL_BUCKETS, to_hex
 from hasys.model.errors import Refused
-from hasys.model.farms import MOST_SEATS
+from hasys.model.farms import MAX_INSTANCES_PER_NODE
 from tests.proofs import proves
-from tests.unit.guard.fakes import KEY, TIMING, Bench, FakeDisk, FakeFilter
+from tests.unit.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness
 
 pytestmark = proves("E1")
 
-SEAT = "web@n1"
+INSTANCE = "web@n1"
 VIP = SharedEntry("eth0", "10.77.0.100", "vip", 77)
-PLAN = Plan(SEAT, 1, 7, (VIP,))
-LOW, HIGH = (1 << 128) - 1, ALL & ~((1 << 128) - 1)
+PLAN = Plan(INSTANCE, 1, 7, (VIP,))
+LOW, HIGH = (1 << 128) - 1, ALL_BUCKETS & ~((1 << 128) - 1)
 
 
-class Node(Bench):
+class FarmNode(GuardHarness):
     """One seat, planned and permitted, at level 10."""
 
     def __init__(
-        self, book: Book | None = None, remaining: dict[str, float] | None = None, **two_nodes: object
+        self, state: PersistentState | None = None, remaining: dict[str, float] | None = None, **options: object
     ) -> None:
-        self.filter = FakeFilter()
-        super().__init__(book or Book(level=level.FARMS), remaining, filter=self.filter, **two_nodes)  # type: ignore[arg-type]
-        self.numbers = itertools.count(1)
+        self.farm_filter = FakeFarmFilter()
+        super().__init__(
+            state or PersistentState(level=level.FARMS), remaining, farm_filter=self.farm_filter, **options
+        )  # type: ignore[arg-type]
+        self.share_seqs = itertools.count(1)
 
-    def share(self, mine: int, whole: int = 0, *more: tuple[str, int, int]) -> None:
+    def grant_buckets(self, owned: int, exclusive: int = 0, *other_groups: tuple[str, int, int]) -> None:
         """The leader answers the last keep-alive."""
-        last = self.network.sent[-1]
+        last = self.sockets.sent[-1]
         self._version += 1
         grant = Grant(
-            "demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, ((SEAT, 1, 7), *more),
-            number=next(self.numbers), shares=((SEAT, mine, whole),),
+            "demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, ((INSTANCE, 1, 7), *other_groups),
+            share_seq=next(self.share_seqs), shares=((INSTANCE, owned, exclusive),),
         )  # fmt: skip
-        self.guard.datagram(encode(grant, KEY))
+        self.guard.on_datagram(encode(grant, KEY))
 
     @property
-    def open(self) -> int:
-        return self.filter.open[SEAT][0]
+    def open_buckets(self) -> int:
+        return self.farm_filter.open[INSTANCE][0]
 
     @property
-    def said(self) -> tuple[int, int, bool]:
+    def reported(self) -> tuple[int, int, bool]:
         """Of the last keep-alive: open, left, whether it serves."""
-        ((_, opened, left, ready),) = self.network.sent[-1].seats
-        return opened, left, ready
+        ((_, opened, draining, ready),) = self.sockets.sent[-1].instances
+        return opened, draining, ready
 
 
 @pytest.fixture
-def node() -> Node:
-    made = Node()
-    made.guard.start()
-    made.share(0)
-    made.guard.plan(PLAN)
-    made.share(0)
-    made.machine.there.add(VIP.address)
-    made.guard.serving(SEAT, 1, ready=True)
-    return made
+def node() -> FarmNode:
+    node = FarmNode()
+    node.guard.start()
+    node.grant_buckets(0)
+    node.guard.plan(PLAN)
+    node.grant_buckets(0)
+    node.machine.existing.add(VIP.address)
+    node.guard.set_ready(INSTANCE, 1, ready=True)
+    return node
 
 
-def test_a_seat_serves_what_the_leader_names_from_the_agents_word_on(node: Node) -> None:
-    assert node.said == (0, 0, True), "said at once"
-    node.share(LOW, HIGH & LOW)
-    assert node.filter.open == {SEAT: (LOW, 0)}
+def test_instance_opens_granted_buckets_once_agent_reports_ready(node: FarmNode) -> None:
+    assert node.reported == (0, 0, True), "said at once"
+    node.grant_buckets(LOW, HIGH & LOW)
+    assert node.farm_filter.open == {INSTANCE: (LOW, 0)}
     node.loop.advance(TIMING.keepalive)
-    assert node.said == (LOW, 0, True)
-    assert node.network.sent[-1].taken == 3
+    assert node.reported == (LOW, 0, True)
+    assert node.sockets.sent[-1].share_seq == 3
 
 
-def test_a_failed_application_closes_everything_at_once_and_the_stores_hear_it(node: Node) -> None:
-    node.share(LOW)
-    sent = len(node.network.sent)
-    node.filter.kept = 5
-    node.guard.serving(SEAT, 1, ready=False)
-    assert node.open == 0
-    assert len(node.network.sent) == sent + 1
-    assert node.said == (0, 5, False)
-    node.share(LOW)
-    assert node.open == 0, "by a grant that was under way"
-    assert node.gate.held, "open connections go on"
+def test_application_failure_closes_all_buckets_and_is_reported_immediately(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    sent = len(node.sockets.sent)
+    node.farm_filter.draining = 5
+    node.guard.set_ready(INSTANCE, 1, ready=False)
+    assert node.open_buckets == 0
+    assert len(node.sockets.sent) == sent + 1
+    assert node.reported == (0, 5, False)
+    node.grant_buckets(LOW)
+    assert node.open_buckets == 0, "by a grant that was under way"
+    assert node.address_filter.held, "open connections go on"
 
 
-def test_an_application_that_fails_again_and_again_is_told_each_time_at_once(node: Node) -> None:
+def test_repeated_application_failures_are_each_reported_immediately(node: FarmNode) -> None:
     for _ in range(8):
-        node.share(LOW)
-        sent = len(node.network.sent)
-        node.guard.serving(SEAT, 1, ready=False)
-        assert len(node.network.sent) == sent + 1, "others wait for its clients"
-        node.guard.serving(SEAT, 1, ready=True)
+        node.grant_buckets(LOW)
+        sent = len(node.sockets.sent)
+        node.guard.set_ready(INSTANCE, 1, ready=False)
+        assert len(node.sockets.sent) == sent + 1, "others wait for its clients"
+        node.guard.set_ready(INSTANCE, 1, ready=True)
 
 
 @pytest.mark.parametrize("end", ["release", "revoke", "lease"])
-def test_every_end_begins_with_closed_buckets_and_a_word_to_the_stores(node: Node, end: str) -> None:
-    node.share(LOW)
-    node.machine.immortal.add(VIP.address)
+def test_buckets_are_closed_and_reported_first_however_instance_ends(node: FarmNode, end: str) -> None:
+    node.grant_buckets(LOW)
+    node.machine.unkillable.add(VIP.address)
     if end == "release":
-        assert node.guard.release(SEAT, 1), "the address is still there"
+        assert node.guard.release(INSTANCE, 1), "the address is still there"
         node.loop.advance(0.0)
     elif end == "revoke":
         node.grant()
     else:
         node.loop.advance(TIMING.ttl)
-    assert node.open == 0
-    assert all(opened == 0 for _, opened, *_ in node.network.sent[-1].seats)
+    assert node.open_buckets == 0
+    assert all(opened == 0 for _, opened, *_ in node.sockets.sent[-1].instances)
 
 
-def test_a_guard_that_starts_closes_what_was_left_open_when_the_lease_has_ended(node: Node) -> None:
-    node.share(LOW)
-    after = Node(node.store.saved, {})
-    after.filter.open = dict(node.filter.open)
-    assert after.network.sent == []
-    after.guard.start()
-    assert after.filter.open == {}
-    assert after.network.sent[0].seats == ()
+def test_restarted_guard_closes_open_buckets_when_lease_has_expired(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    restarted = FarmNode(node.state_file.saved, {})
+    restarted.farm_filter.open = dict(node.farm_filter.open)
+    assert restarted.sockets.sent == []
+    restarted.guard.start()
+    assert restarted.farm_filter.open == {}
+    assert restarted.sockets.sent[0].instances == ()
 
 
 @proves("E2")
-def test_clients_keep_their_node_when_its_guard_starts_again_while_the_lease_runs(node: Node) -> None:
-    node.share(LOW)
-    after = Node(node.store.saved, {SEAT: TIMING.ttl})
-    after.filter.open, after.filter.kept = dict(node.filter.open), 1 << 200
-    after.guard.start()
-    assert after.open == LOW
-    assert after.said == (LOW, 1 << 200, True), "nobody else gets its clients, nor resets those that it gave away"
-    after.share(LOW >> 1)
-    assert after.open == LOW >> 1
+def test_restarted_guard_keeps_open_buckets_while_lease_is_valid(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    restarted = FarmNode(node.state_file.saved, {INSTANCE: TIMING.ttl})
+    restarted.farm_filter.open, restarted.farm_filter.draining = dict(node.farm_filter.open), 1 << 200
+    restarted.guard.start()
+    assert restarted.open_buckets == LOW
+    assert restarted.reported == (LOW, 1 << 200, True), (
+        "nobody else gets its clients, nor resets those that it gave away"
+    )
+    restarted.grant_buckets(LOW >> 1)
+    assert restarted.open_buckets == LOW >> 1
 
 
-def test_buckets_that_cannot_be_closed_cost_the_node_its_seat(node: Node) -> None:
-    node.share(LOW)
-    node.filter.fails = True
-    node.share(LOW >> 1)
-    assert node.gate.held == {}
-    assert node.store.saved.floors == {SEAT: 1}
+def test_instance_is_fenced_when_buckets_cannot_be_closed(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    node.farm_filter.failing = True
+    node.grant_buckets(LOW >> 1)
+    assert node.address_filter.held == {}
+    assert node.state_file.saved.min_epochs == {INSTANCE: 1}
     assert "no memory" in node.guard.health().message
 
 
-def test_nothing_opens_when_the_lease_could_not_be_extended(node: Node) -> None:
-    node.share(LOW)
-    node.gate.fails = LeaseOver("gate: the lease had ended in the kernel")
-    node.share(ALL)
-    assert node.open == 0
-    assert node.store.saved.floors == {SEAT: 1}
+def test_no_buckets_open_when_lease_extension_fails(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    node.address_filter.next_error = LeaseExpired("gate: the lease had ended in the kernel")
+    node.grant_buckets(ALL_BUCKETS)
+    assert node.open_buckets == 0
+    assert node.state_file.saved.min_epochs == {INSTANCE: 1}
 
 
 @pytest.mark.parametrize("noticed", ["by its event", "by the next grant"])
-def test_a_flushed_filter_is_made_anew_and_opens_what_it_had(node: Node, noticed: str) -> None:
-    node.share(LOW, LOW)
-    node.filter.flushed = True
+def test_flushed_farm_filter_is_reinstalled_with_its_open_buckets(node: FarmNode, noticed: str) -> None:
+    node.grant_buckets(LOW, LOW)
+    node.farm_filter.flushed = True
     if noticed == "by its event":
-        node.guard.nft_changed()
-        assert node.filter.open == {SEAT: (LOW, LOW)}
+        node.guard.on_nft_change()
+        assert node.farm_filter.open == {INSTANCE: (LOW, LOW)}
     else:
-        node.share(LOW | 1 << 200, 0)
-        assert node.filter.open == {SEAT: (LOW | 1 << 200, 0)}
-    assert node.filter.repairs == 1
+        node.grant_buckets(LOW | 1 << 200, 0)
+        assert node.farm_filter.open == {INSTANCE: (LOW | 1 << 200, 0)}
+    assert node.farm_filter.repairs == 1
 
 
-def test_a_flushed_gate_is_closed_again_with_the_buckets_as_they_are(node: Node) -> None:
-    node.share(LOW)
-    node.gate.fails = GateChanged("gate: an element is gone")
-    node.share(LOW)
-    assert node.gate.counts.reinstalled == 1
-    assert node.open == LOW
+def test_flushed_address_filter_is_reinstalled_without_changing_buckets(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    node.address_filter.next_error = FilterModified("gate: an element is gone")
+    node.grant_buckets(LOW)
+    assert node.address_filter.stats.reinstalled == 1
+    assert node.open_buckets == LOW
 
 
-def test_the_agents_word_about_what_is_not_here_is_refused_and_changes_nothing(node: Node) -> None:
+def test_set_ready_is_refused_for_instance_that_is_not_held(node: FarmNode) -> None:
     with pytest.raises(Refused, match="group web has no plan with a shared address here"):
-        node.guard.serving("web", 1, ready=True)
+        node.guard.set_ready("web", 1, ready=True)
     node.grant()
-    with pytest.raises(Stale):
-        node.guard.serving(SEAT, 1, ready=True)
-    assert not node.keeper.seats.is_ready(SEAT)
+    with pytest.raises(StaleEpoch):
+        node.guard.set_ready(INSTANCE, 1, ready=True)
+    assert not node.holder.instances.is_ready(INSTANCE)
 
 
-def test_a_node_serves_a_bounded_number_of_farms() -> None:
-    seats = Node().keeper.seats
-    for number in range(MOST_SEATS):
-        seats.serving(f"web{number}@n1", ready=True)
-    with pytest.raises(Refused, match=f"group more@n1: a node serves at most {MOST_SEATS} farms"):
-        seats.serving("more@n1", ready=True)
+def test_number_of_farms_per_node_is_limited() -> None:
+    instances = FarmNode().holder.instances
+    for number in range(MAX_INSTANCES_PER_NODE):
+        instances.set_ready(f"web{number}@n1", ready=True)
+    with pytest.raises(Refused, match=f"group more@n1: a node serves at most {MAX_INSTANCES_PER_NODE} farms"):
+        instances.set_ready("more@n1", ready=True)
 
 
-def test_a_store_that_knows_no_farms_hears_nothing_of_them() -> None:
-    node = Node(Book(level=level.FARMS - 1))
+def test_instances_are_not_reported_to_stores_without_farm_support() -> None:
+    node = FarmNode(PersistentState(level=level.FARMS - 1))
     node.guard.start()
-    node.share(0)
+    node.grant_buckets(0)
     node.guard.plan(PLAN)
-    node.guard.serving(SEAT, 1, ready=True)
-    assert (node.network.sent[-1].seats, node.network.sent[-1].taken) == ((), 0)
+    node.guard.set_ready(INSTANCE, 1, ready=True)
+    assert (node.sockets.sent[-1].instances, node.sockets.sent[-1].share_seq) == ((), 0)
 
 
-def test_without_a_filter_an_address_cannot_be_shared() -> None:
-    bench = Bench()
-    bench.guard.start()
+def test_shared_address_is_refused_without_farm_filter() -> None:
+    harness = GuardHarness()
+    harness.guard.start()
     with pytest.raises(Refused, match="no filter for farms"):
-        bench.guard.plan(PLAN)
-    assert bench.store.saved.plans == {}
+        harness.guard.plan(PLAN)
+    assert harness.state_file.saved.plans == {}
 
 
-def test_status_shows_the_buckets_of_each_seat(node: Node) -> None:
-    node.share(LOW)
-    (group,) = status(node.guard)
+def test_status_shows_buckets_of_each_instance(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    (group,) = group_status(node.guard)
     assert (group["serving"], group["buckets"]) == (True, to_hex(LOW))
 
 
-def status(guard: Guard) -> list[dict[str, object]]:
-    groups = Desk(guard, Line(), "demo-n1", None, []).status()["groups"]
+def group_status(guard: Guard) -> list[dict[str, object]]:
+    groups = RequestHandler(guard, AgentChannel(), "demo-n1", None, []).status()["groups"]
     assert isinstance(groups, list)
     return groups
 
@@ -228,78 +232,80 @@ def status(guard: Guard) -> list[dict[str, object]]:
 # ---------------------------------------------------------------------- two nodes, no witness
 
 
-def of_two(policy: str) -> Node:
+def two_node_farm(policy: str) -> FarmNode:
     """It has the seat and answers for the farm too, with half of the clients; then the other node is lost."""
-    node = Node(disk=FakeDisk(), policy=policy)
+    node = FarmNode(disk=FakeFileWriter(), policy=policy)
     node.guard.start()
-    here = ("web", 1, 7)
-    node.share(0, 0, here)
+    relay_grant = ("web", 1, 7)
+    node.grant_buckets(0, 0, relay_grant)
     node.guard.plan(PLAN)
     node.guard.plan(Plan("web", 1, 7, (RelayEntry("eth0", VIP.address, "vip"),)))
-    node.share(0, 0, here)
-    node.machine.there.add(VIP.address)
-    node.guard.serving(SEAT, 1, ready=True)
-    node.share(LOW, LOW, here)
-    assert node.open == LOW
+    node.grant_buckets(0, 0, relay_grant)
+    node.machine.existing.add(VIP.address)
+    node.guard.set_ready(INSTANCE, 1, ready=True)
+    node.grant_buckets(LOW, LOW, relay_grant)
+    assert node.open_buckets == LOW
     return node
 
 
-def wait(node: Node, seconds: float) -> None:
+def advance_isolated(node: FarmNode, seconds: float) -> None:
     """The agent lives, and no store answers."""
     end = node.loop.time + seconds
     while node.loop.time < end:
-        node.guard.agent_seen = node.loop.time
+        node.guard.agent_seen_at = node.loop.time
         node.loop.advance(0.1)
 
 
 @pytest.mark.parametrize("policy", ["safe", "alone-allowed"])
-def test_a_node_that_is_left_keeps_its_clients_and_has_all_where_it_may_take_a_group_over(policy: str) -> None:
-    node = of_two(policy)
-    wait(node, (ALONE_AFTER - 2) * TIMING.ttl)
-    assert node.open == LOW
-    wait(node, 4 * TIMING.ttl)
-    assert node.open == (LOW if policy == "safe" else ALL)
-    assert node.gate.held[SEAT]
+def test_surviving_node_keeps_its_buckets_and_takes_all_if_policy_allows(policy: str) -> None:
+    node = two_node_farm(policy)
+    advance_isolated(node, (ISOLATION_TTLS - 2) * TIMING.ttl)
+    assert node.open_buckets == LOW
+    advance_isolated(node, 4 * TIMING.ttl)
+    assert node.open_buckets == (LOW if policy == "safe" else ALL_BUCKETS)
+    assert node.address_filter.held[INSTANCE]
 
 
-def test_on_an_operators_word_a_node_has_all_clients_until_a_leader_answers() -> None:
-    node = of_two("safe")
+def test_override_opens_all_buckets_until_leader_answers() -> None:
+    node = two_node_farm("safe")
     with pytest.raises(Refused, match="there is a majority"):
-        node.guard.swear("web", 2, "by root")
-    wait(node, 2 * TIMING.ttl)
-    assert node.guard.swear("web", 2, "by root") == 1
-    wait(node, 1.2)
-    assert node.open == ALL
-    assert node.said == (ALL, 0, True)
-    node.share(LOW, LOW, ("web", 1, 7))
-    wait(node, 1.2)
-    assert node.open == LOW
+        node.guard.start_override("web", 2, "by root")
+    advance_isolated(node, 2 * TIMING.ttl)
+    assert node.guard.start_override("web", 2, "by root") == 1
+    advance_isolated(node, 1.2)
+    assert node.open_buckets == ALL_BUCKETS
+    assert node.reported == (ALL_BUCKETS, 0, True)
+    node.grant_buckets(LOW, LOW, ("web", 1, 7))
+    advance_isolated(node, 1.2)
+    assert node.open_buckets == LOW
 
 
-def test_a_guard_that_starts_without_any_leader_leaves_the_clients_that_this_node_had() -> None:
-    before = of_two("safe")
-    wait(before, 2 * TIMING.ttl)
-    after = Node(before.store.saved, {SEAT: 0.5, "web": 0.5}, disk=FakeDisk(), kept=before.keeper.tokens())
-    after.filter.open = dict(before.filter.open)
-    after.guard.start()
-    assert after.open == LOW
-    assert after.said == (LOW, 0, True), "a leader that comes hears it first"
+def test_guard_restarted_without_leader_keeps_open_buckets() -> None:
+    previous = two_node_farm("safe")
+    advance_isolated(previous, 2 * TIMING.ttl)
+    restarted = FarmNode(
+        previous.state_file.saved, {INSTANCE: 0.5, "web": 0.5}, disk=FakeFileWriter(), tokens=previous.holder.tokens()
+    )
+    restarted.farm_filter.open = dict(previous.farm_filter.open)
+    restarted.guard.start()
+    assert restarted.open_buckets == LOW
+    assert restarted.reported == (LOW, 0, True), "a leader that comes hears it first"
 
 
 # ---------------------------------------------------------------------- three nodes without a majority
 
 
-def test_without_a_majority_a_sworn_farm_has_all_clients_once_every_earlier_lease_has_ended(node: Node) -> None:
-    node.share(LOW)
-    node.machine.immortal.clear()
-    wait(node, 2 * TIMING.ttl)
-    assert node.store.saved.floors == {SEAT: 1}, "its lease has ended"
-    for group, entry in ((SEAT, VIP), ("web", RelayEntry("eth0", VIP.address, "vip"))):
-        epoch = node.guard.swear(group, 2, "by root")
+def test_override_opens_all_buckets_after_earlier_leases_have_expired(node: FarmNode) -> None:
+    node.grant_buckets(LOW)
+    node.machine.unkillable.clear()
+    advance_isolated(node, 2 * TIMING.ttl)
+    assert node.state_file.saved.min_epochs == {INSTANCE: 1}, "its lease has ended"
+    for group, entry in ((INSTANCE, VIP), ("web", RelayEntry("eth0", VIP.address, "vip"))):
+        epoch = node.guard.start_override(group, 2, "by root")
         node.guard.plan(Plan(group, epoch, 7, (entry,)))
-        if group == SEAT:
-            node.guard.serving(SEAT, epoch, ready=True)
-    assert node.open == 0
-    wait(node, 3 * TIMING.ttl)
-    assert node.guard.permitted("web", 2) == "permitted"
-    assert node.open == ALL
+        if group == INSTANCE:
+            node.guard.set_ready(INSTANCE, epoch, ready=True)
+    assert node.open_buckets == 0
+    advance_isolated(node, 3 * TIMING.ttl)
+    assert node.guard.permit_state("web", 2) == "permitted"
+    assert node.open_buckets == ALL_BUCKETS

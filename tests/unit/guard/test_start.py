@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-LOOK = """
+PRIORITY_SCRIPT = """
 import os, runpy, sys
 os.sched_setscheduler = lambda *given: print("click" in sys.modules)
 sys.argv = ["hasys", *sys.argv[1:], "--help"]
@@ -17,23 +17,23 @@ runpy.run_module("hasys", run_name="__main__")
 
 
 @pytest.mark.parametrize(
-    ("role", "told", "said"),
+    ("role", "env", "expected"),
     [("guard", {}, ["False"]), ("guard", {"HASYS_FIRST": "1"}, []), ("agent", {}, [])],
 )
-def test_a_guard_is_urgent_before_it_loads_anything_but_for_the_first_since_a_boot(
-    role: str, told: dict[str, str], said: list[str]
+def test_guard_raises_priority_before_imports_except_on_first_start_after_boot(
+    role: str, env: dict[str, str], expected: list[str]
 ) -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", LOOK, role, "run"],
+    result = subprocess.run(
+        [sys.executable, "-c", PRIORITY_SCRIPT, role, "run"],
         capture_output=True,
         text=True,
         check=True,
-        env={**os.environ, **told},
+        env={**os.environ, **env},
     )
-    assert [line for line in done.stdout.splitlines() if line in ("True", "False")] == said
+    assert [line for line in result.stdout.splitlines() if line in ("True", "False")] == expected
 
 
-LOADED = """
+IMPORTS_SCRIPT = """
 import atexit, runpy, sys
 import hasys.guard.main
 hasys.guard.main.run = lambda config: print(config.name)
@@ -43,20 +43,20 @@ runpy.run_module("hasys", run_name="__main__")
 """
 
 
-def hasys(*words):
-    return subprocess.run([sys.executable, "-m", "hasys", *words], capture_output=True, text=True, check=False)
+def run_hasys(*args):
+    return subprocess.run([sys.executable, "-m", "hasys", *args], capture_output=True, text=True, check=False)
 
 
 def test_guard_starts_without_libraries_that_it_does_not_need(tmp_path) -> None:
     members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
-    assert hasys("init", "--cluster", "shop", *members, "--out", str(tmp_path / "shop")).returncode == 0
+    assert run_hasys("init", "--cluster", "shop", *members, "--out", str(tmp_path / "shop")).returncode == 0
     config = tmp_path / "shop" / "n1" / "node.yaml"
     config.write_text(f"{config.read_text()}\nrunDir: {tmp_path}/run\n")
-    done = subprocess.run([sys.executable, "-c", LOADED, config], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["n1"]
+    result = subprocess.run([sys.executable, "-c", IMPORTS_SCRIPT, config], capture_output=True, text=True, check=True)
+    assert result.stdout.split() == ["n1"]
 
 
 def test_guard_reports_a_missing_configuration_like_any_other_command(tmp_path) -> None:
-    guard, agent = (hasys(role, "run", "--config", str(tmp_path / "node.yaml")) for role in ("guard", "agent"))
+    guard, agent = (run_hasys(role, "run", "--config", str(tmp_path / "node.yaml")) for role in ("guard", "agent"))
     assert (guard.returncode, guard.stderr) == (agent.returncode, agent.stderr)
     assert guard.returncode == 1

@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from hasys.config import Watchdog
+from hasys.config import WatchdogConfig
 from hasys.guard.entries import AddressEntry, CgroupEntry
-from hasys.guard.plan import Agent, Book
+from hasys.guard.plan import AgentProcess, PersistentState
 from hasys.guard.protocol import Plan
-from hasys.guard.watchdog import LinuxDevice, load_driver
+from hasys.guard.watchdog import WatchdogDevice, load_driver
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.guard.fakes import Bench
+from tests.unit.guard.fakes import GuardHarness
 
 pytestmark = proves("A27")
 
@@ -27,188 +27,188 @@ APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
 PLAN = Plan("web", 1, 7, (IP, APP))
 
 
-def started(mode: str = "required", *, there: bool = True, stoppable: bool = True) -> Bench:
-    bench = Bench(Book(agent=Agent(7, 99, "/cg/agent")), mode=mode)
-    bench.device.there, bench.device.stoppable = there, stoppable
-    bench.guard.start()
-    return bench
+def start_guard(mode: str = "required", *, present: bool = True, stoppable: bool = True) -> GuardHarness:
+    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent")), mode=mode)
+    harness.watchdog_device.present, harness.watchdog_device.stoppable = present, stoppable
+    harness.guard.start()
+    return harness
 
 
-def hold(bench: Bench) -> None:
-    bench.grant(web=(1, 7))
-    assert bench.guard.plan(PLAN) == "permitted"
-    bench.machine.there |= {IP.address, APP.path}
+def hold_group(harness: GuardHarness) -> None:
+    harness.grant(web=(1, 7))
+    assert harness.guard.plan(PLAN) == "permitted"
+    harness.machine.existing |= {IP.address, APP.path}
 
 
-def test_off_never_touches_the_watchdog() -> None:
-    bench = started("off")
-    hold(bench)
-    bench.advance(3.0, web=(1, 7))
-    assert not bench.device.pets
-    assert bench.guard.health().watchdog == "none"
+def test_mode_off_never_pets_watchdog() -> None:
+    harness = start_guard("off")
+    hold_group(harness)
+    harness.advance(3.0, web=(1, 7))
+    assert not harness.watchdog_device.pets
+    assert harness.guard.health().watchdog == "none"
 
 
-def test_an_armed_watchdog_is_told_to_the_leader_with_its_timeout() -> None:
-    assert started().guard.health().watchdog == "watchdog 10s"
+def test_armed_watchdog_is_reported_with_its_timeout() -> None:
+    assert start_guard().guard.health().watchdog == "watchdog 10s"
 
 
 @proves("S1b")
-def test_what_is_held_is_over_one_timeout_after_the_last_grant() -> None:
+def test_stuck_fence_resets_machine_within_one_timeout_of_last_grant() -> None:
     """A leader waits so long before another node starts more than an address."""
-    bench = started()
-    hold(bench)
-    bench.advance(2.0, web=(1, 7))
-    last_grant = bench.loop.time
-    bench.machine.immortal.add(APP.path)
-    bench.loop.advance(30.0)  # no answer any more, and the fence does not end
-    assert bench.guard.fences.jobs
-    assert bench.device.barks <= last_grant + 10.0
+    harness = start_guard()
+    hold_group(harness)
+    harness.advance(2.0, web=(1, 7))
+    last_grant = harness.loop.time
+    harness.machine.unkillable.add(APP.path)
+    harness.loop.advance(30.0)  # no answer any more, and the fence does not end
+    assert harness.guard.fences.jobs
+    assert harness.watchdog_device.resets_at <= last_grant + 10.0
 
 
 @proves("S1b")
-def test_a_grant_that_leaves_out_what_is_held_does_not_pet() -> None:
-    bench = started()
-    hold(bench)
-    bench.guard.plan(Plan("db", 1, 7, ()))
-    bench.grant(web=(1, 7), db=(1, 7))
-    bench.advance(0.5, web=(1, 7), db=(1, 7))
-    assert bench.guard.book.held == {"web", "db"}
-    petted = bench.device.pets[-1]
-    bench.machine.immortal.add(APP.path)
-    bench.advance(1.0, db=(1, 7))  # web is revoked, and does not die
-    assert bench.device.pets[-1] - petted < 0.1
+def test_grant_that_omits_held_group_does_not_pet() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.guard.plan(Plan("db", 1, 7, ()))
+    harness.grant(web=(1, 7), db=(1, 7))
+    harness.advance(0.5, web=(1, 7), db=(1, 7))
+    assert harness.guard.persistent.held == {"web", "db"}
+    last_pet = harness.watchdog_device.pets[-1]
+    harness.machine.unkillable.add(APP.path)
+    harness.advance(1.0, db=(1, 7))  # web is revoked, and does not die
+    assert harness.watchdog_device.pets[-1] - last_pet < 0.1
 
 
-def test_a_node_without_a_majority_is_not_reset_once_everything_is_given_up() -> None:
-    bench = started()
-    hold(bench)
-    bench.loop.advance(60.0)
-    assert not bench.guard.book.held
-    assert bench.device.barks > bench.loop.time
+def test_node_without_quorum_is_not_reset_once_all_groups_are_released() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.loop.advance(60.0)
+    assert not harness.guard.persistent.held
+    assert harness.watchdog_device.resets_at > harness.loop.time
 
 
-def test_a_guard_that_wakes_too_late_does_not_pet() -> None:
-    bench = started()
-    petted = bench.device.pets[-1]
-    bench.loop.lag.saw(0.6, bench.loop.time)  # more than half a TTL
-    bench.loop.advance(0.6)
-    assert bench.device.pets[-1] == petted
-    assert bench.watchdog.skipped
-    bench.loop.lag.saw(0.001, bench.loop.time)
-    bench.loop.advance(0.6)
-    assert bench.device.pets[-1] > petted
+def test_guard_that_wakes_too_late_does_not_pet() -> None:
+    harness = start_guard()
+    last_pet = harness.watchdog_device.pets[-1]
+    harness.loop.lag.record(0.6, harness.loop.time)  # more than half a TTL
+    harness.loop.advance(0.6)
+    assert harness.watchdog_device.pets[-1] == last_pet
+    assert harness.watchdog.skipped_pets
+    harness.loop.lag.record(0.001, harness.loop.time)
+    harness.loop.advance(0.6)
+    assert harness.watchdog_device.pets[-1] > last_pet
 
 
-def test_required_and_none_there_holds_nothing_and_says_why() -> None:
-    bench = started(there=False)
-    bench.grant(web=(1, 7))
+def test_plan_is_refused_with_reason_when_required_watchdog_is_missing() -> None:
+    harness = start_guard(present=False)
+    harness.grant(web=(1, 7))
     with pytest.raises(Refused, match="watchdog required: /dev/watchdog: No such file or directory"):
-        bench.guard.plan(PLAN)
-    health = bench.guard.health()
+        harness.guard.plan(PLAN)
+    health = harness.guard.health()
     assert not health.armed
     assert "watchdog required" in health.message
 
 
 @proves("S1b")
-def test_required_and_none_there_gives_up_what_an_earlier_guard_held() -> None:
-    earlier = started("off")
-    hold(earlier)
-    bench = Bench(earlier.guard.book, {"web": 0.9}, mode="required")
-    bench.device.there = False
-    bench.machine.there |= {IP.address, APP.path}
-    bench.guard.start()
-    assert not bench.guard.book.held
-    assert not bench.machine.there
+def test_inherited_groups_are_fenced_when_required_watchdog_is_missing() -> None:
+    previous = start_guard("off")
+    hold_group(previous)
+    harness = GuardHarness(previous.guard.persistent, {"web": 0.9}, mode="required")
+    harness.watchdog_device.present = False
+    harness.machine.existing |= {IP.address, APP.path}
+    harness.guard.start()
+    assert not harness.guard.persistent.held
+    assert not harness.machine.existing
 
 
-def test_required_and_lost_in_operation_gives_everything_up_and_comes_back_with_the_device() -> None:
-    bench = started()
-    hold(bench)
-    bench.device.there = False
-    bench.advance(0.5, web=(1, 7))
-    assert not bench.guard.book.held
-    assert not bench.guard.health().armed
-    bench.device.there = True
-    bench.loop.advance(11.0)
-    assert bench.guard.health().armed
+def test_losing_required_watchdog_fences_all_groups_until_it_returns() -> None:
+    harness = start_guard()
+    hold_group(harness)
+    harness.watchdog_device.present = False
+    harness.advance(0.5, web=(1, 7))
+    assert not harness.guard.persistent.held
+    assert not harness.guard.health().armed
+    harness.watchdog_device.present = True
+    harness.loop.advance(11.0)
+    assert harness.guard.health().armed
 
 
-def test_auto_and_none_there_goes_on_without() -> None:
-    bench = started("auto", there=False)
-    hold(bench)
-    bench.advance(0.5, web=(1, 7))
-    health = bench.guard.health()
+def test_mode_auto_continues_without_watchdog() -> None:
+    harness = start_guard("auto", present=False)
+    hold_group(harness)
+    harness.advance(0.5, web=(1, 7))
+    health = harness.guard.health()
     assert health.armed
     assert health.watchdog == "none"
-    assert bench.watchdog.missing
+    assert harness.watchdog.error
 
 
-def test_an_orderly_stop_disarms_it_unless_something_is_held() -> None:
-    bench = started()
-    assert bench.watchdog.stop() == ""
-    assert not bench.device.armed
-    bench = started()
-    hold(bench)
-    assert "stays armed" in bench.watchdog.stop()
-    assert bench.device.armed
+def test_graceful_stop_disarms_watchdog_unless_group_is_held() -> None:
+    harness = start_guard()
+    assert harness.watchdog.stop() == ""
+    assert not harness.watchdog_device.armed
+    harness = start_guard()
+    hold_group(harness)
+    assert "stays armed" in harness.watchdog.stop()
+    assert harness.watchdog_device.armed
 
 
-def test_one_that_cannot_be_stopped_is_said_so() -> None:
-    assert "cannot be disarmed" in started(stoppable=False).watchdog.stop()
+def test_stop_reports_watchdog_that_cannot_be_disarmed() -> None:
+    assert "cannot be disarmed" in start_guard(stoppable=False).watchdog.stop()
 
 
-def after(earlier: Bench, mode: str = "required", *, kept: bool = True) -> Bench:
-    """The earlier guard is killed, and the next one starts; ``kept``: whoever starts them has the descriptor too."""
-    device = earlier.device
-    device.kept = kept
+def restart_guard(previous: GuardHarness, mode: str = "required", *, supervisor_has_fd: bool = True) -> GuardHarness:
+    """The earlier guard is killed, and the next one starts; ``supervisor_has_fd``: whoever starts them has the descriptor too."""
+    device = previous.watchdog_device
+    device.supervisor_has_fd = supervisor_has_fd
     device.close()
-    book = earlier.store.saved
-    bench = Bench(book, {}, watchdog=device, left=device.NUMBER if kept else None, mode=mode)
-    bench.loop.time = earlier.loop.time
-    device.clock = lambda: bench.loop.time
-    bench.machine.there, bench.machine.immortal = earlier.machine.there, earlier.machine.immortal
-    bench.guard.start()
-    return bench
+    state = previous.state_file.saved
+    harness = GuardHarness(state, {}, watchdog=device, inherited_fd=device.FD if supervisor_has_fd else None, mode=mode)
+    harness.loop.time = previous.loop.time
+    device.clock = lambda: harness.loop.time
+    harness.machine.existing, harness.machine.unkillable = previous.machine.existing, previous.machine.unkillable
+    harness.guard.start()
+    return harness
 
 
-@pytest.mark.parametrize("life", [0.1, 1.0, 4.0])
-def test_a_guard_that_ends_again_and_again_does_not_put_the_reset_off(life: float) -> None:
+@pytest.mark.parametrize("uptime", [0.1, 1.0, 4.0])
+def test_guard_crash_loop_does_not_postpone_reset(uptime: float) -> None:
     """Closing the last descriptor of an armed watchdog pets it, and so does setting its timeout."""
-    bench = started()
-    hold(bench)
-    bench.advance(2.0, web=(1, 7))
-    last_grant = bench.loop.time
-    bench.machine.immortal.add(APP.path)
-    while bench.loop.time < last_grant + 9.0:  # cut off, and what it holds does not die
-        bench.loop.advance(life)
-        bench = after(bench)
-    assert bench.device.barks <= last_grant + 10.0
+    harness = start_guard()
+    hold_group(harness)
+    harness.advance(2.0, web=(1, 7))
+    last_grant = harness.loop.time
+    harness.machine.unkillable.add(APP.path)
+    while harness.loop.time < last_grant + 9.0:  # cut off, and what it holds does not die
+        harness.loop.advance(uptime)
+        harness = restart_guard(harness)
+    assert harness.watchdog_device.resets_at <= last_grant + 10.0
 
 
-def test_a_guard_that_ends_again_and_again_and_holds_nothing_is_no_reason_for_a_reset() -> None:
-    bench = started()
+def test_guard_crash_loop_causes_no_reset_when_nothing_is_held() -> None:
+    harness = start_guard()
     for _ in range(100):
-        bench.loop.advance(0.2)
-        bench = after(bench)
-    assert bench.device.barks > bench.loop.time + 9.0
+        harness.loop.advance(0.2)
+        harness = restart_guard(harness)
+    assert harness.watchdog_device.resets_at > harness.loop.time + 9.0
 
 
-def test_a_watchdog_that_node_yaml_no_longer_asks_for_is_disarmed() -> None:
-    bench = after(started(), "off")
-    assert bench.watchdog.descriptor is None
-    bench.device.release()  # told by the guard's first word that it need not be kept
-    assert not bench.device.armed
+def test_watchdog_is_disarmed_when_no_longer_configured() -> None:
+    harness = restart_guard(start_guard(), "off")
+    assert harness.watchdog.descriptor is None
+    harness.watchdog_device.close_supervisor_fd()  # told by the guard's first word that it need not be kept
+    assert not harness.watchdog_device.armed
 
 
-def test_a_timeout_that_is_fixed_below_two_leases_is_not_used() -> None:
-    bench = Bench(mode="required")
-    bench.device.fixed = 1.0
-    bench.guard.start()
-    assert bench.watchdog.name == "none"
-    assert "its timeout stays 1 s: one of 2" in bench.guard.health().message
+def test_watchdog_with_fixed_timeout_below_two_ttls_is_not_used() -> None:
+    harness = GuardHarness(mode="required")
+    harness.watchdog_device.fixed_timeout = 1.0
+    harness.guard.start()
+    assert harness.watchdog.name == "none"
+    assert "its timeout stays 1 s: one of 2" in harness.guard.health().message
 
 
-class Driver:
+class FakeDriver:
     """A watchdog driver behind an ordinary file: it knows these requests, and everything that is written."""
 
     SET, GET, SUPPORT, MAGIC_CLOSE = 0xC0045706, 0x80045707, 0x80285700, 0x0100
@@ -217,11 +217,11 @@ class Driver:
         self, file: Path, *, timeout: int = 60, settable: bool = True, options: int = MAGIC_CLOSE, name: str = "stub"
     ) -> None:
         self.file, self.timeout, self.settable, self.options, self.name = file, timeout, settable, options, name
-        self.asked: list[int] = []
+        self.requests: list[int] = []
         file.write_bytes(b"")
 
     def ioctl(self, _descriptor: int, request: int, value: bytes) -> bytes:
-        self.asked.append(request)
+        self.requests.append(request)
         if request == self.SUPPORT:
             return struct.pack("II32s", self.options, 0, self.name.encode())
         if request == self.SET and self.settable:
@@ -230,32 +230,32 @@ class Driver:
             raise OSError(errno.EOPNOTSUPP, "Operation not supported")
         return struct.pack("i", self.timeout)
 
-    def open(self, left: int | None = None, *, held: bool = False) -> LinuxDevice:
-        return LinuxDevice(Watchdog("auto", self.file, 10), left, held=held)
+    def open(self, inherited_fd: int | None = None, *, held: bool = False) -> WatchdogDevice:
+        return WatchdogDevice(WatchdogConfig("auto", self.file, 10), inherited_fd, held=held)
 
 
-def test_the_driver_is_loaded_when_there_is_no_device(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_driver_is_loaded_only_when_device_is_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     loaded: list[list[str]] = []
-    monkeypatch.setattr("subprocess.run", lambda words, **_: loaded.append(words))
-    load_driver(Watchdog("auto", tmp_path / "none"))
-    load_driver(Watchdog("off", tmp_path / "none", driver="softdog"))
-    load_driver(Watchdog("auto", tmp_path, driver="softdog"))  # it is there
-    load_driver(Watchdog("auto", tmp_path / "none", driver="softdog"))
+    monkeypatch.setattr("subprocess.run", lambda argv, **_: loaded.append(argv))
+    load_driver(WatchdogConfig("auto", tmp_path / "none"))
+    load_driver(WatchdogConfig("off", tmp_path / "none", driver="softdog"))
+    load_driver(WatchdogConfig("auto", tmp_path, driver="softdog"))  # it is there
+    load_driver(WatchdogConfig("auto", tmp_path / "none", driver="softdog"))
     assert loaded == [["modprobe", "softdog"]]
 
 
 @pytest.fixture
-def driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Driver]:
-    def make(**options: Any) -> Driver:
-        made = Driver(tmp_path / "watchdog", **options)
-        monkeypatch.setattr("fcntl.ioctl", made.ioctl)
-        return made
+def make_driver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakeDriver]:
+    def make(**options: Any) -> FakeDriver:
+        stub = FakeDriver(tmp_path / "watchdog", **options)
+        monkeypatch.setattr("fcntl.ioctl", stub.ioctl)
+        return stub
 
     return make
 
 
-def test_every_driver_is_petted_by_a_write(driver: Callable[..., Driver]) -> None:
-    stub = driver()
+def test_device_is_petted_by_write_and_disarmed_by_magic_character(make_driver: Callable[..., FakeDriver]) -> None:
+    stub = make_driver()
     device = stub.open()
     device.pet()
     assert (stub.file.read_bytes(), device.timeout) == (b"\0", 10.0)
@@ -263,35 +263,35 @@ def test_every_driver_is_petted_by_a_write(driver: Callable[..., Driver]) -> Non
     assert stub.file.read_bytes()[-1:] == b"V"
 
 
-def test_a_timeout_that_cannot_be_set_is_taken_as_it_is(driver: Callable[..., Driver]) -> None:
-    device = driver(settable=False).open()
+def test_driver_timeout_is_used_when_it_cannot_be_set(make_driver: Callable[..., FakeDriver]) -> None:
+    device = make_driver(settable=False).open()
     assert device.timeout == 60.0
     device.disarm()
 
 
-def test_a_timeout_that_nobody_knows_is_none(driver: Callable[..., Driver]) -> None:
+def test_device_without_known_timeout_is_refused(make_driver: Callable[..., FakeDriver]) -> None:
     with pytest.raises(OSError, match="tells no timeout"):
-        driver(settable=False, timeout=0).open()
+        make_driver(settable=False, timeout=0).open()
 
 
-def test_one_that_is_off_when_its_guard_dies_does_not_count(driver: Callable[..., Driver]) -> None:
-    stub = driver(options=0)
+def test_device_without_magic_close_is_refused(make_driver: Callable[..., FakeDriver]) -> None:
+    stub = make_driver(options=0)
     with pytest.raises(OSError, match=r"no magic close.*nowayout=1"):
         stub.open()
     assert stub.file.read_bytes() == b"V"
 
 
-def test_the_one_of_a_management_board_counts_and_runs_from_the_start(driver: Callable[..., Driver]) -> None:
+def test_ipmi_watchdog_is_accepted_and_started_on_open(make_driver: Callable[..., FakeDriver]) -> None:
     """``ipmi_watchdog`` claims no feature, and starts with the first pet: drivers/char/ipmi/ipmi_watchdog.c."""
-    stub = driver(options=0, name="IPMI")
+    stub = make_driver(options=0, name="IPMI")
     device = stub.open()
     assert stub.file.read_bytes() == b"\0"
     device.disarm()
 
 
-def test_what_an_earlier_guard_left_is_not_set_anew_while_something_is_held(driver: Callable[..., Driver]) -> None:
-    stub = driver(timeout=30)
-    left = os.open(stub.file, os.O_WRONLY)
-    device = stub.open(left, held=True)
-    assert (device.fileno(), device.timeout, stub.SET in stub.asked) == (left, 30.0, False)
+def test_inherited_device_keeps_its_timeout_while_group_is_held(make_driver: Callable[..., FakeDriver]) -> None:
+    stub = make_driver(timeout=30)
+    inherited_fd = os.open(stub.file, os.O_WRONLY)
+    device = stub.open(inherited_fd, held=True)
+    assert (device.fileno(), device.timeout, stub.SET in stub.requests) == (inherited_fd, 30.0, False)
     device.disarm()

@@ -23,29 +23,29 @@ MOVING = status("n2", redundant=False)
 AFTER = status("n2", redundant=True)
 
 
-class Busy(Cluster):
+class LaggingCluster(Cluster):
     """A cluster without machines, on a computer so busy that its feed tells what was."""
 
-    def __init__(self, *, told: list[Status], answers: list[Status | CommandFailed]) -> None:
-        self._told = told
-        self._answers = answers
+    def __init__(self, *, feed: list[Status], responses: list[Status | CommandFailed]) -> None:
+        self._feed_statuses = feed
+        self._responses = responses
 
     def wait(self, condition: Callable[[Status], object], timeout: float, what: str) -> Status:
         """What the feed tells next, as far as it meets the condition."""
-        while self._told:
-            if holds(condition, told := self._told.pop(0)):
-                return told
+        while self._feed_statuses:
+            if holds(condition, candidate := self._feed_statuses.pop(0)):
+                return candidate
         raise TimeoutError(what)
 
     def status(self) -> dict[str, Any]:
-        answer = self._answers.pop(0)
-        if isinstance(answer, CommandFailed):
-            raise answer
-        return dict(answer)
+        response = self._responses.pop(0)
+        if isinstance(response, CommandFailed):
+            raise response
+        return dict(response)
 
 
 @pytest.mark.parametrize(
-    ("told", "answers"),
+    ("feed", "responses"),
     [
         ([BEFORE], [AFTER]),
         ([BEFORE, MOVING, AFTER], [MOVING, AFTER]),
@@ -53,13 +53,13 @@ class Busy(Cluster):
     ],
     ids=["moved", "still moving", "no majority"],
 )
-def test_the_active_is_that_of_an_answer_to_a_question_asked_now(
-    told: list[Status], answers: list[Status | CommandFailed]
+def test_active_node_comes_from_a_fresh_status_query(
+    feed: list[Status], responses: list[Status | CommandFailed]
 ) -> None:
     """A test took the status before a fault, which came late, for the one after it."""
-    assert Busy(told=told, answers=answers).wait_redundant("web") == "n2"
+    assert LaggingCluster(feed=feed, responses=responses).wait_redundant("web") == "n2"
 
 
-def test_a_group_that_is_only_told_to_be_redundant_is_waited_for_in_vain() -> None:
+def test_wait_times_out_when_only_stale_feed_shows_redundancy() -> None:
     with pytest.raises(TimeoutError, match="to be redundant"):
-        Busy(told=[BEFORE, BEFORE], answers=[MOVING, MOVING]).wait_redundant("web")
+        LaggingCluster(feed=[BEFORE, BEFORE], responses=[MOVING, MOVING]).wait_redundant("web")

@@ -9,11 +9,11 @@ import pytest
 from hasys.lab import demo
 
 
-def test_without_root_the_demo_says_in_one_line_what_it_needs(
+def test_demo_without_root_reports_requirement_in_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert demo.run() == 1
-    said = capsys.readouterr().err
-    assert said.count("\n") == 1
-    assert "needs root" in said
+    stderr = capsys.readouterr().err
+    assert stderr.count("\n") == 1
+    assert "needs root" in stderr

@@ -11,7 +11,7 @@ from tests.lab.lifecycle.world import AnnouncedLoss
 from tests.lab.manager import Alert
 
 
-def test_an_announced_loss_excuses_only_the_writes_within_it():
+def test_announced_loss_excuses_only_writes_within_it():
     writes = {number: Write(number, number + 0.1) for number in range(10, 20)}
     assert unexcused([1, 12, 15, 18], writes, [AnnouncedLoss("db", 14, 16)]) == [1, 12, 18]
 
@@ -54,9 +54,9 @@ def test_each_outage_must_be_reported_with_its_length(measured, reported, unobse
     assert bool(downtime_errors(measured, reported, unobserved)) is is_wrong
 
 
-def test_an_alert_is_open_until_its_recovery():
-    def message(grade, reason, kind, name):
-        event = {"type": grade, "reason": reason, "regarding": {"kind": kind, "name": name}}
+def test_alert_stays_open_until_recovery():
+    def message(severity, reason, kind, name):
+        event = {"type": severity, "reason": reason, "regarding": {"kind": kind, "name": name}}
         return Alert(0.0, "", {"incidents": [{"events": [event]}]})
 
     lost = [message("Critical", "MajorityLost", "Cluster", "demo"), message("Critical", "GroupDown", "Group", "db")]

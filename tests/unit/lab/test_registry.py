@@ -11,9 +11,7 @@ import pytest
 from hasys.lab import registry
 
 
-def test_what_a_dead_lab_left_is_removed_by_one_process_at_a_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stale_lab_is_removed_by_one_process_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "ROOT", tmp_path)
     (tmp_path / "dead").mkdir()
     (tmp_path / "dead" / "owner").write_text("1 0\n")
@@ -32,6 +30,6 @@ def test_what_a_dead_lab_left_is_removed_by_one_process_at_a_time(
     assert registry.clear_stale() == removed == ["dead"]
 
 
-def test_a_lab_that_closed_meanwhile_is_nobody_s_to_clear(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lab_that_closed_in_the_meantime_is_not_orphaned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry, "ROOT", tmp_path)
     assert not registry.Record("gone").orphaned()

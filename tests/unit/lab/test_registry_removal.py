@@ -13,21 +13,23 @@ from hasys.lab import registry
 
 
 @pytest.fixture
-def data(tmp_path: Path) -> Iterator[Path]:
+def data_dir(tmp_path: Path) -> Iterator[Path]:
     """A directory that is removed even if the test fails, because pytest cannot remove a very deep tree either."""
     yield tmp_path / "data"
     subprocess.run(["rm", "-rf", tmp_path / "data"], check=True)
 
 
-def test_record_with_a_very_deep_tree_is_removed(data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_record_with_a_very_deep_tree_is_removed(
+    data_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(registry, "ROOT", tmp_path / "records")
     monkeypatch.setattr(registry, "NETNS", tmp_path / "netns")
     monkeypatch.setattr(registry, "cgroup_mount", lambda: tmp_path / "cgroup")
-    monkeypatch.setattr(registry.Record, "data", data)
+    monkeypatch.setattr(registry.Record, "data", data_dir)
     record = registry.Record("deep")
     record.folder.mkdir(parents=True)
-    data.mkdir()
-    parent = os.open(data, os.O_RDONLY)
+    data_dir.mkdir()
+    parent = os.open(data_dir, os.O_RDONLY)
     for _ in range(3000):  # beyond both the recursion limit and PATH_MAX
         os.mkdir("d", dir_fd=parent)
         child = os.open("d", os.O_RDONLY, dir_fd=parent)
@@ -37,7 +39,7 @@ def test_record_with_a_very_deep_tree_is_removed(data: Path, tmp_path: Path, mon
 
     record.remove()
 
-    assert not data.exists()
+    assert not data_dir.exists()
     assert not record.folder.exists()
 
 

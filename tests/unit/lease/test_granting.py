@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 import pytest
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.granting import Granter
-from hasys.lease.rhythm import period
-from hasys.lease.wire import DatagramRefused, Grant, Health, KeepAlive
-from hasys.model.timing import BY_NAME, PROFILES, RHO, over
-from hasys.store.port import Authority
-from hasys.store.values import node_seen
+from hasys.lease.granting import Grantor
+from hasys.lease.rhythm import aligned_period
+from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive
+from hasys.model.timing import LEGACY_PROFILES, PROFILES, RHO, with_drift
+from hasys.store.port import LeadershipProof
+from hasys.store.values import observation_of
 from tests.proofs import proves
 
-TIMING = BY_NAME["default"]
+TIMING = LEGACY_PROFILES["default"]
 """Round figures that never change: what is computed by hand here stays true."""
 
 LATE = 100.0
@@ -24,19 +24,19 @@ LATE = 100.0
 
 
 @dataclass
-class Leader:
+class LeaderHarness:
     """A granter with what it is told, so that tests say only what they are about."""
 
-    granter: Granter
+    grantor: Grantor
     assignments: Assignments
     term: int = 5
     silent_since: float = 0.0
     seq: int = 0
 
-    def authority(self, now: float) -> Authority:
-        return Authority(self.term, 42, now - 0.01, self.silent_since)
+    def proof(self, now: float) -> LeadershipProof:
+        return LeadershipProof(self.term, 42, now - 0.01, self.silent_since)
 
-    def hear(
+    def receive(
         self,
         node: str,
         now: float,
@@ -46,468 +46,470 @@ class Leader:
         boot: str = "b1",
         age: float | None = 0.05,
         term: int | None = None,
-        health: Health = Health(),  # noqa: B008
-        still: Mapping[str, bool] | None = None,
+        health: GuardHealth = GuardHealth(),  # noqa: B008
+        lingering: Mapping[str, bool] | None = None,
     ) -> Grant:
         self.seq += 1
         keepalive = KeepAlive(
             "c", node, boot, self.seq, 1000 + self.seq, None if age is None else (term or self.term, 1), age,
             tuple((held or {}).items()), tuple((released or {}).items()), health,
-            still=tuple((group, 1, ending) for group, ending in (still or {}).items()),
+            lingering=tuple((group, 1, ending) for group, ending in (lingering or {}).items()),
         )  # fmt: skip
-        grant = self.granter.heard(keepalive, now, self.authority(now), self.assignments)
+        grant = self.grantor.on_keepalive(keepalive, now, self.proof(now), self.assignments)
         assert grant is not None
         return grant
 
     def assign(self, **groups: GroupAssignment) -> None:
         self.assignments = Assignments({**self.assignments.groups, **groups}, self.assignments.fenced)
 
-    def due(self, now: float) -> list[Grant]:
-        return self.granter.due(now, self.authority(now), self.assignments)
+    def due_grants(self, now: float) -> list[Grant]:
+        return self.grantor.due_grants(now, self.proof(now), self.assignments)
 
 
-def leader(**groups: GroupAssignment) -> Leader:
-    return Leader(Granter("c", "n1", ("n1", "n2", "n3"), TIMING), Assignments(groups))
+def make_leader(**groups: GroupAssignment) -> LeaderHarness:
+    return LeaderHarness(Grantor("c", "n1", ("n1", "n2", "n3"), TIMING), Assignments(groups))
 
 
-def on(node: str, epoch: int = 1, **more: object) -> GroupAssignment:
-    return replace(GroupAssignment(node, epoch, version=7), **more)  # type: ignore[arg-type]
+def assigned_to(node: str, epoch: int = 1, **changes: object) -> GroupAssignment:
+    return replace(GroupAssignment(node, epoch, version=7), **changes)  # type: ignore[arg-type]
 
 
-def moved(*, revoked: bool) -> GroupAssignment:
-    return on("n2", 2, previous_node="n1", previous_epoch=1, revoked=revoked)
+def moved_to_n2(*, revoked: bool) -> GroupAssignment:
+    return assigned_to("n2", 2, previous_node="n1", previous_epoch=1, revoked=revoked)
 
 
-def names(grant: Grant) -> list[tuple[str, int]]:
+def granted(grant: Grant) -> list[tuple[str, int]]:
     return [(group, epoch) for group, epoch, _ in grant.groups]
 
 
-def test_a_grant_names_what_is_assigned_with_its_version_age_and_echo() -> None:
-    one = leader(web=on("n1", 3), db=on("n2", 4))
-    grant = one.hear("n1", LATE)
+def test_grant_contains_assigned_groups_version_age_and_echo() -> None:
+    leader = make_leader(web=assigned_to("n1", 3), db=assigned_to("n2", 4))
+    grant = leader.receive("n1", LATE)
     assert grant.groups == (("web", 3, 7),)
     assert (grant.nonce, grant.seq, grant.version, grant.epoch) == (1001, 1, 42, 5)
     assert grant.age == pytest.approx(0.01)
     assert grant.ttl == TIMING.ttl
 
 
-def test_without_authority_or_with_an_old_round_there_is_no_grant() -> None:
-    one = leader(web=on("n1"))
+def test_no_grant_without_fresh_leadership_proof() -> None:
+    leader = make_leader(web=assigned_to("n1"))
     keepalive = KeepAlive("c", "n1", "b", 1, 1, (5, 1), 0.0)
-    assert one.granter.heard(keepalive, LATE, None, one.assignments) is None
-    stale = Authority(5, 42, LATE - TIMING.ttl, 0.0)
-    assert one.granter.heard(replace(keepalive, seq=2), LATE, stale, one.assignments) is None
+    assert leader.grantor.on_keepalive(keepalive, LATE, None, leader.assignments) is None
+    stale = LeadershipProof(5, 42, LATE - TIMING.ttl, 0.0)
+    assert leader.grantor.on_keepalive(replace(keepalive, seq=2), LATE, stale, leader.assignments) is None
 
 
 @proves("S4", "T28")
-def test_copies_late_ones_and_strangers_are_refused() -> None:
-    one = leader()
+def test_replayed_late_and_unknown_node_keepalives_are_refused() -> None:
+    leader = make_leader()
     keepalive = KeepAlive("c", "n1", "b", 5, 1, (5, 1), 0.0)
-    one.granter.heard(keepalive, LATE, one.authority(LATE), one.assignments)
-    for seq, node, why in ((5, "n1", "replayed"), (4, "n1", "replayed"), (9, "n9", "unknown-node")):
+    leader.grantor.on_keepalive(keepalive, LATE, leader.proof(LATE), leader.assignments)
+    for seq, node, reason in ((5, "n1", "replayed"), (4, "n1", "replayed"), (9, "n9", "unknown-node")):
         with pytest.raises(DatagramRefused) as refused:
-            one.granter.heard(
-                replace(keepalive, seq=seq, node=node), LATE, one.authority(LATE), one.assignments
+            leader.grantor.on_keepalive(
+                replace(keepalive, seq=seq, node=node), LATE, leader.proof(LATE), leader.assignments
             )  # fmt: skip
-        assert refused.value.reason == why
+        assert refused.value.reason == reason
 
 
 @proves("T28")
-def test_a_boot_that_was_replaced_does_not_come_back() -> None:
-    one = leader()
-    one.hear("n1", LATE, boot="b1")
-    one.hear("n1", LATE, boot="b2")
+def test_keepalive_from_replaced_boot_is_refused() -> None:
+    leader = make_leader()
+    leader.receive("n1", LATE, boot="b1")
+    leader.receive("n1", LATE, boot="b2")
     with pytest.raises(DatagramRefused, match="replayed"):
-        one.hear("n1", LATE, boot="b1")
+        leader.receive("n1", LATE, boot="b1")
 
 
-def test_a_node_that_confirms_nothing_recent_is_probed_and_keeps_what_it_has() -> None:
-    one = leader(web=on("n1"))
+def test_node_without_recent_confirmation_is_probed_and_groups_are_withheld() -> None:
+    leader = make_leader(web=assigned_to("n1"))
     for age in (None, TIMING.leader_fallback + 0.01):
-        grant = one.hear("n1", LATE, age=age)
+        grant = leader.receive("n1", LATE, age=age)
         assert grant.probe
         assert grant.groups == ()
         assert grant.withheld == (("web", 1),)
 
 
-def test_what_a_keepalive_of_an_earlier_term_says_does_not_count() -> None:
-    one = leader(web=on("n1"))
-    one.silent_since = LATE
-    grant = one.hear("n1", LATE, held={"web": 1}, released={"db": 9}, term=4)
+def test_report_from_earlier_term_is_ignored() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.silent_since = LATE
+    grant = leader.receive("n1", LATE, held={"web": 1}, released={"db": 9}, term=4)
     assert grant.probe
-    assert one.granter.facts(LATE)["n1"].released == {}
-    assert one.hear("n1", LATE, held={"web": 1}).groups == (("web", 1, 7),)
+    assert leader.grantor.facts(LATE)["n1"].released == {}
+    assert leader.receive("n1", LATE, held={"web": 1}).groups == (("web", 1, 7),)
 
 
-def test_a_new_leader_waits_for_earlier_grants_unless_the_node_reports_the_group_held() -> None:
-    one = leader(web=on("n1"), db=on("n1"))
-    one.silent_since = LATE
-    assert names(one.hear("n1", LATE + 0.5, held={"db": 1})) == [("db", 1)]
-    ready = LATE + over(TIMING.ttl)
-    assert one.granter.next_due(LATE + 0.5, one.assignments) == pytest.approx(ready)
-    one.hear("n1", ready - 0.001, held={"db": 1})
-    assert one.due(ready - 0.001) == []
-    assert [names(g) for g in one.due(ready)] == [[("web", 1), ("db", 1)]]
+def test_new_leader_waits_for_earlier_grants_unless_group_is_reported_held() -> None:
+    leader = make_leader(web=assigned_to("n1"), db=assigned_to("n1"))
+    leader.silent_since = LATE
+    assert granted(leader.receive("n1", LATE + 0.5, held={"db": 1})) == [("db", 1)]
+    ready = LATE + with_drift(TIMING.ttl)
+    assert leader.grantor.next_due(LATE + 0.5, leader.assignments) == pytest.approx(ready)
+    leader.receive("n1", ready - 0.001, held={"db": 1})
+    assert leader.due_grants(ready - 0.001) == []
+    assert [granted(g) for g in leader.due_grants(ready)] == [[("web", 1), ("db", 1)]]
 
 
-def test_a_release_does_not_shorten_the_wait_for_earlier_leaders() -> None:
-    one = leader(web=moved(revoked=True))
-    one.silent_since = LATE
-    one.hear("n1", LATE + 0.1, released={"web": 1})
-    assert names(one.hear("n2", LATE + 0.1)) == []
+def test_release_does_not_shorten_wait_for_earlier_leaders() -> None:
+    leader = make_leader(web=moved_to_n2(revoked=True))
+    leader.silent_since = LATE
+    leader.receive("n1", LATE + 0.1, released={"web": 1})
+    assert granted(leader.receive("n2", LATE + 0.1)) == []
 
 
-def test_a_revoked_holder_is_waited_for_until_its_last_grant_is_over() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    one.assign(web=moved(revoked=True))
-    ends = LATE - 0.01 + over(TIMING.ttl)
-    assert names(one.hear("n2", ends - 0.01)) == []
-    assert one.granter.next_due(ends - 0.01, one.assignments) == pytest.approx(ends)
-    assert one.granter.may_hold("web", ends - 0.01) == {"n1"}
-    assert [names(g) for g in one.due(ends)] == [[("web", 2)]]
+def test_next_holder_waits_until_last_grant_of_revoked_holder_expires() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.assign(web=moved_to_n2(revoked=True))
+    expires_at = LATE - 0.01 + with_drift(TIMING.ttl)
+    assert granted(leader.receive("n2", expires_at - 0.01)) == []
+    assert leader.grantor.next_due(expires_at - 0.01, leader.assignments) == pytest.approx(expires_at)
+    assert leader.grantor.possible_holders("web", expires_at - 0.01) == {"n1"}
+    assert [granted(g) for g in leader.due_grants(expires_at)] == [[("web", 2)]]
 
 
-def test_the_revoked_holder_is_told_by_a_push() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    one.assign(web=moved(revoked=True))
-    (push,) = one.due(LATE + 0.01)
+def test_revocation_is_pushed_to_holder() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.assign(web=moved_to_n2(revoked=True))
+    (push,) = leader.due_grants(LATE + 0.01)
     assert (push.node, push.groups, push.withheld, push.seq) == ("n1", (), (), 1)
 
 
-def test_a_planned_move_waits_for_the_release_and_ends_with_one_push() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    one.hear("n2", LATE)
-    one.assign(web=moved(revoked=False))
-    assert names(one.hear("n1", LATE + 0.05, held={"web": 1})) == [("web", 1)]
-    assert one.due(LATE + 0.05) == []
-    one.hear("n1", LATE + 0.06, released={"web": 1})
-    assert [(g.node, names(g)) for g in one.due(LATE + 0.06)] == [("n2", [("web", 2)])]
+def test_switchover_waits_for_release_and_ends_with_one_push() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.receive("n2", LATE)
+    leader.assign(web=moved_to_n2(revoked=False))
+    assert granted(leader.receive("n1", LATE + 0.05, held={"web": 1})) == [("web", 1)]
+    assert leader.due_grants(LATE + 0.05) == []
+    leader.receive("n1", LATE + 0.06, released={"web": 1})
+    assert [(g.node, granted(g)) for g in leader.due_grants(LATE + 0.06)] == [("n2", [("web", 2)])]
 
 
-def test_previous_and_new_node_are_never_named_together() -> None:
-    one = leader(web=moved(revoked=False))
-    one.hear("n1", LATE, released={"web": 1}, boot="b1")
-    assert names(one.hear("n2", LATE)) == [("web", 2)]
-    assert names(one.hear("n1", LATE + 0.1, held={"web": 1}, boot="b2")) == []
+def test_previous_and_new_node_are_never_granted_together() -> None:
+    leader = make_leader(web=moved_to_n2(revoked=False))
+    leader.receive("n1", LATE, released={"web": 1}, boot="b1")
+    assert granted(leader.receive("n2", LATE)) == [("web", 2)]
+    assert granted(leader.receive("n1", LATE + 0.1, held={"web": 1}, boot="b2")) == []
 
 
-def test_without_a_committed_revocation_the_end_of_a_grant_frees_nothing() -> None:
-    one = leader(web=moved(revoked=False))
-    one.hear("n1", LATE, held={"web": 1})
-    assert names(one.hear("n2", LATE + 50)) == []
-    one.assign(web=moved(revoked=True))
-    assert names(one.hear("n2", LATE + 50.1)) == [("web", 2)]
+def test_grant_expiry_frees_nothing_without_committed_revocation() -> None:
+    leader = make_leader(web=moved_to_n2(revoked=False))
+    leader.receive("n1", LATE, held={"web": 1})
+    assert granted(leader.receive("n2", LATE + 50)) == []
+    leader.assign(web=moved_to_n2(revoked=True))
+    assert granted(leader.receive("n2", LATE + 50.1)) == [("web", 2)]
 
 
-def test_a_release_counts_for_the_boot_that_was_granted_only() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE, boot="b1")
-    one.assign(web=moved(revoked=True))
-    one.hear("n1", LATE + 0.1, released={"web": 1}, boot="b2")
-    assert names(one.hear("n2", LATE + 0.2)) == []
+def test_release_counts_only_from_the_boot_that_was_granted() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE, boot="b1")
+    leader.assign(web=moved_to_n2(revoked=True))
+    leader.receive("n1", LATE + 0.1, released={"web": 1}, boot="b2")
+    assert granted(leader.receive("n2", LATE + 0.2)) == []
 
 
-def test_a_group_is_not_named_at_an_epoch_that_its_node_released() -> None:
-    one = leader(web=on("n1", 3))
-    grant = one.hear("n1", LATE, released={"web": 3})
+def test_group_is_not_granted_at_epoch_that_its_node_released() -> None:
+    leader = make_leader(web=assigned_to("n1", 3))
+    grant = leader.receive("n1", LATE, released={"web": 3})
     assert grant.groups == ()
-    assert one.granter.facts(LATE)["n1"].released == {"web": 3}
+    assert leader.grantor.facts(LATE)["n1"].released == {"web": 3}
 
 
-def test_the_operators_word_that_a_machine_is_off_ends_its_grants() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE, boot="b1")
-    one.assignments = Assignments({"web": moved(revoked=True)}, {"n1": "b1"})
-    assert names(one.hear("n2", LATE + 0.1)) == [("web", 2)]
-
-
-@proves("S1b")
-def test_a_watchdog_delays_the_next_holder_of_more_than_addresses() -> None:
-    one = leader(web=on("n1", outlives=5.5))
-    one.hear("n1", LATE)
-    one.assign(web=replace(moved(revoked=True), outlives=5.5))
-    assert names(one.hear("n2", LATE + 5.4)) == []
-    assert names(one.hear("n2", LATE - 0.01 + over(5.5))) == [("web", 2)]
-
-
-def test_what_lingers_on_a_lost_node_delays_the_next_holder_and_on_the_next_one_nobody() -> None:
-    one = leader(web=on("n1", lingers={"n1": 5.5}))
-    one.hear("n1", LATE)
-    one.assign(web=replace(moved(revoked=True), lingers={"n1": 5.5, "n2": 3600.0}))
-    assert names(one.hear("n2", LATE + 5.4)) == []
-    assert names(one.hear("n2", LATE - 0.01 + over(5.5))) == [("web", 2)]
+def test_fence_confirmation_ends_grants_of_node() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE, boot="b1")
+    leader.assignments = Assignments({"web": moved_to_n2(revoked=True)}, {"n1": "b1"})
+    assert granted(leader.receive("n2", LATE + 0.1)) == [("web", 2)]
 
 
 @proves("S1b")
-def test_a_new_leader_waits_for_what_lingers_on_a_node_that_it_never_heard_unless_that_is_off() -> None:
-    one = leader(web=replace(moved(revoked=True), lingers={"n1": 3600.0, "n2": 3600.0}))
-    one.silent_since = LATE
-    later = LATE + over(TIMING.ttl)
-    assert names(one.hear("n2", later)) == []
-    one.assignments = Assignments(one.assignments.groups, {"n1": ""})  # sworn, or fenced; its boot is not known
-    assert names(one.hear("n2", later - 0.1)) == [], "what an earlier leader granted to anybody ends with the lease"
-    assert names(one.hear("n2", later)) == [("web", 2)]
+def test_watchdog_overrun_delays_next_holder() -> None:
+    leader = make_leader(web=assigned_to("n1", overrun=5.5))
+    leader.receive("n1", LATE)
+    leader.assign(web=replace(moved_to_n2(revoked=True), overrun=5.5))
+    assert granted(leader.receive("n2", LATE + 5.4)) == []
+    assert granted(leader.receive("n2", LATE - 0.01 + with_drift(5.5))) == [("web", 2)]
 
 
-def twice_moved() -> GroupAssignment:
-    return on(
+def test_overrun_of_lost_node_delays_next_holder_but_its_own_does_not() -> None:
+    leader = make_leader(web=assigned_to("n1", node_overruns={"n1": 5.5}))
+    leader.receive("n1", LATE)
+    leader.assign(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 5.5, "n2": 3600.0}))
+    assert granted(leader.receive("n2", LATE + 5.4)) == []
+    assert granted(leader.receive("n2", LATE - 0.01 + with_drift(5.5))) == [("web", 2)]
+
+
+@proves("S1b")
+def test_new_leader_waits_for_overrun_of_unseen_node_unless_it_is_fenced() -> None:
+    leader = make_leader(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 3600.0, "n2": 3600.0}))
+    leader.silent_since = LATE
+    later = LATE + with_drift(TIMING.ttl)
+    assert granted(leader.receive("n2", later)) == []
+    leader.assignments = Assignments(leader.assignments.groups, {"n1": ""})  # sworn, or fenced; its boot is not known
+    assert granted(leader.receive("n2", later - 0.1)) == [], (
+        "what an earlier leader granted to anybody ends with the lease"
+    )
+    assert granted(leader.receive("n2", later)) == [("web", 2)]
+
+
+def moved_twice() -> GroupAssignment:
+    return assigned_to(
         "n3",
         3,
         previous_node="n2",
         previous_epoch=2,
         revoked=True,
         earlier=(("n1", 1),),
-        lingers={"n1": 10.5, "n3": 99.0},
+        node_overruns={"n1": 10.5, "n3": 99.0},
     )
 
 
 @proves("S1b")
-def test_a_new_leader_waits_for_what_lingers_on_the_holder_before_the_last() -> None:
-    one = leader(web=twice_moved())
-    one.silent_since = LATE
-    assert names(one.hear("n3", LATE + over(10.5) - 0.1)) == []
-    assert one.granter.may_hold("web", LATE + over(10.5) - 0.1) == {"n1"}, "the lease of n2 is over"
-    assert one.granter.next_due(LATE + 5.0, one.assignments) == LATE + over(10.5)
-    assert names(one.hear("n3", LATE + over(10.5))) == [("web", 3)]
-    assert one.granter.may_hold("web", LATE + over(10.5)) == {"n3"}
+def test_new_leader_waits_for_overrun_of_holder_before_the_previous_one() -> None:
+    leader = make_leader(web=moved_twice())
+    leader.silent_since = LATE
+    assert granted(leader.receive("n3", LATE + with_drift(10.5) - 0.1)) == []
+    assert leader.grantor.possible_holders("web", LATE + with_drift(10.5) - 0.1) == {"n1"}, "the lease of n2 is over"
+    assert leader.grantor.next_due(LATE + 5.0, leader.assignments) == LATE + with_drift(10.5)
+    assert granted(leader.receive("n3", LATE + with_drift(10.5))) == [("web", 3)]
+    assert leader.grantor.possible_holders("web", LATE + with_drift(10.5)) == {"n3"}
 
 
-def test_what_lingered_on_an_earlier_holder_is_out_when_its_guard_released_it_or_the_machine_is_off() -> None:
-    later = LATE + over(TIMING.ttl)
-    for released, epoch, fenced, out in (
+def test_overrun_of_earlier_holder_ends_with_its_release_or_fence() -> None:
+    later = LATE + with_drift(TIMING.ttl)
+    for released, epoch, fenced, freed in (
         ({}, 0, {}, False),
         ({"n1": 1}, 0, {}, False),
         ({}, 1, {}, True),
         ({}, 0, {"n1": ""}, True),
     ):
-        one = leader(web=twice_moved())
-        one.silent_since = LATE
-        one.assignments = Assignments(one.assignments.groups, fenced)
-        one.hear("n1", LATE + 0.2, released={"web": epoch, **released})
-        assert names(one.hear("n3", later)) == ([("web", 3)] if out else [])
-        assert ("n1" in one.granter.may_hold("web", later)) is not out
+        leader = make_leader(web=moved_twice())
+        leader.silent_since = LATE
+        leader.assignments = Assignments(leader.assignments.groups, fenced)
+        leader.receive("n1", LATE + 0.2, released={"web": epoch, **released})
+        assert granted(leader.receive("n3", later)) == ([("web", 3)] if freed else [])
+        assert ("n1" in leader.grantor.possible_holders("web", later)) is not freed
 
 
-def test_a_release_that_was_said_to_an_earlier_leader_ends_nothing_that_lingers() -> None:
-    one = leader(web=twice_moved())
-    one.silent_since = LATE
-    one.hear("n1", LATE + 0.2, released={"web": 1}, term=4)
-    assert names(one.hear("n3", LATE + over(TIMING.ttl))) == []
+def test_release_reported_in_earlier_term_does_not_end_overrun() -> None:
+    leader = make_leader(web=moved_twice())
+    leader.silent_since = LATE
+    leader.receive("n1", LATE + 0.2, released={"web": 1}, term=4)
+    assert granted(leader.receive("n3", LATE + with_drift(TIMING.ttl))) == []
 
 
-def test_one_group_is_revoked_without_touching_the_others() -> None:
-    one = leader(web=on("n1"), db=on("n1"))
-    one.hear("n1", LATE)
-    one.assign(web=moved(revoked=True))
-    (push,) = one.due(LATE + 0.01)
-    assert names(push) == [("db", 1)]
+def test_revoking_one_group_leaves_the_others_granted() -> None:
+    leader = make_leader(web=assigned_to("n1"), db=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.assign(web=moved_to_n2(revoked=True))
+    (push,) = leader.due_grants(LATE + 0.01)
+    assert granted(push) == [("db", 1)]
 
 
-def test_a_change_of_resources_is_pushed_with_its_version() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    one.assign(web=replace(on("n1"), version=8))
-    assert [g.groups for g in one.due(LATE + 0.01)] == [(("web", 1, 8),)]
+def test_changed_plan_version_is_pushed() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.assign(web=replace(assigned_to("n1"), version=8))
+    assert [g.groups for g in leader.due_grants(LATE + 0.01)] == [(("web", 1, 8),)]
 
 
-def test_stepping_down_forgets_what_guards_said_and_grants_nothing() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    one.granter.step_down()
-    assert one.granter.next_due(LATE, one.assignments) is None
-    assert one.granter.may_hold("web", LATE) == {"n1", "n2", "n3"}
-    one.term, one.silent_since = 6, LATE
-    assert one.due(LATE + 0.1) == []
-    assert names(one.hear("n1", LATE + 0.1)) == []
+def test_step_down_discards_reports_and_grants_nothing() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.grantor.step_down()
+    assert leader.grantor.next_due(LATE, leader.assignments) is None
+    assert leader.grantor.possible_holders("web", LATE) == {"n1", "n2", "n3"}
+    leader.term, leader.silent_since = 6, LATE
+    assert leader.due_grants(LATE + 0.1) == []
+    assert granted(leader.receive("n1", LATE + 0.1)) == []
 
 
-def test_facts_tell_silence_from_the_last_keepalive_or_from_the_last_earlier_round() -> None:
-    one = leader()
-    one.silent_since = LATE - 0.5
-    one.hear("n1", LATE)
-    facts = one.granter.facts(LATE + 0.2)
-    assert facts["n1"].silent_for == pytest.approx(0.2)
-    assert facts["n2"].silent_for == pytest.approx(0.7)
-    assert (facts["n1"].last_heard, facts["n2"].last_heard) == (LATE, None)
+def test_time_since_contact_counts_from_last_keepalive_or_earlier_leader() -> None:
+    leader = make_leader()
+    leader.silent_since = LATE - 0.5
+    leader.receive("n1", LATE)
+    facts = leader.grantor.facts(LATE + 0.2)
+    assert facts["n1"].since_contact == pytest.approx(0.2)
+    assert facts["n2"].since_contact == pytest.approx(0.7)
+    assert (facts["n1"].last_seen, facts["n2"].last_seen) == (LATE, None)
     assert facts["n1"].lease_valid
     assert facts["n1"].remaining == pytest.approx(TIMING.ttl - 0.21)
     assert (facts["n1"].lease_epoch, facts["n1"].boot) == (5, "b1")
 
 
-def test_news_are_what_placement_would_act_upon() -> None:
-    one = leader(web=on("n1"))
-    for news, what in (
+def test_facts_changed_is_set_only_for_changes_that_affect_placement() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    for changed, report in (
         (True, {}),
         (False, {}),
         (True, {"held": {"web": 1}}),
         (False, {"held": {"web": 1}}),
         (True, {"released": {"web": 1}}),
-        (True, {"released": {"web": 1}, "health": Health(agent=True)}),
-        (False, {"released": {"web": 1}, "health": Health(agent=True, lag=0.3)}),
+        (True, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True)}),
+        (False, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True, lag=0.3)}),
     ):
-        one.granter.take_news() if news and not what else None
-        one.hear("n1", LATE, **what)
-        assert one.granter.take_news() is news, what
+        leader.grantor.take_facts_changed() if changed and not report else None
+        leader.receive("n1", LATE, **report)
+        assert leader.grantor.take_facts_changed() is changed, report
 
 
 @proves("row-40")
-def test_after_a_change_of_timings_the_second_write_waits_for_grants_of_the_old_ttl() -> None:
-    one = leader(web=on("n1"))
-    one.hear("n1", LATE)
-    assert one.granter.settled(LATE)
-    one.granter.retime(PROFILES["fast"], TIMING.ttl)
-    ends = LATE - 0.01 + over(TIMING.ttl)
-    assert one.hear("n1", LATE + 0.3, held={"web": 1}).ttl == PROFILES["fast"].ttl
-    assert not one.granter.settled(ends - 0.001)
-    assert one.granter.settled(ends)
+def test_timing_change_settles_only_after_grants_with_old_ttl_expire() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    assert leader.grantor.is_timing_settled(LATE)
+    leader.grantor.set_timing(PROFILES["fast"], TIMING.ttl)
+    expires_at = LATE - 0.01 + with_drift(TIMING.ttl)
+    assert leader.receive("n1", LATE + 0.3, held={"web": 1}).ttl == PROFILES["fast"].ttl
+    assert not leader.grantor.is_timing_settled(expires_at - 0.001)
+    assert leader.grantor.is_timing_settled(expires_at)
 
 
-def test_grants_that_name_nothing_count_for_what_guards_still_keep() -> None:
+def test_empty_grants_also_delay_settling_of_timing_change() -> None:
     """By such a grant too a guard keeps the longer periods, and must not be judged by the shorter ones."""
-    one = leader()
-    one.hear("n1", LATE)
-    one.granter.retime(PROFILES["fast"], TIMING.ttl)
-    assert not one.granter.settled(LATE + 0.1)
-    assert one.granter.settled(LATE + over(TIMING.ttl))
+    leader = make_leader()
+    leader.receive("n1", LATE)
+    leader.grantor.set_timing(PROFILES["fast"], TIMING.ttl)
+    assert not leader.grantor.is_timing_settled(LATE + 0.1)
+    assert leader.grantor.is_timing_settled(LATE + with_drift(TIMING.ttl))
 
 
-def test_a_guard_is_led_to_the_moment_before_a_round() -> None:
-    one, timing = leader(web=on("n1")), PROFILES["default"]
-    one.granter.retime(timing, TIMING.ttl)
-    since = LATE - one.authority(LATE).t_q
-    for place, node in enumerate(("n1", "n2")):
-        assert one.hear(node, LATE).keepalive == period(timing, since, place) < timing.keepalive
+def test_keepalive_period_is_aligned_to_just_before_heartbeat() -> None:
+    leader, timing = make_leader(web=assigned_to("n1")), PROFILES["default"]
+    leader.grantor.set_timing(timing, TIMING.ttl)
+    since = LATE - leader.proof(LATE).t_q
+    for slot, node in enumerate(("n1", "n2")):
+        assert leader.receive(node, LATE).keepalive == aligned_period(timing, since, slot) < timing.keepalive
 
 
-def test_a_guard_that_still_keeps_longer_periods_is_named_until_its_grants_are_over() -> None:
-    one, fast = leader(web=on("n1")), PROFILES["fast"]
-    one.hear("n1", LATE)
-    one.granter.retime(fast, TIMING.ttl)
+def test_guard_on_old_longer_period_is_granted_until_old_grants_expire() -> None:
+    leader, fast = make_leader(web=assigned_to("n1")), PROFILES["fast"]
+    leader.receive("n1", LATE)
+    leader.grantor.set_timing(fast, TIMING.ttl)
     assert TIMING.keepalive > fast.leader_fallback
-    grant = one.hear("n1", LATE + TIMING.keepalive, held={"web": 1}, age=TIMING.keepalive)
-    assert names(grant) == [("web", 1)]
-    one.granter.retime(fast, fast.ttl)
-    assert one.hear("n1", LATE + 2 * TIMING.keepalive, held={"web": 1}, age=TIMING.keepalive).probe
+    grant = leader.receive("n1", LATE + TIMING.keepalive, held={"web": 1}, age=TIMING.keepalive)
+    assert granted(grant) == [("web", 1)]
+    leader.grantor.set_timing(fast, fast.ttl)
+    assert leader.receive("n1", LATE + 2 * TIMING.keepalive, held={"web": 1}, age=TIMING.keepalive).probe
 
 
-def test_the_wait_covers_the_worst_pair_of_clocks() -> None:
+def test_wait_covers_worst_case_clock_drift() -> None:
     """A guard whose clock is slow by RHO holds for ttl / (1 - RHO); a leader's that is fast waits shortest."""
     held = TIMING.ttl / (1 - RHO)
-    waited = over(TIMING.ttl) / (1 + RHO)
+    waited = with_drift(TIMING.ttl) / (1 + RHO)
     assert waited >= held - 1e-12
     assert TIMING.ttl * (1 + 2 * RHO) / (1 + RHO) < held
 
 
-def test_the_first_grant_to_a_new_holder_is_told_once_with_its_time_and_renewals_are_not() -> None:
-    told = leader(web=on("n1"))
-    told.hear("n1", LATE)
-    told.hear("n1", LATE + 0.1, held={"web": 1})
-    assert list(told.granter.handed) == [("web", "n1", 1, LATE)]
-    told.assign(web=moved(revoked=False))
-    told.hear("n2", LATE + 0.2)
-    assert len(told.granter.handed) == 1, "the old holder has not let go"
-    told.hear("n1", LATE + 0.3, released={"web": 1})
-    told.hear("n2", LATE + 0.4)
-    assert list(told.granter.handed)[1:] == [("web", "n2", 2, LATE + 0.4)]
+def test_handover_is_recorded_for_first_grant_but_not_for_renewals() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE)
+    leader.receive("n1", LATE + 0.1, held={"web": 1})
+    assert list(leader.grantor.handovers) == [("web", "n1", 1, LATE)]
+    leader.assign(web=moved_to_n2(revoked=False))
+    leader.receive("n2", LATE + 0.2)
+    assert len(leader.grantor.handovers) == 1, "the old holder has not let go"
+    leader.receive("n1", LATE + 0.3, released={"web": 1})
+    leader.receive("n2", LATE + 0.4)
+    assert list(leader.grantor.handovers)[1:] == [("web", "n2", 2, LATE + 0.4)]
 
 
-def test_a_new_leader_does_not_tell_of_a_holder_that_goes_on() -> None:
-    told = leader(web=on("n1"))
-    told.hear("n1", LATE, held={"web": 1})
-    assert list(told.granter.handed) == []
+def test_new_leader_records_no_handover_for_continuing_holder() -> None:
+    leader = make_leader(web=assigned_to("n1"))
+    leader.receive("n1", LATE, held={"web": 1})
+    assert list(leader.grantor.handovers) == []
 
 
 # ---------------------------------------------------------------------- what a guard says of programs and disks
 
 
-def taken_over(outlives: float = 0.0) -> Leader:
+def leader_after_revocation(overrun: float = 0.0) -> LeaderHarness:
     """n1 had the group, is heard by this leader, and lost it for good."""
-    one = leader(web=on("n1", outlives=outlives))
-    one.hear("n1", LATE, {"web": 1}, still={"web": False})
-    one.assign(web=replace(moved(revoked=True), outlives=outlives))
-    return one
+    leader = make_leader(web=assigned_to("n1", overrun=overrun))
+    leader.receive("n1", LATE, {"web": 1}, lingering={"web": False})
+    leader.assign(web=replace(moved_to_n2(revoked=True), overrun=overrun))
+    return leader
 
 
 @proves("S1b")
-def test_while_a_guard_that_is_heard_says_that_something_is_left_time_does_not_count() -> None:
-    one = taken_over()
+def test_grant_is_withheld_indefinitely_while_old_holder_reports_lingering() -> None:
+    leader = leader_after_revocation()
     now = LATE
     while now < LATE + 100:
         now += 0.2
-        one.hear("n1", now, still={"web": True})
-        assert names(one.hear("n2", now)) == []
-        assert "n1" in one.granter.may_hold("web", now)
-    assert names(one.hear("n2", now + 0.1)) == []
-    one.hear("n1", now + 0.1, released={"web": 1})
-    assert names(one.hear("n2", now + 0.1)) == [("web", 2)]
+        leader.receive("n1", now, lingering={"web": True})
+        assert granted(leader.receive("n2", now)) == []
+        assert "n1" in leader.grantor.possible_holders("web", now)
+    assert granted(leader.receive("n2", now + 0.1)) == []
+    leader.receive("n1", now + 0.1, released={"web": 1})
+    assert granted(leader.receive("n2", now + 0.1)) == [("web", 2)]
 
 
-def test_a_new_boot_of_the_guard_says_the_same_and_is_believed() -> None:
-    one = taken_over()
-    one.hear("n1", LATE + 5, still={"web": False}, boot="b2")
-    assert names(one.hear("n2", LATE + 5)) == []
+def test_lingering_report_from_restarted_guard_is_honored() -> None:
+    leader = leader_after_revocation()
+    leader.receive("n1", LATE + 5, lingering={"web": False}, boot="b2")
+    assert granted(leader.receive("n2", LATE + 5)) == []
 
 
-def test_who_falls_silent_while_it_gives_a_disk_up_is_waited_for_from_its_last_word() -> None:
-    one = taken_over(outlives=7.0)
-    one.hear("n1", LATE + 50, still={"web": True})
-    end = LATE + 50 + over(7.0)
-    assert names(one.hear("n2", end - 0.01)) == []
-    assert names(one.hear("n2", end)) == [("web", 2)]
+def test_overrun_counts_from_last_report_of_node_lost_during_unmount() -> None:
+    leader = leader_after_revocation(overrun=7.0)
+    leader.receive("n1", LATE + 50, lingering={"web": True})
+    end = LATE + 50 + with_drift(7.0)
+    assert granted(leader.receive("n2", end - 0.01)) == []
+    assert granted(leader.receive("n2", end)) == [("web", 2)]
 
 
-def test_who_loses_its_power_with_programs_alone_is_waited_for_as_long_as_ever() -> None:
-    one = taken_over()
-    end = LATE - 0.01 + over(TIMING.ttl)
-    assert names(one.hear("n2", end - 0.02)) == []
-    assert names(one.hear("n2", end)) == [("web", 2)]
+def test_lost_node_with_only_processes_is_waited_for_one_ttl() -> None:
+    leader = leader_after_revocation()
+    end = LATE - 0.01 + with_drift(TIMING.ttl)
+    assert granted(leader.receive("n2", end - 0.02)) == []
+    assert granted(leader.receive("n2", end)) == [("web", 2)]
 
 
-def test_a_word_that_came_before_this_store_led_counts_too() -> None:
-    one = leader(web=moved(revoked=True))
-    word = KeepAlive("c", "n1", "b1", 1, 1, (4, 1), 0.0, still=(("web", 1, True),))
-    assert one.granter.heard(word, LATE, None, one.assignments) is None
-    assert names(one.hear("n2", LATE + 0.1)) == []
-    assert names(one.hear("n2", LATE + over(TIMING.ttl))) == [("web", 2)]
+def test_lingering_report_received_as_follower_is_honored() -> None:
+    leader = make_leader(web=moved_to_n2(revoked=True))
+    keepalive = KeepAlive("c", "n1", "b1", 1, 1, (4, 1), 0.0, lingering=(("web", 1, True),))
+    assert leader.grantor.on_keepalive(keepalive, LATE, None, leader.assignments) is None
+    assert granted(leader.receive("n2", LATE + 0.1)) == []
+    assert granted(leader.receive("n2", LATE + with_drift(TIMING.ttl))) == [("web", 2)]
 
 
-def test_a_machine_that_is_off_has_nothing_left_whatever_its_guard_said() -> None:
-    one = taken_over(outlives=7.0)
-    one.hear("n1", LATE + 1, still={"web": True})
-    one.assignments = Assignments(one.assignments.groups, {"n1": "b1"})
-    assert names(one.hear("n2", LATE + 1.1)) == [("web", 2)]
+def test_fence_confirmation_overrides_lingering_report() -> None:
+    leader = leader_after_revocation(overrun=7.0)
+    leader.receive("n1", LATE + 1, lingering={"web": True})
+    leader.assignments = Assignments(leader.assignments.groups, {"n1": "b1"})
+    assert granted(leader.receive("n2", LATE + 1.1)) == [("web", 2)]
 
 
 @proves("A27")
-def test_a_machine_that_is_off_delays_nobody_by_what_its_guard_told_this_store_before_it_led() -> None:
-    one = leader(web=moved(revoked=True))
-    one.assign(web=replace(moved(revoked=True), lingers={"n1": 3600.0}))
-    word = KeepAlive("c", "n1", "b1", 1, 1, (4, 1), 0.0, still=(("web", 1, False),))
-    assert one.granter.heard(word, LATE, None, one.assignments) is None
-    assert names(one.hear("n2", LATE + 100)) == []
-    off = node_seen(one.granter.facts(LATE + 100)["n1"]).last_boot
-    one.assignments = Assignments(one.assignments.groups, {"n1": off})
-    assert names(one.hear("n2", LATE + 100)) == [("web", 2)]
+def test_fence_confirmation_overrides_lingering_report_received_as_follower() -> None:
+    leader = make_leader(web=moved_to_n2(revoked=True))
+    leader.assign(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 3600.0}))
+    keepalive = KeepAlive("c", "n1", "b1", 1, 1, (4, 1), 0.0, lingering=(("web", 1, False),))
+    assert leader.grantor.on_keepalive(keepalive, LATE, None, leader.assignments) is None
+    assert granted(leader.receive("n2", LATE + 100)) == []
+    fenced_boot = observation_of(leader.grantor.facts(LATE + 100)["n1"]).last_boot
+    leader.assignments = Assignments(leader.assignments.groups, {"n1": fenced_boot})
+    assert granted(leader.receive("n2", LATE + 100)) == [("web", 2)]
 
 
-def test_a_guard_that_was_started_again_and_fell_silent_ends_with_its_machine_too() -> None:
-    one = leader(web=on("n1", lingers={"n1": 3600.0}))
-    one.hear("n1", LATE, {"web": 1}, still={"web": False})
-    one.hear("n1", LATE + 1, still={"web": False}, boot="b2", age=None)
-    one.assign(web=replace(moved(revoked=True), lingers={"n1": 3600.0}))
-    assert names(one.hear("n2", LATE + 100)) == []
-    off = node_seen(one.granter.facts(LATE + 100)["n1"]).last_boot
-    one.assignments = Assignments(one.assignments.groups, {"n1": off})
-    assert names(one.hear("n2", LATE + 100)) == [("web", 2)]
+def test_fence_confirmation_covers_guard_that_restarted_and_became_unreachable() -> None:
+    leader = make_leader(web=assigned_to("n1", node_overruns={"n1": 3600.0}))
+    leader.receive("n1", LATE, {"web": 1}, lingering={"web": False})
+    leader.receive("n1", LATE + 1, lingering={"web": False}, boot="b2", age=None)
+    leader.assign(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 3600.0}))
+    assert granted(leader.receive("n2", LATE + 100)) == []
+    fenced_boot = observation_of(leader.grantor.facts(LATE + 100)["n1"]).last_boot
+    leader.assignments = Assignments(leader.assignments.groups, {"n1": fenced_boot})
+    assert granted(leader.receive("n2", LATE + 100)) == [("web", 2)]
 
 
-def test_a_group_that_comes_back_to_who_never_left_it_is_named_with_both_epochs() -> None:
-    one = leader(web=on("n1", 3, previous_node="n2", previous_epoch=2, revoked=True, carried=1))
-    grant = one.hear("n1", LATE, {"web": 1}, still={"web": False})
-    assert (grant.groups, grant.kept) == ((("web", 3, 7),), (("web", 1),))
-    assert one.granter.facts(LATE)["n1"].claims == {}, "no operator swore anything"
-    grant = one.hear("n1", LATE + 0.2, {"web": 3}, still={"web": False})
-    assert grant.kept == ()
+def test_group_returning_to_node_that_never_stopped_it_is_granted_both_epochs() -> None:
+    leader = make_leader(web=assigned_to("n1", 3, previous_node="n2", previous_epoch=2, revoked=True, carried=1))
+    grant = leader.receive("n1", LATE, {"web": 1}, lingering={"web": False})
+    assert (grant.groups, grant.continued) == ((("web", 3, 7),), (("web", 1),))
+    assert leader.grantor.facts(LATE)["n1"].adopted_overrides == {}, "no operator swore anything"
+    grant = leader.receive("n1", LATE + 0.2, {"web": 3}, lingering={"web": False})
+    assert grant.continued == ()

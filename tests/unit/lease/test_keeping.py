@@ -8,95 +8,97 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.effects import Extend, Ignored, LeaseChanged, Permit, Revoke, Stale
-from hasys.lease.held import KeeperState, Planned
-from hasys.lease.keeping import Keeper
-from hasys.lease.wire import LARGEST, Grant, Hint, KeepAlive, encode
-from hasys.model.timing import BY_NAME
+from hasys.lease.effects import Extend, GrantIgnored, LeaseChanged, Permit, Revoke, StaleEpoch
+from hasys.lease.held import HolderState, PlannedGroup
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.wire import MAX_DATAGRAM_BYTES, Grant, KeepAlive, LeaderHint, encode
+from hasys.model.timing import LEGACY_PROFILES
 from tests.proofs import proves
 
-TIMING = BY_NAME["default"]
+TIMING = LEGACY_PROFILES["default"]
 """Round figures that never change: what is computed by hand here stays true."""
 
 STORES = ("n1", "n2", "w")
 
 
-def near(seconds: float) -> Any:
+def approx(seconds: float) -> Any:
     """Equal but for rounding."""
     return pytest.approx(seconds)
 
 
-def keeper(restored: KeeperState | None = None, remaining: dict[str, float] | None = None) -> Keeper:
+def make_holder(restored: HolderState | None = None, remaining: dict[str, float] | None = None) -> LeaseHolder:
     nonces = itertools.count(100)
-    return Keeper("c", "n1", STORES, TIMING, "boot", lambda: next(nonces), restored, remaining)
+    return LeaseHolder("c", "n1", STORES, TIMING, "boot", lambda: next(nonces), restored, remaining)
 
 
-def ask(k: Keeper, now: float) -> KeepAlive:
-    return k.keepalive(now)[0]
+def send_keepalive(holder: LeaseHolder, now: float) -> KeepAlive:
+    return holder.make_keepalive(now)[0]
 
 
-def grant(to: KeepAlive, *groups: tuple[str, int, int], term: int = 1, version: int = 1, **more: object) -> Grant:
-    made = Grant("c", "n2", term, "n1", to.seq, to.nonce, version, 0.05, TIMING.ttl, groups)
-    return replace(made, **more)  # type: ignore[arg-type]
+def grant_for(
+    keepalive: KeepAlive, *groups: tuple[str, int, int], term: int = 1, version: int = 1, **changes: object
+) -> Grant:
+    grant = Grant("c", "n2", term, "n1", keepalive.seq, keepalive.nonce, version, 0.05, TIMING.ttl, groups)
+    return replace(grant, **changes)  # type: ignore[arg-type]
 
 
-def holding(now: float = 10.0) -> Keeper:
+def holder_with_web(now: float = 10.0) -> LeaseHolder:
     """Permitted web at epoch 1, version 7, until ``now`` + 0.95."""
-    k = keeper()
-    k.plan("web", 1, 7, now)
-    effects = k.received(grant(ask(k, now), ("web", 1, 7)), now + 0.001)
-    assert Permit("web", 1, 7, near(now + 0.95)) in effects
-    return k
+    holder = make_holder()
+    holder.register_plan("web", 1, 7, now)
+    effects = holder.on_grant(grant_for(send_keepalive(holder, now), ("web", 1, 7)), now + 0.001)
+    assert Permit("web", 1, 7, approx(now + 0.95)) in effects
+    return holder
 
 
-def test_the_end_is_counted_from_before_the_keepalive_was_sent_minus_the_age() -> None:
-    k = keeper()
-    asked = ask(k, 10.0)
-    k.received(grant(asked, ("web", 1, 7)), 10.4)
-    assert k.holdings()["web"].until == near(10.95)
-    assert k.lease(10.4) == (True, near(0.55), 1)
+def test_expiry_counts_from_keepalive_send_time_minus_grant_age() -> None:
+    holder = make_holder()
+    keepalive = send_keepalive(holder, 10.0)
+    holder.on_grant(grant_for(keepalive, ("web", 1, 7)), 10.4)
+    assert holder.holdings()["web"].until == approx(10.95)
+    assert holder.lease_status(10.4) == (True, approx(0.55), 1)
 
 
 @proves("S3")
-def test_nothing_is_permitted_without_a_plan_of_the_version_that_the_grant_names() -> None:
-    k = keeper()
-    assert k.received(grant(ask(k, 10.0), ("web", 1, 7)), 10.0) == [LeaseChanged(True)]
-    assert k.plan("web", 1, 6, 10.1) == ("pending", [])
-    assert k.permitted("web", 1, 10.1) == "pending"
-    state, effects = k.plan("web", 1, 7, 10.2)
-    assert (state, effects) == ("permitted", [Permit("web", 1, 7, near(10.95))])
-    assert k.permitted("web", 1, 10.2) == "permitted"
+def test_nothing_is_permitted_without_plan_of_granted_version() -> None:
+    holder = make_holder()
+    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0), ("web", 1, 7)), 10.0) == [LeaseChanged(True)]
+    assert holder.register_plan("web", 1, 6, 10.1) == ("pending", [])
+    assert holder.permit_state("web", 1, 10.1) == "pending"
+    state, effects = holder.register_plan("web", 1, 7, 10.2)
+    assert (state, effects) == ("permitted", [Permit("web", 1, 7, approx(10.95))])
+    assert holder.permit_state("web", 1, 10.2) == "permitted"
 
 
-def test_a_newer_plan_waits_while_what_was_permitted_goes_on() -> None:
-    k = holding()
-    assert k.plan("web", 1, 8, 10.1)[0] == "pending"
-    effects = k.received(grant(ask(k, 10.2), ("web", 1, 7)), 10.2)
-    assert effects == [Extend({"web": near(11.15)})]
-    effects = k.received(grant(ask(k, 10.3), ("web", 1, 8), version=2), 10.3)
-    assert effects == [Permit("web", 1, 8, near(11.25)), Extend({"web": near(11.25)})]
+def test_newer_plan_is_pending_while_permitted_plan_continues() -> None:
+    holder = holder_with_web()
+    assert holder.register_plan("web", 1, 8, 10.1)[0] == "pending"
+    effects = holder.on_grant(grant_for(send_keepalive(holder, 10.2), ("web", 1, 7)), 10.2)
+    assert effects == [Extend({"web": approx(11.15)})]
+    effects = holder.on_grant(grant_for(send_keepalive(holder, 10.3), ("web", 1, 8), version=2), 10.3)
+    assert effects == [Permit("web", 1, 8, approx(11.25)), Extend({"web": approx(11.25)})]
 
 
-def test_a_group_missing_from_the_newest_grant_is_revoked_at_once_and_only_it() -> None:
-    k = holding()
-    k.plan("db", 4, 1, 10.0)
-    k.received(grant(ask(k, 10.1), ("web", 1, 7), ("db", 4, 1)), 10.1)
-    effects = k.received(grant(ask(k, 10.2), ("db", 4, 1), version=2), 10.2)
-    assert effects == [Revoke("web", 1, "revoked by n2 in term 1"), Extend({"db": near(11.15)})]
-    assert k.epochs.fencing == {"web": 1}
+def test_only_group_missing_from_newest_grant_is_revoked_immediately() -> None:
+    holder = holder_with_web()
+    holder.register_plan("db", 4, 1, 10.0)
+    holder.on_grant(grant_for(send_keepalive(holder, 10.1), ("web", 1, 7), ("db", 4, 1)), 10.1)
+    effects = holder.on_grant(grant_for(send_keepalive(holder, 10.2), ("db", 4, 1), version=2), 10.2)
+    assert effects == [Revoke("web", 1, "revoked by n2 in term 1"), Extend({"db": approx(11.15)})]
+    assert holder.epochs.fencing == {"web": 1}
 
 
-def test_what_is_withheld_stays_until_its_own_end_and_is_not_extended() -> None:
-    k = holding()
-    effects = k.received(grant(ask(k, 10.5), withheld=(("web", 1),), term=2, probe=True), 10.5)
+def test_withheld_group_is_kept_until_expiry_and_not_extended() -> None:
+    holder = holder_with_web()
+    effects = holder.on_grant(grant_for(send_keepalive(holder, 10.5), withheld=(("web", 1),), term=2, probe=True), 10.5)
     assert effects == []
-    assert k.holdings()["web"].until == near(10.95)
-    (revoke,) = (e for e in k.expire(10.85) if isinstance(e, Revoke))
+    assert holder.holdings()["web"].until == approx(10.95)
+    (revoke,) = (e for e in holder.expire(10.85) if isinstance(e, Revoke))
     assert revoke.epoch == 1
 
 
 @pytest.mark.parametrize(
-    ("changes", "why"),
+    ("changes", "reason"),
     [
         ({"nonce": 5}, "unknown nonce"),
         ({"seq": 99}, "unknown nonce"),
@@ -106,234 +108,236 @@ def test_what_is_withheld_stays_until_its_own_end_and_is_not_extended() -> None:
         ({"version": 0}, "older"),
     ],
 )
-def test_a_grant_that_is_not_an_answer_or_is_older_than_the_newest_changes_nothing(
-    changes: dict[str, object], why: str
-) -> None:
-    k = holding()
-    before = k.holdings()
-    assert k.received(replace(grant(ask(k, 10.2), ("db", 1, 1)), **changes), 10.2) == [Ignored(why)]  # type: ignore[arg-type]
-    assert k.holdings() == before
+def test_unsolicited_or_outdated_grant_is_ignored(changes: dict[str, object], reason: str) -> None:
+    holder = holder_with_web()
+    before = holder.holdings()
+    assert holder.on_grant(replace(grant_for(send_keepalive(holder, 10.2), ("db", 1, 1)), **changes), 10.2) == [
+        GrantIgnored(reason)
+    ]  # type: ignore[arg-type]
+    assert holder.holdings() == before
 
 
-def test_giving_up_begins_a_fence_budget_before_the_end() -> None:
-    k = holding()
-    gives_up = 10.95 - TIMING.fence_budget
-    assert k.expire(gives_up - 0.001) == []
-    assert k.expire(gives_up) == [Revoke("web", 1, "lease ended")]
+def test_revocation_starts_one_fence_budget_before_expiry() -> None:
+    holder = holder_with_web()
+    revokes_at = 10.95 - TIMING.fence_budget
+    assert holder.expire(revokes_at - 0.001) == []
+    assert holder.expire(revokes_at) == [Revoke("web", 1, "lease ended")]
 
 
-def test_a_keeper_that_overslept_gives_up_before_it_takes_a_new_grant() -> None:
-    k = holding()
-    asked = ask(k, 10.5)
-    effects = k.received(grant(asked, ("web", 1, 7)), 12.0)
+def test_holder_that_woke_late_revokes_before_accepting_new_grant() -> None:
+    holder = holder_with_web()
+    keepalive = send_keepalive(holder, 10.5)
+    effects = holder.on_grant(grant_for(keepalive, ("web", 1, 7)), 12.0)
     assert [type(e) for e in effects] == [Revoke, LeaseChanged]
     assert isinstance(effects[0], Revoke)
     assert "overslept by 1.15s" in effects[0].reason
-    assert k.received(grant(ask(k, 12.1), ("web", 1, 7)), 12.1) == [LeaseChanged(True)]
+    assert holder.on_grant(grant_for(send_keepalive(holder, 12.1), ("web", 1, 7)), 12.1) == [LeaseChanged(True)]
 
 
-def test_what_was_given_up_is_never_permitted_again_at_that_epoch() -> None:
-    k = holding()
-    k.expire(10.9)
-    with pytest.raises(Stale, match="is being fenced"):
-        k.plan("web", 1, 7, 10.9)
-    k.released("web", 1, 11.0)
+def test_revoked_group_is_never_permitted_again_at_same_epoch() -> None:
+    holder = holder_with_web()
+    holder.expire(10.9)
+    with pytest.raises(StaleEpoch, match="is being fenced"):
+        holder.register_plan("web", 1, 7, 10.9)
+    holder.on_released("web", 1, 11.0)
     for epoch in (0, 1):
-        with pytest.raises(Stale, match="was released"):
-            k.permitted("web", epoch, 11.0)
-    k.received(grant(ask(k, 11.1), ("web", 1, 7)), 11.1)
-    assert k.holdings() == {}
+        with pytest.raises(StaleEpoch, match="was released"):
+            holder.permit_state("web", epoch, 11.0)
+    holder.on_grant(grant_for(send_keepalive(holder, 11.1), ("web", 1, 7)), 11.1)
+    assert holder.holdings() == {}
 
 
-def test_a_newer_epoch_waits_until_the_older_one_is_fenced() -> None:
-    k = holding()
-    effects = k.received(grant(ask(k, 10.2), ("web", 2, 7), version=2), 10.2)
+def test_newer_epoch_waits_until_older_epoch_is_fenced() -> None:
+    holder = holder_with_web()
+    effects = holder.on_grant(grant_for(send_keepalive(holder, 10.2), ("web", 2, 7), version=2), 10.2)
     assert [type(e) for e in effects] == [Revoke]
-    assert k.plan("web", 2, 7, 10.25)[0] == "pending"
-    assert k.released("web", 1, 10.3) == [Permit("web", 2, 7, near(11.15))]
+    assert holder.register_plan("web", 2, 7, 10.25)[0] == "pending"
+    assert holder.on_released("web", 1, 10.3) == [Permit("web", 2, 7, approx(11.15))]
 
 
-def test_a_plan_of_an_older_epoch_is_refused() -> None:
-    k = keeper()
-    k.plan("web", 5, 1, 1.0)
-    with pytest.raises(Stale, match="older than the plan's 5"):
-        k.plan("web", 4, 1, 1.0)
+def test_plan_for_older_epoch_is_refused() -> None:
+    holder = make_holder()
+    holder.register_plan("web", 5, 1, 1.0)
+    with pytest.raises(StaleEpoch, match="older than the plan's 5"):
+        holder.register_plan("web", 4, 1, 1.0)
 
 
-def test_a_plan_that_comes_when_the_lease_has_ended_is_pending_and_the_group_is_given_up() -> None:
-    k = holding()
-    state, effects = k.plan("web", 1, 8, 11.0)
+def test_plan_after_lease_expiry_is_pending_and_group_is_revoked() -> None:
+    holder = holder_with_web()
+    state, effects = holder.register_plan("web", 1, 8, 11.0)
     assert state == "pending"
     assert Revoke("web", 1, "lease ended, overslept by 150ms") in effects
 
 
-def test_keepalives_tell_what_is_held_released_and_confirmed() -> None:
-    k = holding()
-    k.released("db", 3, 10.1)
-    message = ask(k, 10.2)
+def test_keepalive_reports_held_released_and_confirmed() -> None:
+    holder = holder_with_web()
+    holder.on_released("db", 3, 10.1)
+    message = send_keepalive(holder, 10.2)
     assert message.held == (("web", 1),)
     assert message.released == (("db", 3),)
     assert message.confirmed == (1, 1)
-    assert message.confirmed_age == near(0.199)
+    assert message.confirmed_age == approx(0.199)
 
 
-def test_keepalives_go_to_the_store_that_granted_last_and_to_all_while_an_answer_is_missing() -> None:
-    k = keeper()
-    first, targets = k.keepalive(10.0)
+def test_keepalives_go_to_last_leader_and_to_all_stores_when_unanswered() -> None:
+    holder = make_holder()
+    first, targets = holder.make_keepalive(10.0)
     assert targets == STORES
-    k.received(grant(first), 10.01)
-    assert k.keepalive(10.08)[1] == ("n2",)
-    assert k.keepalive(10.16)[1] == STORES
+    holder.on_grant(grant_for(first), 10.01)
+    assert holder.make_keepalive(10.08)[1] == ("n2",)
+    assert holder.make_keepalive(10.16)[1] == STORES
 
 
-def test_a_group_that_was_just_named_is_reported_at_once_and_then_in_turn() -> None:
-    k = holding()
-    assert k.asking.due(10.001)
-    message, targets = k.keepalive(10.001)
+def test_newly_granted_group_is_reported_immediately_then_periodically() -> None:
+    holder = holder_with_web()
+    assert holder.schedule.is_due(10.001)
+    message, targets = holder.make_keepalive(10.001)
     assert (message.held, targets) == ((("web", 1),), ("n2",))
-    k.received(grant(message, ("web", 1, 7)), 10.002)
-    assert k.next_wakeup(10.002) == near(10.001 + TIMING.keepalive)
+    holder.on_grant(grant_for(message, ("web", 1, 7)), 10.002)
+    assert holder.next_wakeup(10.002) == approx(10.001 + TIMING.keepalive)
 
 
-def test_a_release_is_told_to_every_store_at_once() -> None:
-    k = holding()
-    k.received(grant(ask(k, 10.001), ("web", 1, 7)), 10.002)
-    assert not k.asking.due(10.05)
-    k.released("web", 1, 10.05)
-    assert k.asking.due(10.05)
-    message, targets = k.keepalive(10.05)
+def test_release_is_broadcast_immediately() -> None:
+    holder = holder_with_web()
+    holder.on_grant(grant_for(send_keepalive(holder, 10.001), ("web", 1, 7)), 10.002)
+    assert not holder.schedule.is_due(10.05)
+    holder.on_released("web", 1, 10.05)
+    assert holder.schedule.is_due(10.05)
+    message, targets = holder.make_keepalive(10.05)
     assert targets == STORES
     assert message.released == (("web", 1),)
 
 
-def test_a_probe_is_confirmed_at_once_but_not_without_end() -> None:
-    k = keeper()
+def test_probes_are_confirmed_immediately_up_to_a_limit() -> None:
+    holder = make_holder()
     sent = 0
     now = 10.0
     while now < 10.0 + TIMING.keepalive and sent < 50:
-        asked = ask(k, now)
+        keepalive = send_keepalive(holder, now)
         sent += 1
-        k.received(grant(asked, probe=True), now)
-        now = max(now, k.next_wakeup(now))
+        holder.on_grant(grant_for(keepalive, probe=True), now)
+        now = max(now, holder.next_wakeup(now))
     assert sent == 5
 
 
-def test_a_hint_makes_the_keeper_ask_everybody_at_once() -> None:
-    k = holding()
-    message, targets = k.keepalive(10.1)
+def test_leader_hint_triggers_one_immediate_broadcast() -> None:
+    holder = holder_with_web()
+    message, targets = holder.make_keepalive(10.1)
     assert targets == ("n2",)
-    k.asking.hinted(Hint("c", "n1", message.seq, message.nonce, "w"), 10.101)
-    assert k.asking.due(10.101)
-    message, targets = k.keepalive(10.101)
+    holder.schedule.on_hint(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.101)
+    assert holder.schedule.is_due(10.101)
+    message, targets = holder.make_keepalive(10.101)
     assert targets == STORES
-    k.asking.hinted(Hint("c", "n1", message.seq, message.nonce, "w"), 10.102)
-    assert not k.asking.due(10.102)
+    holder.schedule.on_hint(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.102)
+    assert not holder.schedule.is_due(10.102)
 
 
-def test_a_withheld_group_is_asked_for_twice_as_often() -> None:
-    k = keeper()
-    k.received(grant(ask(k, 10.0), withheld=(("web", 1),)), 10.01)
-    assert k.next_wakeup(10.01) == near(10.0 + TIMING.retry)
+def test_withheld_group_doubles_keepalive_rate() -> None:
+    holder = make_holder()
+    holder.on_grant(grant_for(send_keepalive(holder, 10.0), withheld=(("web", 1),)), 10.01)
+    assert holder.next_wakeup(10.01) == approx(10.0 + TIMING.retry)
 
 
-def test_a_missing_answer_is_asked_for_again_after_half_the_period_and_an_answer_makes_it_whole() -> None:
-    k = keeper()
-    first = ask(k, 10.0)
-    assert k.next_wakeup(10.0) == near(10.0 + TIMING.retry)
-    k.received(grant(first), 10.01)
-    assert k.next_wakeup(10.01) == near(10.0 + TIMING.keepalive)
-    ask(k, 10.0 + TIMING.keepalive)
-    lost = k.next_wakeup(10.0 + TIMING.keepalive)
-    assert lost == near(10.0 + TIMING.keepalive + TIMING.retry)
-    message, targets = k.keepalive(lost)
-    assert k.asking.asked_all
+def test_missing_reply_halves_keepalive_period_until_next_reply() -> None:
+    holder = make_holder()
+    first = send_keepalive(holder, 10.0)
+    assert holder.next_wakeup(10.0) == approx(10.0 + TIMING.retry)
+    holder.on_grant(grant_for(first), 10.01)
+    assert holder.next_wakeup(10.01) == approx(10.0 + TIMING.keepalive)
+    send_keepalive(holder, 10.0 + TIMING.keepalive)
+    retry_at = holder.next_wakeup(10.0 + TIMING.keepalive)
+    assert retry_at == approx(10.0 + TIMING.keepalive + TIMING.retry)
+    message, targets = holder.make_keepalive(retry_at)
+    assert holder.schedule.was_broadcast
     assert targets == STORES
-    k.received(grant(message), lost + 0.01)
-    assert k.next_wakeup(lost + 0.01) == near(lost + TIMING.keepalive)
+    holder.on_grant(grant_for(message), retry_at + 0.01)
+    assert holder.next_wakeup(retry_at + 0.01) == approx(retry_at + TIMING.keepalive)
 
 
-def test_an_answer_does_not_put_off_what_is_to_be_told_at_once() -> None:
-    k = holding()
-    message = ask(k, 10.1)
-    k.released("web", 1, 10.105)
-    k.received(grant(message), 10.11)
-    assert k.asking.due(10.11)
+def test_reply_does_not_postpone_urgent_keepalive() -> None:
+    holder = holder_with_web()
+    message = send_keepalive(holder, 10.1)
+    holder.on_released("web", 1, 10.105)
+    holder.on_grant(grant_for(message), 10.11)
+    assert holder.schedule.is_due(10.11)
 
 
-def test_the_leaders_timing_is_used_from_the_grant_on() -> None:
-    k = keeper()
-    k.received(grant(ask(k, 10.0), keepalive=0.02, fence_budget=0.3), 10.0)
-    assert k.next_wakeup(10.0) == near(10.02)
-    k.plan("web", 1, 7, 10.02)
-    k.received(grant(ask(k, 10.02), ("web", 1, 7)), 10.02)
-    assert k.expire(10.02 + 0.95 - 0.3) == [Revoke("web", 1, "lease ended")]
+def test_timing_from_grant_takes_effect_immediately() -> None:
+    holder = make_holder()
+    holder.on_grant(grant_for(send_keepalive(holder, 10.0), keepalive=0.02, fence_budget=0.3), 10.0)
+    assert holder.next_wakeup(10.0) == approx(10.02)
+    holder.register_plan("web", 1, 7, 10.02)
+    holder.on_grant(grant_for(send_keepalive(holder, 10.02), ("web", 1, 7)), 10.02)
+    assert holder.expire(10.02 + 0.95 - 0.3) == [Revoke("web", 1, "lease ended")]
 
 
-def test_a_new_guard_goes_on_with_what_the_kernel_still_carries_and_gives_up_the_rest() -> None:
-    state = KeeperState({"old": 9}, {"web": Planned(1, 7), "db": Planned(4, 1)})
-    k = keeper(state, {"web": 10.6})
-    assert k.expire(10.0) == [Revoke("db", 4, "lease ended")]
-    assert ask(k, 10.0).held == (("web", 1),)
-    assert k.permitted("web", 1, 10.0) == "permitted"
-    assert k.received(grant(ask(k, 10.1), ("web", 1, 7)), 10.1) == [
+def test_restarted_holder_keeps_groups_live_in_kernel_and_revokes_the_rest() -> None:
+    state = HolderState({"old": 9}, {"web": PlannedGroup(1, 7), "db": PlannedGroup(4, 1)})
+    holder = make_holder(state, {"web": 10.6})
+    assert holder.expire(10.0) == [Revoke("db", 4, "lease ended")]
+    assert send_keepalive(holder, 10.0).held == (("web", 1),)
+    assert holder.permit_state("web", 1, 10.0) == "permitted"
+    assert holder.on_grant(grant_for(send_keepalive(holder, 10.1), ("web", 1, 7)), 10.1) == [
         LeaseChanged(True),
-        Extend({"web": near(11.05)}),
+        Extend({"web": approx(11.05)}),
     ]
-    with pytest.raises(Stale):
-        k.plan("old", 9, 1, 10.1)
+    with pytest.raises(StaleEpoch):
+        holder.register_plan("old", 9, 1, 10.1)
 
 
-def test_what_must_survive_is_floors_and_plans() -> None:
-    k = holding()
-    k.released("db", 3, 10.0)
-    assert (k.epochs.floors, k.epochs.plans) == ({"db": 3}, {"web": Planned(1, 7)})
+def test_persistent_state_consists_of_min_epochs_and_plans() -> None:
+    holder = holder_with_web()
+    holder.on_released("db", 3, 10.0)
+    assert (holder.epochs.min_epochs, holder.epochs.plans) == ({"db": 3}, {"web": PlannedGroup(1, 7)})
 
 
-def test_groups_that_come_and_go_for_years_make_no_keepalive_too_long() -> None:
-    k = keeper()
+def test_keepalive_size_is_bounded_however_many_groups_were_released() -> None:
+    holder = make_holder()
     names = [f"{n:063}" for n in range(3_000)]
     for epoch, name in enumerate(names, start=1):
-        k.released(name, epoch, 10.0)
-    told = ask(k, 10.0).released
-    assert len(encode(ask(k, 10.1), bytes(32))) < LARGEST
-    assert told[-1] == (names[-1], 3_000)
-    assert len(told) > 200
-    assert list(k.epochs.floors.items())[-len(told) :] == list(told)
-    assert len(k.epochs.floors) <= 512
+        holder.on_released(name, epoch, 10.0)
+    released = send_keepalive(holder, 10.0).released
+    assert len(encode(send_keepalive(holder, 10.1), bytes(32))) < MAX_DATAGRAM_BYTES
+    assert released[-1] == (names[-1], 3_000)
+    assert len(released) > 200
+    assert list(holder.epochs.min_epochs.items())[-len(released) :] == list(released)
+    assert len(holder.epochs.min_epochs) <= 512
 
 
-def test_a_group_that_is_released_again_is_the_newest_once_more() -> None:
-    k = keeper()
+def test_group_released_again_becomes_newest_min_epoch_entry() -> None:
+    holder = make_holder()
     for epoch, name in enumerate(["old", *(f"g{n}" for n in range(500)), "old", *(f"h{n}" for n in range(300))]):
-        k.released(name, epoch, 10.0)
-    assert k.epochs.floors["old"] == 501
+        holder.on_released(name, epoch, 10.0)
+    assert holder.epochs.min_epochs["old"] == 501
 
 
-def test_giving_up_all_or_one_group_revokes_it() -> None:
-    k = holding()
-    assert k.give_up("db", "x") == []
-    assert k.give_up("web", "its gate failed") == [Revoke("web", 1, "its gate failed")]
-    k = holding()
-    assert k.give_up_all("no agent") == [Revoke("web", 1, "no agent")]
+def test_give_up_revokes_one_group_or_all() -> None:
+    holder = holder_with_web()
+    assert holder.give_up("db", "x") == []
+    assert holder.give_up("web", "its gate failed") == [Revoke("web", 1, "its gate failed")]
+    holder = holder_with_web()
+    assert holder.give_up_all("no agent") == [Revoke("web", 1, "no agent")]
 
 
-def test_the_lease_itself_begins_and_ends() -> None:
-    k = keeper()
-    assert k.received(grant(ask(k, 10.0)), 10.0) == [LeaseChanged(True)]
-    k.keepalive(10.9)
-    assert k.next_wakeup(10.94) == near(10.95)
-    assert k.expire(10.95) == [LeaseChanged(False)]
-    assert k.asking.leader == "n2"
+def test_lease_changed_is_emitted_when_lease_starts_and_ends() -> None:
+    holder = make_holder()
+    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0)), 10.0) == [LeaseChanged(True)]
+    holder.make_keepalive(10.9)
+    assert holder.next_wakeup(10.94) == approx(10.95)
+    assert holder.expire(10.95) == [LeaseChanged(False)]
+    assert holder.schedule.leader == "n2"
 
 
-def test_an_epoch_that_goes_on_from_the_one_held_here_stops_nothing() -> None:
-    k = holding()
-    effects = k.received(grant(ask(k, 10.2), ("web", 3, 7), version=2, kept=(("web", 1),)), 10.2)
+def test_new_epoch_that_continues_held_epoch_stops_nothing() -> None:
+    holder = holder_with_web()
+    effects = holder.on_grant(
+        grant_for(send_keepalive(holder, 10.2), ("web", 3, 7), version=2, continued=(("web", 1),)), 10.2
+    )
     assert [type(e) for e in effects] == [Extend]
-    assert k.holdings()["web"].epoch == 3
-    assert k.carries_on("web")
-    assert k.permitted("web", 3, 10.3) == "pending", "the agent has not planned it"
-    state, effects = k.plan("web", 3, 7, 10.3)
+    assert holder.holdings()["web"].epoch == 3
+    assert holder.is_carried_over("web")
+    assert holder.permit_state("web", 3, 10.3) == "pending", "the agent has not planned it"
+    state, effects = holder.register_plan("web", 3, 7, 10.3)
     assert state == "permitted"
     assert [type(e) for e in effects] == [Permit]
-    assert not k.carries_on("web")
+    assert not holder.is_carried_over("web")

@@ -15,13 +15,13 @@ import pytest
 from hasys.config import Member, NodeConfig
 from hasys.lease import probing
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import Share
-from hasys.lease.keeping import Keeper
-from hasys.lease.wire import Grant, Hint, KeepAlive, decode, derive_key, encode
-from hasys.model.buckets import ALL
+from hasys.lease.effects import SetBuckets
+from hasys.lease.keeping import LeaseHolder
+from hasys.lease.wire import Grant, KeepAlive, LeaderHint, decode, derive_key, encode
+from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import PROFILES
 from hasys.store.leases import LeaseServer
-from hasys.store.port import Applied, Authority, EngineStatus
+from hasys.store.port import ApplyResult, EngineStatus, LeadershipProof
 from tests.ports import free_port
 from tests.proofs import proves
 
@@ -31,54 +31,54 @@ TIMING = PROFILES["default"]
 NETWORKS = ("127.0.0.1", "127.0.0.2")
 
 
-class Engine:
+class FakeEngine:
     """Leads; its rounds are always fresh. ``silent_since`` None: others may have granted until this very moment."""
 
     def __init__(self) -> None:
         self.leading = True
         self.silent_since: float | None = -1000.0
-        self.changed: list[Callable[[], None]] = []
-        self.applied: list[Callable[[int], None]] = []
+        self.change_callbacks: list[Callable[[], None]] = []
+        self.apply_callbacks: list[Callable[[int], None]] = []
 
     async def run(self) -> None:
         raise NotImplementedError
 
-    async def propose(self, command: bytes, *, timeout: float) -> Applied:
+    async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         raise NotImplementedError
 
     def members(self) -> None:
         return None
 
-    def on_members(self, callback: Callable[[], None]) -> None:
+    def on_members_change(self, callback: Callable[[], None]) -> None:
         pass
 
-    async def hand_over(self, to: str = "") -> None:
+    async def transfer_leadership(self, successor: str = "") -> None:
         raise NotImplementedError
 
-    async def confirm(self, *, timeout: float) -> None:
+    async def confirm_leadership(self, *, timeout: float) -> None:
         raise NotImplementedError
 
-    def authority(self) -> Authority | None:
+    def leadership_proof(self) -> LeadershipProof | None:
         now = asyncio.get_running_loop().time()
         since = now if self.silent_since is None else self.silent_since
-        return Authority(3, 9, now, since) if self.leading else None
+        return LeadershipProof(3, 9, now, since) if self.leading else None
 
     def status(self) -> EngineStatus:
         return EngineStatus("Follower", "n2", 3, 9, 9, ("n1",), (), True)
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        self.changed.append(callback)
+        self.change_callbacks.append(callback)
 
     def on_applied(self, callback: Callable[[int], None]) -> None:
-        self.applied.append(callback)
+        self.apply_callbacks.append(callback)
 
 
-class Guard:
+class FakeGuard:
     """A keeper with one real socket per network."""
 
     def __init__(self, node: str, addresses: tuple[str, ...], port: int) -> None:
         nonces = itertools.count(1)
-        self.keeper = Keeper("c1", node, ("n1",), TIMING, f"boot-{node}", lambda: next(nonces))
+        self.holder = LeaseHolder("c1", node, ("n1",), TIMING, f"boot-{node}", lambda: next(nonces))
         self.node, self.key, self.port = node, derive_key(SECRET, node), port
         self.sockets = [socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in addresses]
         for sock, address in zip(self.sockets, addresses, strict=True):
@@ -88,29 +88,29 @@ class Guard:
     def now(self) -> float:
         return asyncio.get_running_loop().time()
 
-    def say(self) -> KeepAlive:
-        message, _ = self.keeper.keepalive(self.now())
-        message = replace(message, seats=self.keeper.seats.told(), taken=self.keeper.seats.taken)
+    def send_keepalive(self) -> KeepAlive:
+        message, _ = self.holder.make_keepalive(self.now())
+        message = replace(message, instances=self.holder.instances.report(), share_seq=self.holder.instances.share_seq)
         datagram = encode(message, self.key)
         for sock, network in zip(self.sockets, NETWORKS, strict=False):
             sock.sendto(datagram, (network, self.port))
         return message
 
-    async def answer(self, network: int = 0) -> Grant | Hint:
+    async def receive(self, network: int = 0) -> Grant | LeaderHint:
         data = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(self.sockets[network], 65_536), 5)
         message = decode(data, "c1", lambda node: self.key if node == self.node else None)
-        assert isinstance(message, (Grant, Hint))
+        assert isinstance(message, (Grant, LeaderHint))
         if isinstance(message, Grant):
-            for effect in self.keeper.received(message, self.now()):
-                if isinstance(effect, Share):
-                    self.keeper.seats.is_open(effect.group, effect.mine, 0)
+            for effect in self.holder.on_grant(message, self.now()):
+                if isinstance(effect, SetBuckets):
+                    self.holder.instances.record_open(effect.group, effect.owned, 0)
         return message
 
-    async def ask(self) -> Grant:
+    async def request_grant(self) -> Grant:
         """A keep-alive and its answer."""
-        message = self.say()
+        message = self.send_keepalive()
         while True:
-            grant = await self.answer()
+            grant = await self.receive()
             if isinstance(grant, Grant) and grant.seq == message.seq:
                 return grant
 
@@ -119,154 +119,156 @@ class Guard:
             sock.close()
 
 
-class Setting:
+class ServerHarness:
     """A lease server of n1, with the guards of n1 and n2."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         port = free_port()
-        (folder / "lease.secret").write_text(SECRET.hex())
+        (directory / "lease.secret").write_text(SECRET.hex())
         members = (
             Member("n1", "Voter", NETWORKS, lease_port=port),
             Member("n2", "Voter", ("127.0.0.3", "127.0.0.4")),
             Member("w", "Witness", ("127.0.0.5",)),
         )
-        x = folder / "x"
+        unused_path = directory / "x"
         config = NodeConfig(
-            x, "demo", "c1", "n1", members, "default", x, x, x, folder / "lease.secret", x, folder, folder
+            unused_path, "demo", "c1", "n1", members, "default", unused_path, unused_path, unused_path, directory / "lease.secret", unused_path, directory, directory
         )  # fmt: skip
-        self.engine = Engine()
+        self.engine = FakeEngine()
         self.assignments = Assignments({"web": GroupAssignment("n1", 1, version=7)})
         self.server = LeaseServer(config, self.engine, lambda: self.assignments, TIMING)
-        self.news = asyncio.Event()
-        self.server.on_change(self.news.set)
+        self.changed = asyncio.Event()
+        self.server.on_change(self.changed.set)
         self.port = port
-        self.n1 = Guard("n1", NETWORKS, port)
-        self.n2 = Guard("n2", ("127.0.0.3", "127.0.0.4"), port)
+        self.n1 = FakeGuard("n1", NETWORKS, port)
+        self.n2 = FakeGuard("n2", ("127.0.0.3", "127.0.0.4"), port)
 
     def assign(self, web: GroupAssignment) -> None:
-        self.use(Assignments({"web": web}))
+        self.set_assignments(Assignments({"web": web}))
 
-    def share(self, **shares: int) -> None:
+    def assign_buckets(self, **shares: int) -> None:
         """Of farm ``web``."""
-        seats = {node: GroupAssignment(node, 1, version=7, farm="web", share=part) for node, part in shares.items()}
-        self.use(Assignments({f"web@{node}": seat for node, seat in seats.items()}))
+        instances = {
+            node: GroupAssignment(node, 1, version=7, farm="web", share=buckets) for node, buckets in shares.items()
+        }
+        self.set_assignments(Assignments({f"web@{node}": instance for node, instance in instances.items()}))
 
-    def use(self, assignments: Assignments) -> None:
+    def set_assignments(self, assignments: Assignments) -> None:
         self.assignments = assignments
-        for callback in self.engine.applied:
+        for callback in self.engine.apply_callbacks:
             callback(10)
 
 
 @asynccontextmanager
-async def serving(folder: Path) -> AsyncIterator[Setting]:
-    setting = Setting(folder)
-    task = asyncio.create_task(setting.server.run())
+async def running_server(directory: Path) -> AsyncIterator[ServerHarness]:
+    harness = ServerHarness(directory)
+    task = asyncio.create_task(harness.server.run())
     await asyncio.sleep(0)
     try:
-        yield setting
+        yield harness
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        setting.n1.close()
-        setting.n2.close()
+        harness.n1.close()
+        harness.n2.close()
 
 
-async def test_a_probe_then_a_grant_answer_a_new_guard_on_every_network(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        assert (await s.n1.ask()).probe
-        message = s.n1.say()
-        grants = [await s.n1.answer(0), await s.n1.answer(1)]
+async def test_new_guard_gets_probe_then_grant_on_every_network(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        assert (await harness.n1.request_grant()).probe
+        message = harness.n1.send_keepalive()
+        grants = [await harness.n1.receive(0), await harness.n1.receive(1)]
         while grants[-1].seq != message.seq:  # the copy of the probe that the second network still had
-            grants[-1] = await s.n1.answer(1)
+            grants[-1] = await harness.n1.receive(1)
         assert [g.groups for g in grants if isinstance(g, Grant)] == [(("web", 1, 7),)] * 2
-        assert s.server.refused == {}
+        assert harness.server.refused == {}
 
 
 @proves("T32")
-async def test_a_probe_is_sent_back_as_long_as_it_came_and_its_word_is_kept(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        lost = frozenset({probing.Way("w", 0)})
-        question = probing.Question("n2", 1, probing.Way("n1", 0, large=True), lost)
-        s.n2.sockets[0].sendto(probing.encode(question, "c1", s.n2.key, 1472), (NETWORKS[0], s.port))
-        data = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(s.n2.sockets[0], 65_536), 5)
+async def test_connectivity_probe_is_echoed_at_same_size_and_its_report_is_kept(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        lost = frozenset({probing.NetworkPath("w", 0)})
+        request = probing.ProbeRequest("n2", 1, probing.NetworkPath("n1", 0, large=True), lost)
+        harness.n2.sockets[0].sendto(probing.encode(request, "c1", harness.n2.key, 1472), (NETWORKS[0], harness.port))
+        data = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(harness.n2.sockets[0], 65_536), 5)
         assert len(data) == 1472
-        assert probing.decode(data, "c1", lambda _: s.n2.key) == probing.Echo("n2", 1, question.way)
-        assert s.server.hearing.words()["n2"].lost == lost
-        s.n1.sockets[0].sendto(data, (NETWORKS[0], s.port))  # an echo, and from another machine
-        await s.n1.ask()
-        assert s.server.refused == {"not-a-probe": 1}
+        assert probing.decode(data, "c1", lambda _: harness.n2.key) == probing.ProbeReply("n2", 1, request.path)
+        assert harness.server.probes.reports()["n2"].lost == lost
+        harness.n1.sockets[0].sendto(data, (NETWORKS[0], harness.port))  # an echo, and from another machine
+        await harness.n1.request_grant()
+        assert harness.server.refused == {"not-a-probe": 1}
 
 
-async def test_a_planned_move_ends_with_a_push_to_the_new_node(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        for guard in (s.n1, s.n1, s.n2, s.n2):
-            await guard.ask()
-        s.assign(GroupAssignment("n2", 2, "n1", 1, version=7))
-        assert (await s.n1.ask()).groups == (("web", 1, 7),)
-        s.n1.keeper.released("web", 1, s.n1.now())
-        s.n1.say()
+async def test_switchover_ends_with_push_to_new_node(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        for guard in (harness.n1, harness.n1, harness.n2, harness.n2):
+            await guard.request_grant()
+        harness.assign(GroupAssignment("n2", 2, "n1", 1, version=7))
+        assert (await harness.n1.request_grant()).groups == (("web", 1, 7),)
+        harness.n1.holder.on_released("web", 1, harness.n1.now())
+        harness.n1.send_keepalive()
         while True:
-            push = await s.n2.answer()
+            push = await harness.n2.receive()
             if isinstance(push, Grant) and push.groups:
                 break
         assert push.groups == (("web", 2, 7),)
 
 
 @proves("E2")
-async def test_clients_that_a_node_gave_up_are_pushed_to_who_should_have_them(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        s.share(n1=ALL, n2=0)
-        for guard in (s.n1, s.n2):
-            guard.keeper.seats.serving(f"web@{guard.node}", ready=True)
+async def test_closed_buckets_are_pushed_to_their_new_owner(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        harness.assign_buckets(n1=ALL_BUCKETS, n2=0)
+        for guard in (harness.n1, harness.n2):
+            guard.holder.instances.set_ready(f"web@{guard.node}", ready=True)
             for _ in range(3):
-                await guard.ask()
-        assert s.n1.keeper.seats.open() == {"web@n1": ALL}
-        s.share(n1=1, n2=ALL - 1)
-        while s.n1.keeper.seats.open() != {"web@n1": 1}:
-            await s.n1.answer()
-        s.news.clear()
-        s.n1.say()
-        while s.n2.keeper.seats.open() != {"web@n2": ALL - 1}:
-            await s.n2.answer()
-        await asyncio.wait_for(s.news.wait(), 5)  # placement may have waited for the end of the change
+                await guard.request_grant()
+        assert harness.n1.holder.instances.open_buckets() == {"web@n1": ALL_BUCKETS}
+        harness.assign_buckets(n1=1, n2=ALL_BUCKETS - 1)
+        while harness.n1.holder.instances.open_buckets() != {"web@n1": 1}:
+            await harness.n1.receive()
+        harness.changed.clear()
+        harness.n1.send_keepalive()
+        while harness.n2.holder.instances.open_buckets() != {"web@n2": ALL_BUCKETS - 1}:
+            await harness.n2.receive()
+        await asyncio.wait_for(harness.changed.wait(), 5)  # placement may have waited for the end of the change
 
 
-async def test_a_revoked_holder_is_told_without_being_asked(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        await s.n1.ask()
-        assert (await s.n1.ask()).groups
-        s.assign(GroupAssignment("n2", 2, "n1", 1, version=7, revoked=True))
-        push = await s.n1.answer()
+async def test_revocation_is_pushed_without_keepalive(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        await harness.n1.request_grant()
+        assert (await harness.n1.request_grant()).groups
+        harness.assign(GroupAssignment("n2", 2, "n1", 1, version=7, revoked=True))
+        push = await harness.n1.receive()
         assert isinstance(push, Grant)
         assert (push.groups, push.withheld) == ((), ())
 
 
-async def test_a_withheld_group_is_pushed_when_its_time_has_come(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        s.engine.silent_since = None
-        await s.n1.ask()
-        assert (await s.n1.ask()).withheld == (("web", 1),)
-        s.engine.silent_since = s.n1.now() - 1.0
-        for callback in s.engine.changed:
+async def test_withheld_group_is_pushed_when_wait_ends(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        harness.engine.silent_since = None
+        await harness.n1.request_grant()
+        assert (await harness.n1.request_grant()).withheld == (("web", 1),)
+        harness.engine.silent_since = harness.n1.now() - 1.0
+        for callback in harness.engine.change_callbacks:
             callback()
-        push = await s.n1.answer()
+        push = await harness.n1.receive()
         assert isinstance(push, Grant)
         assert push.groups == (("web", 1, 7),)
 
 
-async def test_a_store_that_does_not_lead_hints_at_the_leader(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        s.engine.leading = False
-        s.n1.say()
-        hint = await s.n1.answer()
-        assert isinstance(hint, Hint)
+async def test_follower_replies_with_leader_hint(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        harness.engine.leading = False
+        harness.n1.send_keepalive()
+        hint = await harness.n1.receive()
+        assert isinstance(hint, LeaderHint)
         assert hint.leader == "n2"
 
 
-async def test_garbage_replays_and_foreign_keys_are_counted_and_nothing_else(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        message, _ = s.n2.keeper.keepalive(s.n2.now())
-        stranger = replace(message, node="n9")
+async def test_garbage_replays_and_foreign_keys_are_counted_and_dropped(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        message, _ = harness.n2.holder.make_keepalive(harness.n2.now())
+        unknown_node = replace(message, node="n9")
         foreign = replace(message, cluster="c2")
         older = replace(message, seq=0)
         grant = Grant("c1", "n1", 1, "n2", 1, 1, 1, 0.0, 1.0)
@@ -274,18 +276,18 @@ async def test_garbage_replays_and_foreign_keys_are_counted_and_nothing_else(tmp
             b"GET / HTTP/1.1\r\n\r\n",
             b"",
             bytes(60_001),
-            encode(foreign, s.n2.key),
-            encode(stranger, derive_key(SECRET, "n9")),
+            encode(foreign, harness.n2.key),
+            encode(unknown_node, derive_key(SECRET, "n9")),
             encode(message, derive_key(SECRET, "n1")),
-            encode(grant, s.n2.key),
-            encode(message, s.n2.key),
-            encode(older, s.n2.key),
+            encode(grant, harness.n2.key),
+            encode(message, harness.n2.key),
+            encode(older, harness.n2.key),
         ]
         for datagram in datagrams:
-            s.n2.sockets[0].sendto(datagram, ("127.0.0.1", s.port))
-        assert isinstance(await s.n2.answer(), Grant)
-        assert (await s.n1.ask()).probe
-        assert s.server.refused == {
+            harness.n2.sockets[0].sendto(datagram, ("127.0.0.1", harness.port))
+        assert isinstance(await harness.n2.receive(), Grant)
+        assert (await harness.n1.request_grant()).probe
+        assert harness.server.refused == {
             "not-ours": 2,
             "too-long": 1,
             "foreign-cluster": 1,
@@ -297,54 +299,54 @@ async def test_garbage_replays_and_foreign_keys_are_counted_and_nothing_else(tmp
 
 
 @proves("T31")
-async def test_a_copy_from_an_address_that_is_no_members_is_not_answered(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        message = s.n1.say()
-        await s.n1.answer()
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as thief:
-            thief.bind(("127.0.0.9", 0))
-            thief.setblocking(False)
-            thief.sendto(encode(message, s.n1.key), ("127.0.0.1", s.port))
-            await s.n1.ask()
-            assert s.server.refused["replayed"] == 1
+async def test_replayed_keepalive_from_non_member_address_is_not_answered(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        message = harness.n1.send_keepalive()
+        await harness.n1.receive()
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as outsider:
+            outsider.bind(("127.0.0.9", 0))
+            outsider.setblocking(False)
+            outsider.sendto(encode(message, harness.n1.key), ("127.0.0.1", harness.port))
+            await harness.n1.request_grant()
+            assert harness.server.refused["replayed"] == 1
             with pytest.raises(BlockingIOError):
-                thief.recv(100)
+                outsider.recv(100)
 
 
-async def test_silence_beyond_suspicion_is_news_at_once(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        await s.n2.ask()
-        await s.n2.ask()
-        await s.n1.ask()
-        await s.n1.ask()
-        s.news.clear()
-        began = s.n1.now()
-        await asyncio.wait_for(s.news.wait(), 5)
-        facts = s.server.facts(s.n1.now())
-        assert max(f.silent_for for f in facts.values()) >= TIMING.suspicion
-        assert s.n1.now() - began < TIMING.suspicion + 0.5
+async def test_suspicion_timeout_triggers_change_notification_immediately(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        await harness.n2.request_grant()
+        await harness.n2.request_grant()
+        await harness.n1.request_grant()
+        await harness.n1.request_grant()
+        harness.changed.clear()
+        started_at = harness.n1.now()
+        await asyncio.wait_for(harness.changed.wait(), 5)
+        facts = harness.server.facts(harness.n1.now())
+        assert max(f.since_contact for f in facts.values()) >= TIMING.suspicion_timeout
+        assert harness.n1.now() - started_at < TIMING.suspicion_timeout + 0.5
 
 
-async def test_losing_and_gaining_authority_is_news(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
+async def test_losing_and_gaining_leadership_triggers_change_notification(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
         for leading in (False, True):
-            s.news.clear()
-            s.engine.leading = leading
-            for callback in s.engine.changed:
+            harness.changed.clear()
+            harness.engine.leading = leading
+            for callback in harness.engine.change_callbacks:
                 callback()
-            assert s.news.is_set()
-        assert s.server.granter.may_hold("web", s.n1.now()) == frozenset()
+            assert harness.changed.is_set()
+        assert harness.server.grantor.possible_holders("web", harness.n1.now()) == frozenset()
 
 
-async def test_two_machines_with_one_name_are_told(tmp_path: Path) -> None:
-    async with serving(tmp_path) as s:
-        twin = Guard("n1", NETWORKS, s.port)
-        twin.keeper = Keeper("c1", "n1", ("n1",), TIMING, "boot-copy", itertools.count(1).__next__)
+async def test_two_machines_with_same_node_name_are_reported(tmp_path: Path) -> None:
+    async with running_server(tmp_path) as harness:
+        clone = FakeGuard("n1", NETWORKS, harness.port)
+        clone.holder = LeaseHolder("c1", "n1", ("n1",), TIMING, "boot-copy", itertools.count(1).__next__)
         try:
             for _ in range(4):
-                s.n1.say()
-                await twin.ask()  # which is believed, as a guard that was started again
-            health = s.server.facts(s.n1.now())["n1"].health
+                harness.n1.send_keepalive()
+                await clone.request_grant()  # which is believed, as a guard that was started again
+            health = harness.server.facts(harness.n1.now())["n1"].health
             assert (health.armed, "two machines run as n1" in health.message) == (False, True)
         finally:
-            twin.close()
+            clone.close()

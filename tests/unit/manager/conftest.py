@@ -23,15 +23,15 @@ def cheap_hashes() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def new_database(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    made = tmp_path_factory.mktemp("manager") / "manager.db"
-    Database(f"sqlite:///{made}").close()
-    return made
+def template_database(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    path = tmp_path_factory.mktemp("manager") / "manager.db"
+    Database(f"sqlite:///{path}").close()
+    return path
 
 
 @pytest.fixture
-def database(new_database: Path, tmp_path: Path) -> Iterator[Database]:
-    own = shutil.copy(new_database, tmp_path / "manager.db")
-    database = Database(f"sqlite:///{own}")
+def database(template_database: Path, tmp_path: Path) -> Iterator[Database]:
+    path = shutil.copy(template_database, tmp_path / "manager.db")
+    database = Database(f"sqlite:///{path}")
     yield database
     database.close()

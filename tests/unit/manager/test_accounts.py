@@ -10,19 +10,19 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Accounts, Person
-from hasys.manager.attempts import FREE, LONGEST, Attempts
+from hasys.manager.accounts import AccountStore, User
+from hasys.manager.attempts import FREE_ATTEMPTS, MAX_DELAY_SECONDS, LoginThrottle
 from hasys.manager.database import Database
 from hasys.manager.database.tables import METADATA
-from hasys.manager.sessions import IDLE, OLDEST, LoggedOut, Sessions
+from hasys.manager.sessions import IDLE_SECONDS, MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.model.errors import Conflict, Refused, Unavailable
 from tests.proofs import proves
 
 pytestmark = pytest.mark.anyio
-WORDS = "horse battery"
+PASSWORD = "horse battery"
 
 
-class Clock:
+class FakeClock:
     now = 1000.0
 
     def __call__(self) -> float:
@@ -31,151 +31,153 @@ class Clock:
 
 @pytest.fixture
 def clock():
-    return Clock()
+    return FakeClock()
 
 
 @pytest.fixture
 async def accounts(database, clock):
-    made = Accounts(database, clock, clock)
-    await made.enter(await made.first_link(), "kim", WORDS)
-    return made
+    store = AccountStore(database, clock, clock)
+    await store.redeem_link(await store.create_bootstrap_link(), "kim", PASSWORD)
+    return store
 
 
 @proves("F1")
-async def test_the_first_link_makes_one_administrator_and_opens_once(database, clock):
-    accounts = Accounts(database, clock, clock)
-    link = await accounts.first_link()
+async def test_bootstrap_link_creates_one_administrator_and_works_once(database, clock):
+    accounts = AccountStore(database, clock, clock)
+    link = await accounts.create_bootstrap_link()
     with pytest.raises(Refused, match="at least 8"):
-        await accounts.enter(link, "kim", "short")
-    first = await accounts.enter(link, "kim", WORDS)
+        await accounts.redeem_link(link, "kim", "short")
+    first = await accounts.redeem_link(link, "kim", PASSWORD)
     assert first.administrator
-    assert await accounts.first_link() == ""
+    assert await accounts.create_bootstrap_link() == ""
     with pytest.raises(Denied, match="was used"):
-        await accounts.enter(link, "lee", WORDS)
+        await accounts.redeem_link(link, "lee", PASSWORD)
 
 
-async def test_an_older_link_for_the_first_administrator_is_worth_nothing_once_there_is_one(database, clock):
-    accounts = Accounts(database, clock, clock)
-    await accounts.first_link()
-    link = await accounts.first_link()
-    await accounts.enter(link, "kim", WORDS)
-    assert [one.name for one in await accounts.people()] == ["kim"]
+async def test_latest_of_two_bootstrap_links_creates_only_one_user(database, clock):
+    accounts = AccountStore(database, clock, clock)
+    await accounts.create_bootstrap_link()
+    link = await accounts.create_bootstrap_link()
+    await accounts.redeem_link(link, "kim", PASSWORD)
+    assert [user.name for user in await accounts.list_users()] == ["kim"]
 
 
-async def test_a_link_for_a_person_sets_his_password_and_no_other_name(accounts):
-    await accounts.put(Person("lee"))
-    entered = await accounts.enter(await accounts.invite("lee"), "kim", "other words here")
-    assert (entered.name, entered.administrator) == ("lee", False)
+async def test_invitation_link_sets_password_only_for_invited_user(accounts):
+    await accounts.put(User("lee"))
+    user = await accounts.redeem_link(await accounts.invite("lee"), "kim", "other words here")
+    assert (user.name, user.administrator) == ("lee", False)
     assert (await accounts.login("lee", "other words here", "here")).name == "lee"
 
 
-async def test_a_link_that_is_a_day_old_opens_nothing(accounts, clock):
+async def test_invitation_link_expires_after_one_day(accounts, clock):
     link = await accounts.invite("kim")
     clock.now += 24 * 3600 + 1
     with pytest.raises(Denied, match="too old"):
-        await accounts.enter(link, "", WORDS)
+        await accounts.redeem_link(link, "", PASSWORD)
 
 
-async def test_a_name_that_does_not_exist_is_refused_as_a_wrong_password_is(accounts):
-    said = []
+async def test_unknown_user_gets_same_error_as_wrong_password(accounts):
+    errors = []
     for name in ("kim", "nobody"):
         with pytest.raises(Denied) as refused:
             await accounts.login(name, "wrong words", "here")
-        said.append(str(refused.value))
-    assert said[0] == said[1]
+        errors.append(str(refused.value))
+    assert errors[0] == errors[1]
 
 
-async def test_guessing_has_to_wait_also_with_the_right_password(accounts, clock):
-    for _ in range(FREE):
+async def test_throttled_login_is_refused_even_with_correct_password(accounts, clock):
+    for _ in range(FREE_ATTEMPTS):
         with pytest.raises(Denied, match="is wrong"):
             await accounts.login("kim", "wrong words", "there")
     with pytest.raises(Denied, match="too many"):
-        await accounts.login("kim", WORDS, "elsewhere")
-    clock.now += LONGEST
-    assert await accounts.login("kim", WORDS, "elsewhere")
+        await accounts.login("kim", PASSWORD, "elsewhere")
+    clock.now += MAX_DELAY_SECONDS
+    assert await accounts.login("kim", PASSWORD, "elsewhere")
 
 
-def test_each_wrong_attempt_doubles_the_wait_up_to_five_minutes(clock):
-    attempts, waits = Attempts(clock), []
-    for _ in range(FREE + 12):
-        attempts.wrong(["x"])
-        waits.append(attempts.wait(["x"]))
-        clock.now += waits[-1]
-    assert waits[: FREE - 1] == [0.0] * (FREE - 1)
-    assert waits[FREE - 1 : FREE + 3] == [2.0, 4.0, 8.0, 16.0]
-    assert waits[-1] == LONGEST
+def test_login_delay_doubles_per_failure_up_to_maximum(clock):
+    throttle, delays = LoginThrottle(clock), []
+    for _ in range(FREE_ATTEMPTS + 12):
+        throttle.record_failure(["x"])
+        delays.append(throttle.remaining_delay(["x"]))
+        clock.now += delays[-1]
+    assert delays[: FREE_ATTEMPTS - 1] == [0.0] * (FREE_ATTEMPTS - 1)
+    assert delays[FREE_ATTEMPTS - 1 : FREE_ATTEMPTS + 3] == [2.0, 4.0, 8.0, 16.0]
+    assert delays[-1] == MAX_DELAY_SECONDS
 
 
-async def test_somebody_who_can_administer_is_always_left(accounts):
-    await accounts.put(Person("lee", administrator=True))  # invited: he cannot get in yet
-    for change in (accounts.delete("kim"), accounts.put(Person("kim")), accounts.put(Person("kim", True, locked=True))):
+async def test_last_usable_administrator_cannot_be_removed(accounts):
+    await accounts.put(User("lee", administrator=True))  # invited: he cannot get in yet
+    for change in (accounts.delete("kim"), accounts.put(User("kim")), accounts.put(User("kim", True, locked=True))):
         with pytest.raises(Conflict, match="nobody who can administer"):
             await change
-    assert [one.name for one in await accounts.people() if one.administrator] == ["kim", "lee"]
+    assert [user.name for user in await accounts.people() if user.administrator] == ["kim", "lee"]
 
 
-async def test_a_name_typed_on_a_mac_is_the_same_name(accounts):
-    await accounts.put(Person("김철수"))
-    await accounts.enter(await accounts.invite("김철수"), "", WORDS)
-    assert (await accounts.login(unicodedata.normalize("NFD", "김철수"), WORDS, "here")).name == "김철수"
+async def test_login_accepts_nfd_form_of_user_name(accounts):
+    await accounts.put(User("김철수"))
+    await accounts.redeem_link(await accounts.invite("김철수"), "", PASSWORD)
+    assert (await accounts.login(unicodedata.normalize("NFD", "김철수"), PASSWORD, "here")).name == "김철수"
 
 
-async def test_sessions_outlive_a_restart_and_end_when_they_are_ended_idle_or_old(accounts, database, clock):
-    sessions = Sessions(database, clock, clock)
-    secret, other = [await sessions.begin("kim", "here", "browser") for _ in range(2)]
-    again = Sessions(database, clock, clock)
-    await again.load()
-    kept = await again.use(secret)
-    await again.end("kim", lambda one: one.digest != kept.digest)
-    with pytest.raises(LoggedOut):
-        await again.use(other)
-    while clock.now - kept.created < OLDEST - IDLE / 2:
-        clock.now += IDLE / 2
-        await again.use(secret)
-    clock.now += IDLE / 2
-    with pytest.raises(LoggedOut):
-        await again.use(secret)
+async def test_session_survives_restart_and_ends_when_revoked_or_too_old(accounts, database, clock):
+    sessions = SessionStore(database, clock, clock)
+    secret, other = [await sessions.create("kim", "here", "browser") for _ in range(2)]
+    reloaded = SessionStore(database, clock, clock)
+    await reloaded.load()
+    session = await reloaded.authenticate(secret)
+    await reloaded.revoke("kim", lambda candidate: candidate.digest != session.digest)
+    with pytest.raises(NotAuthenticated):
+        await reloaded.authenticate(other)
+    while clock.now - session.created < MAX_AGE_SECONDS - IDLE_SECONDS / 2:
+        clock.now += IDLE_SECONDS / 2
+        await reloaded.authenticate(secret)
+    clock.now += IDLE_SECONDS / 2
+    with pytest.raises(NotAuthenticated):
+        await reloaded.authenticate(secret)
 
 
 @pytest.mark.parametrize("jump", [400 * 86400.0, -400 * 86400.0])
-async def test_a_clock_that_is_set_logs_nobody_out_and_keeps_nobody_in(accounts, database, clock, jump):
-    steady = Clock()
-    sessions = Sessions(database, clock, steady)
-    secret = await sessions.begin("kim", "here", "browser")
+async def test_wall_clock_jump_does_not_affect_session_expiry(accounts, database, clock, jump):
+    monotonic = FakeClock()
+    sessions = SessionStore(database, clock, monotonic)
+    secret = await sessions.create("kim", "here", "browser")
     clock.now += jump
-    assert (await sessions.use(secret)).name == "kim"
-    steady.now += IDLE
-    with pytest.raises(LoggedOut):
-        await sessions.use(secret)
+    assert (await sessions.authenticate(secret)).user_name == "kim"
+    monotonic.now += IDLE_SECONDS
+    with pytest.raises(NotAuthenticated):
+        await sessions.authenticate(secret)
 
 
-async def test_who_has_logged_in_goes_on_while_the_database_takes_nothing(accounts, clock, tmp_path: Path):
-    database = Database(f"sqlite:///{tmp_path / 'manager.db'}", patience=0)
-    sessions = Sessions(database, clock, clock)
-    secret = await sessions.begin("kim", "here", "browser")
+async def test_existing_session_works_while_database_is_locked(accounts, clock, tmp_path: Path):
+    database = Database(f"sqlite:///{tmp_path / 'manager.db'}", busy_timeout=0)
+    sessions = SessionStore(database, clock, clock)
+    secret = await sessions.create("kim", "here", "browser")
     with sqlite3.connect(tmp_path / "manager.db", isolation_level=None) as other:
         other.execute("PRAGMA busy_timeout=0")
         other.execute("BEGIN IMMEDIATE")
         clock.now += 100
-        assert (await sessions.use(secret)).name == "kim"
+        assert (await sessions.authenticate(secret)).user_name == "kim"
         with pytest.raises(Unavailable, match="locked"):
-            await sessions.begin("kim", "here", "browser")
+            await sessions.create("kim", "here", "browser")
     database.close()
 
 
-async def test_the_database_keeps_no_secret_that_opens_anything(accounts, database, clock, tmp_path: Path):
-    sessions = Sessions(database, clock, clock)
-    secrets = [await accounts.invite("kim"), await sessions.begin("kim", "here", "browser"), WORDS]
+async def test_database_contains_no_plaintext_secrets(accounts, database, clock, tmp_path: Path):
+    sessions = SessionStore(database, clock, clock)
+    secrets = [await accounts.invite("kim"), await sessions.create("kim", "here", "browser"), PASSWORD]
     stored = b"".join(path.read_bytes() for path in tmp_path.iterdir())  # noqa: ASYNC240
-    assert not [one for one in secrets if one.encode() in stored]
+    assert not [secret for secret in secrets if secret.encode() in stored]
 
 
-async def test_the_migrations_make_the_tables_that_the_code_uses(database):
+async def test_migrations_match_table_definitions(database):
     def compare(connection: sa.Connection):
         from alembic.autogenerate import compare_metadata
         from alembic.migration import MigrationContext
 
         return compare_metadata(MigrationContext.configure(connection), METADATA)
 
-    found = await database.do(compare)
-    assert [one for one in found if "event_words" not in str(one)] == []  # the index for searches keeps its own tables
+    differences = await database.transact(compare)
+    assert [
+        diff for diff in differences if "event_words" not in str(diff)
+    ] == []  # the index for searches keeps its own tables

@@ -11,19 +11,19 @@ from typing import Any
 
 import pytest
 
-from hasys.manager.accounts import Person
+from hasys.manager.accounts import User
 from hasys.manager.database import Database
 from hasys.manager.gateway import Gateway
-from hasys.manager.home import Home
-from hasys.manager.routes import COOKIE, TOKEN, Routes
-from hasys.manager.serving import Manager, Settings
+from hasys.manager.home import DataDirectory
+from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
+from hasys.manager.serving import Manager, ManagerSettings
 from hasys.manager.telling.contacts import Vault
 
 pytestmark = pytest.mark.anyio
-WORDS = "horse battery"
-OWN = "hasys.manager.v1"
-EVERYBODY = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
-PEOPLE = {
+PASSWORD = "horse battery"
+PACKAGE = "hasys.manager.v1"
+PUBLIC_METHODS = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
+USER_METHODS = {
     "Own": ("ChangePassword", "Set", "ListSessions", "EndSession"),
     "Clusters": ("List",),
     "Figures": ("Course",),
@@ -33,7 +33,7 @@ PEOPLE = {
     "Past": ("Events", "Moves", "Availability", "Export", "Kept"),
     "Notifications": ("Silences", "Silence", "EndSilence"),
 }
-ADMINISTRATORS = {
+ADMIN_METHODS = {
     "People": ("List", "Put", "Delete", "Invite", "Log"),
     "Clusters": ("Add", "Remove"),
     "Past": ("Keep",),
@@ -41,8 +41,8 @@ ADMINISTRATORS = {
 }
 
 
-def paths(services: dict[str, tuple[str, ...]]) -> set[str]:
-    return {f"{OWN}.{service}/{method}" for service, methods in services.items() for method in methods}
+def method_paths(services: dict[str, tuple[str, ...]]) -> set[str]:
+    return {f"{PACKAGE}.{service}/{method}" for service, methods in services.items() for method in methods}
 
 
 @dataclass
@@ -54,12 +54,12 @@ class Browser:
     token: str = ""
     headers: dict[str, str] = field(default_factory=dict)
 
-    async def ask(self, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
+    async def call(self, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
         """Status and answer."""
-        headers = {"Host": "hasys", "Content-Type": "application/json", TOKEN: self.token, **self.headers}
+        headers = {"Host": "hasys", "Content-Type": "application/json", CSRF_HEADER: self.token, **self.headers}
         if self.cookie:
-            headers["Cookie"] = f"{COOKIE}={self.cookie}"
-        said: list[Any] = []
+            headers["Cookie"] = f"{SESSION_COOKIE}={self.cookie}"
+        messages: list[Any] = []
         body = iter([{"type": "http.request", "body": json.dumps(request).encode()}, {"type": "http.disconnect"}])
         scope = {
             "type": "http", "method": "POST", "path": f"/api/{path}", "query_string": b"", "root_path": "",
@@ -71,91 +71,93 @@ class Browser:
             return next(body)
 
         async def send(message: Any) -> None:
-            said.append(message)
+            messages.append(message)
 
         await self.app(scope, receive, send)
-        for name, value in said[0]["headers"]:
+        for name, value in messages[0]["headers"]:
             if name == b"set-cookie":
-                self.cookie = SimpleCookie(value.decode())[COOKIE].value
-        answer = json.loads(b"".join(one.get("body", b"") for one in said[1:]) or b"{}")
-        self.token = answer.get("token", self.token)
-        return said[0]["status"], answer
+                self.cookie = SimpleCookie(value.decode())[SESSION_COOKIE].value
+        response = json.loads(b"".join(chunk.get("body", b"") for chunk in messages[1:]) or b"{}")
+        self.token = response.get("token", self.token)
+        return messages[0]["status"], response
 
     async def login(self, name: str) -> None:
-        status, answer = await self.ask(f"{OWN}.Door/Login", name=name, password=WORDS)
-        assert status == 200, answer
+        status, response = await self.call(f"{PACKAGE}.Door/Login", name=name, password=PASSWORD)
+        assert status == 200, response
 
 
 @pytest.fixture
 async def manager(database: Database, tmp_path: Path) -> Manager:
     """Kim administers it, Lee does not."""
-    home = Home(tmp_path / "home")
-    home.make()
-    made = Manager(Settings(home), database, Vault(tmp_path / "key"), {})
-    await made.accounts.enter(await made.accounts.first_link(), "kim", WORDS)
-    await made.accounts.put(Person("lee"))
-    await made.accounts.enter(await made.accounts.invite("lee"), "lee", WORDS)
-    return made
+    data_directory = DataDirectory(tmp_path / "home")
+    data_directory.create()
+    result = Manager(ManagerSettings(data_directory), database, Vault(tmp_path / "key"), {})
+    await result.accounts.redeem_link(await result.accounts.create_bootstrap_link(), "kim", PASSWORD)
+    await result.accounts.put(User("lee"))
+    await result.accounts.redeem_link(await result.accounts.invite("lee"), "lee", PASSWORD)
+    return result
 
 
 @pytest.fixture
 def app(manager: Manager, tmp_path: Path) -> Any:
-    return Routes(manager.accounts, manager.sessions, manager.clusters, manager.methods, time.time, tmp_path).app()
+    return Routes(
+        manager.accounts, manager.sessions, manager.clusters, manager.methods, time.time, tmp_path
+    ).create_app()
 
 
-async def test_each_call_is_for_those_who_may_make_it(manager: Manager, app: Any) -> None:
-    everybody, people, administrators = map(paths, (EVERYBODY, PEOPLE, ADMINISTRATORS))
-    assert set(manager.methods) == everybody | people | administrators
-    kim, lee, nobody = Browser(app), Browser(app), Browser(app)
+async def test_each_rpc_requires_its_access_level(manager: Manager, app: Any) -> None:
+    public, for_users, for_admins = map(method_paths, (PUBLIC_METHODS, USER_METHODS, ADMIN_METHODS))
+    assert set(manager.methods) == public | for_users | for_admins
+    kim, lee, anonymous = Browser(app), Browser(app), Browser(app)
     await kim.login("kim")
     await lee.login("lee")
-    for path in sorted(people | administrators):
-        assert (await nobody.ask(path))[0] == 401, path
-        status, answer = await lee.ask(path)
-        refused = status == 403 and answer["message"] == "that is for administrators of the manager"
-        assert refused == (path in administrators), (path, answer)
-        status, answer = await kim.ask(path)
-        assert status not in (401, 500), (path, answer)
-        assert answer.get("message") != "that is for administrators of the manager", path
+    for path in sorted(for_users | for_admins):
+        assert (await anonymous.call(path))[0] == 401, path
+        status, response = await lee.call(path)
+        refused = status == 403 and response["message"] == "that is for administrators of the manager"
+        assert refused == (path in for_admins), (path, response)
+        status, response = await kim.call(path)
+        assert status not in (401, 500), (path, response)
+        assert response.get("message") != "that is for administrators of the manager", path
 
 
-async def test_a_stranger_gets_no_settings_of_a_notifier(app: Any) -> None:
-    status, answer = await Browser(app).ask(f"{OWN}.Notifiers/Sync", cluster="demo")
-    assert (status, answer["code"]) == (403, "denied")
+async def test_notifier_sync_is_denied_to_unknown_caller(app: Any) -> None:
+    status, response = await Browser(app).call(f"{PACKAGE}.Notifiers/Sync", cluster="demo")
+    assert (status, response["code"]) == (403, "denied")
 
 
-async def test_no_call_to_a_cluster_is_passed_on_for_a_stranger_or_another_page(manager: Manager, app: Any) -> None:
-    lee, nobody = Browser(app), Browser(app)
+async def test_cluster_rpcs_are_not_forwarded_without_session_and_csrf_token(manager: Manager, app: Any) -> None:
+    lee, anonymous = Browser(app), Browser(app)
     await lee.login("lee")
     lee.token = "guessed"
-    for path in Gateway(manager.clusters)._calls:
-        assert (await nobody.ask(f"clusters/demo/{path}"))[0] == 401, path
-        assert (await lee.ask(f"clusters/demo/{path}"))[0] == 401, path
+    for path in Gateway(manager.clusters)._message_types:
+        assert (await anonymous.call(f"clusters/demo/{path}"))[0] == 401, path
+        assert (await lee.call(f"clusters/demo/{path}"))[0] == 401, path
 
 
-async def test_who_is_locked_or_deleted_is_out_at_once(manager: Manager, app: Any) -> None:
+async def test_locked_user_is_logged_out_immediately(manager: Manager, app: Any) -> None:
     kim, lee = Browser(app), Browser(app)
     await kim.login("kim")
     await lee.login("lee")
-    assert (await kim.ask(f"{OWN}.People/Put", name="lee", locked=True))[0] == 200
-    assert (await lee.ask(f"{OWN}.Clusters/List"))[0] == 401
-    assert "name" not in (await lee.ask(f"{OWN}.Door/Look"))[1]
+    assert (await kim.call(f"{PACKAGE}.People/Put", name="lee", locked=True))[0] == 200
+    assert (await lee.call(f"{PACKAGE}.Clusters/List"))[0] == 401
+    assert "name" not in (await lee.call(f"{PACKAGE}.Door/Look"))[1]
 
 
-async def test_logging_in_again_in_a_browser_ends_what_it_had_and_the_other_tab_gets_the_new_token(app: Any) -> None:
+async def test_new_login_revokes_old_session_and_other_tab_gets_new_token(app: Any) -> None:
     lee = Browser(app)
     await lee.login("lee")
     earlier = Browser(app, lee.cookie, lee.token)
     await lee.login("lee")
-    assert (await earlier.ask(f"{OWN}.Own/ListSessions"))[0] == 401
+    assert (await earlier.call(f"{PACKAGE}.Own/ListSessions"))[0] == 401
     tab = Browser(app, lee.cookie, earlier.token)  # one browser has one cookie
-    status, refused = await tab.ask(f"{OWN}.Own/ListSessions")
+    status, refused = await tab.call(f"{PACKAGE}.Own/ListSessions")
     assert (status, refused["code"]) == (401, "unauthenticated")
-    await tab.ask(f"{OWN}.Door/Look")
-    assert len((await tab.ask(f"{OWN}.Own/ListSessions"))[1]["sessions"]) == 1
+    await tab.call(f"{PACKAGE}.Door/Look")
+    assert len((await tab.call(f"{PACKAGE}.Own/ListSessions"))[1]["sessions"]) == 1
 
 
-async def test_only_a_page_of_this_site_may_ask_also_behind_a_reverse_proxy(app: Any) -> None:
+async def test_foreign_origin_is_refused_also_behind_reverse_proxy(app: Any) -> None:
     for origin, forwarded, status in (
         ("https://hasys", "", 200),
         ("https://evil", "", 403),
@@ -163,4 +165,4 @@ async def test_only_a_page_of_this_site_may_ask_also_behind_a_reverse_proxy(app:
         ("https://evil", "ha.example.com", 403),
     ):
         headers = {"Origin": origin, **({"X-Forwarded-Host": forwarded} if forwarded else {})}
-        assert (await Browser(app, headers=headers).ask(f"{OWN}.Door/Look"))[0] == status, (origin, forwarded)
+        assert (await Browser(app, headers=headers).call(f"{PACKAGE}.Door/Look"))[0] == status, (origin, forwarded)

@@ -10,66 +10,66 @@ import pytest
 from cryptography import x509
 
 from hasys.manager import certificate
-from hasys.manager.certificate import Served, make
-from hasys.validity import validity
+from hasys.manager.certificate import CertificateReloader, ensure_certificate
+from hasys.validity import read_validity
 
 
-def read(folder: Path) -> x509.Certificate:
-    return x509.load_pem_x509_certificate((folder / "page.crt").read_bytes())
+def load_certificate(directory: Path) -> x509.Certificate:
+    return x509.load_pem_x509_certificate((directory / "page.crt").read_bytes())
 
 
-def shown(context: ssl.SSLContext) -> x509.Certificate:
+def presented_certificate(context: ssl.SSLContext) -> x509.Certificate:
     """What a browser is shown now."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    client = trusting.wrap_bio(to_client, to_server, server_hostname="localhost")
+    client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client_context.check_hostname, client_context.verify_mode = False, ssl.CERT_NONE
+    client = client_context.wrap_bio(to_client, to_server, server_hostname="localhost")
     server = context.wrap_bio(to_server, to_client, server_side=True)
     for side in (client, server, client, server):
         try:
             side.do_handshake()
         except ssl.SSLWantReadError:
             continue
-    found = client.getpeercert(binary_form=True)
-    assert found is not None
-    return x509.load_der_x509_certificate(found)
+    der = client.getpeercert(binary_form=True)
+    assert der is not None
+    return x509.load_der_x509_certificate(der)
 
 
-def test_it_is_valid_for_no_longer_than_apple_allows_and_names_this_machine(tmp_path: Path) -> None:
-    make(tmp_path)
-    known = validity(tmp_path / "page.crt")
-    assert known.ends - known.begins <= 825 * 86400
-    names = read(tmp_path).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+def test_certificate_meets_apple_lifetime_limit_and_names_this_host(tmp_path: Path) -> None:
+    ensure_certificate(tmp_path)
+    validity = read_validity(tmp_path / "page.crt")
+    assert validity.not_after - validity.not_before <= 825 * 86400
+    names = load_certificate(tmp_path).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert "localhost" in names.get_values_for_type(x509.DNSName)
     assert "127.0.0.1" in map(str, names.get_values_for_type(x509.IPAddress))
 
 
 @pytest.mark.parametrize("lifetime", [timedelta(days=3650), timedelta(days=30)])
-def test_one_that_is_valid_for_too_long_or_ends_soon_is_made_anew(
+def test_certificate_is_recreated_when_lifetime_is_too_long_or_ends_soon(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lifetime: timedelta
 ) -> None:
-    with monkeypatch.context() as earlier:
-        earlier.setattr(certificate, "LIFETIME", lifetime)
-        make(tmp_path)
-    old = read(tmp_path)
-    make(tmp_path)
-    new = read(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(certificate, "LIFETIME", lifetime)
+        ensure_certificate(tmp_path)
+    old = load_certificate(tmp_path)
+    ensure_certificate(tmp_path)
+    new = load_certificate(tmp_path)
     assert new != old
-    make(tmp_path)
-    assert read(tmp_path) == new
+    ensure_certificate(tmp_path)
+    assert load_certificate(tmp_path) == new
 
 
-def test_a_new_one_is_shown_without_a_restart_and_a_wrong_one_is_not(tmp_path: Path) -> None:
-    files = make(tmp_path)
+def test_reloader_loads_new_certificate_and_ignores_invalid_one(tmp_path: Path) -> None:
+    files = ensure_certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*files)
-    served = Served(context, files, own=False)
+    reloader = CertificateReloader(context, files, self_signed=False)
     files[0].unlink()
-    served.look()
-    make(tmp_path)
-    served.look()
-    new = read(tmp_path)
-    assert shown(context) == new
+    reloader.reload()
+    ensure_certificate(tmp_path)
+    reloader.reload()
+    new = load_certificate(tmp_path)
+    assert presented_certificate(context) == new
     files[0].write_text("half a file")
-    served.look()
-    assert shown(context) == new
+    reloader.reload()
+    assert presented_certificate(context) == new

@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Accounts
+from hasys.manager.accounts import AccountStore
 from hasys.manager.database import Database
-from hasys.manager.home import Home
-from hasys.manager.signon import Member, SignOn
+from hasys.manager.home import DataDirectory
+from hasys.manager.signon import ExternalIdentity, SingleSignOn
 from hasys.model.errors import Unavailable
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # ldap3's
-PEOPLE = """\
+LDIF = """\
 dn: dc=plant
 objectClass: dcObject
 objectClass: organization
@@ -42,7 +42,7 @@ objectClass: groupOfNames
 cn: others
 member: uid=lee,dc=plant
 """
-SETTINGS = """\
+SLAPD_CONFIG = """\
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
@@ -54,7 +54,7 @@ database mdb
 suffix dc=plant
 directory {folder}/data
 """
-BEGUN = 20.0
+START_TIMEOUT_SECONDS = 20.0
 """Seconds in which the server must listen, on a busy machine too."""
 
 
@@ -64,103 +64,103 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path
     program = shutil.which("slapd", path="/usr/sbin:/usr/local/sbin")
     if program is None:
         pytest.skip("needs Debian's slapd: make setup")
-    folder = tmp_path_factory.mktemp("ldap")
-    certificate, key = Home(folder).certificate()
-    (folder / "data").mkdir()
-    settings = folder / "slapd.conf"
-    settings.write_text(SETTINGS.format(certificate=certificate, key=key, folder=folder))
-    subprocess.run(["/usr/sbin/slapadd", "-q", "-f", settings], input=PEOPLE.encode(), check=True, capture_output=True)
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+    directory = tmp_path_factory.mktemp("ldap")
+    certificate, key = DataDirectory(directory).default_certificate()
+    (directory / "data").mkdir()
+    config = directory / "slapd.conf"
+    config.write_text(SLAPD_CONFIG.format(certificate=certificate, key=key, folder=directory))
+    subprocess.run(["/usr/sbin/slapadd", "-q", "-f", config], input=LDIF.encode(), check=True, capture_output=True)
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]
     url, plain = f"ldaps://127.0.0.1:{port}", f"ldap://127.0.0.1:{port + 1}"
     with subprocess.Popen(
-        [program, "-f", settings, "-h", f"{url} {plain}", "-d", "0"], stderr=subprocess.DEVNULL
+        [program, "-f", config, "-h", f"{url} {plain}", "-d", "0"], stderr=subprocess.DEVNULL
     ) as process:
         try:
-            _wait(port)
+            _wait_for_port(port)
             yield url, certificate
         finally:
             process.terminate()
 
 
-def _wait(port: int) -> None:
-    ends = time.monotonic() + BEGUN
+def _wait_for_port(port: int) -> None:
+    deadline = time.monotonic() + START_TIMEOUT_SECONDS
     while True:
         try:
             socket.create_connection(("127.0.0.1", port), 1).close()
             return
         except OSError:
-            if time.monotonic() > ends:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(0.02)
 
 
-def sign_on(folder: Path, url: str, authority: Path | None) -> SignOn:
-    file = folder / "sign-on.yaml"
-    trusted = f", authority: {authority}" if authority else ""
-    file.write_text(f"ldap: {{server: '{url}', user: 'uid={{name}},dc=plant', base: dc=plant{trusted}}}")
-    return SignOn(file)
+def configure_sso(config_dir: Path, url: str, ca_file: Path | None) -> SingleSignOn:
+    file = config_dir / "sign-on.yaml"
+    ca_option = f", authority: {ca_file}" if ca_file else ""
+    file.write_text(f"ldap: {{server: '{url}', user: 'uid={{name}},dc=plant', base: dc=plant{ca_option}}}")
+    return SingleSignOn(file)
 
 
-async def test_the_directory_knows_the_password_the_name_and_the_groups(
-    server: tuple[str, Path], tmp_path: Path
-) -> None:
-    directory = sign_on(tmp_path, *server)
-    kim = Member("kim", ("operators",))
-    assert await directory.ask("kim", "horse battery") == kim
-    assert await directory.ask("KIM", "horse battery") == kim  # one account, however he types it
+async def test_ldap_verifies_password_and_returns_name_and_groups(server: tuple[str, Path], tmp_path: Path) -> None:
+    sso = configure_sso(tmp_path, *server)
+    kim = ExternalIdentity("kim", ("operators",))
+    assert await sso.authenticate("kim", "horse battery") == kim
+    assert await sso.authenticate("KIM", "horse battery") == kim  # one account, however he types it
     for name, password in (("kim", "wrong"), ("kim", ""), ("park", "horse battery"), ("kim,dc=plant", "horse battery")):
-        assert await directory.ask(name, password) is None
+        assert await sso.authenticate(name, password) is None
 
 
-async def test_a_server_elsewhere_gets_a_password_only_after_it_has_turned_to_tls(
+async def test_password_is_sent_to_remote_server_only_after_starttls(
     server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     url, certificate = server
     port = int(url.rpartition(":")[2]) + 1
-    monkeypatch.setattr("hasys.manager.signon.directory.is_here", lambda _: False)
+    monkeypatch.setattr("hasys.manager.signon.directory.is_loopback", lambda _: False)
     plain = f"ldap://127.0.0.1:{port}"
-    assert await sign_on(tmp_path, plain, certificate).ask("kim", "horse battery") == Member("kim", ("operators",))
+    assert await configure_sso(tmp_path, plain, certificate).authenticate("kim", "horse battery") == ExternalIdentity(
+        "kim", ("operators",)
+    )
     with pytest.raises(Unavailable, match="does not say who you are"):
-        await sign_on(tmp_path, plain, None).ask("kim", "horse battery")
+        await configure_sso(tmp_path, plain, None).authenticate("kim", "horse battery")
 
 
-async def test_a_server_is_verified_by_its_ip_address_on_every_python(
+async def test_server_is_verified_by_ip_address_on_every_python_version(
     server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from ldap3.utils import tls_backport  # importing ldap3 warns, which only a running test may ignore
 
     monkeypatch.setattr("ldap3.core.tls.match_hostname", tls_backport.match_hostname)  # as from Python 3.12 on
-    assert await sign_on(tmp_path, *server).ask("kim", "horse battery") == Member("kim", ("operators",))
+    assert await configure_sso(tmp_path, *server).authenticate("kim", "horse battery") == ExternalIdentity(
+        "kim", ("operators",)
+    )
 
 
-async def test_a_server_whose_certificate_has_another_name_gets_no_password(
-    server: tuple[str, Path], tmp_path: Path
-) -> None:
+async def test_password_is_not_sent_when_certificate_name_mismatches(server: tuple[str, Path], tmp_path: Path) -> None:
     url, certificate = server
     with pytest.raises(Unavailable, match="mismatch"):  # the same loopback address, in a spelling that it does not name
-        await sign_on(tmp_path, url.replace("127.0.0.1", "[::ffff:7f00:1]"), certificate).ask("kim", "horse battery")
+        await configure_sso(tmp_path, url.replace("127.0.0.1", "[::ffff:7f00:1]"), certificate).authenticate(
+            "kim", "horse battery"
+        )
 
 
-async def test_a_server_whose_certificate_nobody_vouches_for_gets_no_password(
-    server: tuple[str, Path], tmp_path: Path
-) -> None:
+async def test_password_is_not_sent_when_certificate_is_untrusted(server: tuple[str, Path], tmp_path: Path) -> None:
     with pytest.raises(Unavailable, match=r"does not say who you are.*certificate"):
-        await sign_on(tmp_path, server[0], None).ask("kim", "horse battery")
+        await configure_sso(tmp_path, server[0], None).authenticate("kim", "horse battery")
 
 
-async def test_people_of_the_directory_and_people_with_a_password_here_log_in_at_one_door(
+async def test_ldap_users_and_local_users_share_one_login(
     server: tuple[str, Path], tmp_path: Path, database: Database
 ) -> None:
-    directory = sign_on(tmp_path, *server)
-    accounts = Accounts(database, time.time, time.monotonic, directory.ask)
-    await accounts.enter(await accounts.first_link(), "lee", "other words here")
+    sso = configure_sso(tmp_path, *server)
+    accounts = AccountStore(database, time.time, time.monotonic, sso.authenticate)
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "other words here")
     assert (await accounts.login("kim", "horse battery", "here")).groups == ("operators",)
     with pytest.raises(Denied, match="is wrong"):
         await accounts.login("kim", "wrong words", "here")
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
-    sign_on(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # closed again: the directory is gone
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]
+    configure_sso(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # closed again: the directory is gone
     with pytest.raises(Unavailable, match="does not say who you are"):
         await accounts.login("kim", "horse battery", "here")
     assert (await accounts.login("lee", "other words here", "here")).name == "lee"

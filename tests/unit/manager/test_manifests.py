@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from hasys.manager.accounts import Person
-from hasys.manager.calls import Asker
+from hasys.manager.accounts import User
+from hasys.manager.calls import Requester
 from hasys.manager.services.manifests import Manifests
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
@@ -15,8 +15,8 @@ from hasys.v1 import objects_pb2 as objects
 
 pytestmark = pytest.mark.anyio
 
-ASKER = Asker("192.0.2.1", person=Person("kim"))
-ADDRESS = {
+REQUESTER = Requester("192.0.2.1", user=User("kim"))
+VIRTUAL_IP = {
     "apiVersion": "hasys/v1",
     "kind": "VirtualIP",
     "metadata": {"name": "web-ip", "group": "web"},
@@ -24,56 +24,56 @@ ADDRESS = {
 }
 
 
-async def read(*documents: object) -> pb.Manifest:
-    return await Manifests().read(pb.ReadRequest(text="\n---\n".join(map(json.dumps, documents))), ASKER)
+async def read_manifest(*documents: object) -> pb.Manifest:
+    return await Manifests().read(pb.ReadRequest(text="\n---\n".join(map(json.dumps, documents))), REQUESTER)
 
 
-async def test_what_a_form_sends_comes_back_as_objects_and_as_yaml_that_says_the_same() -> None:
-    made = await read(ADDRESS)
-    again = await Manifests().read(pb.ReadRequest(text=made.yaml), ASKER)
-    assert (again.yaml, again.json) == (made.yaml, made.json)
-    assert [one.virtual_ip.spec.address for one in made.objects] == ["192.0.2.100/24"]
-    [data] = json.loads(made.json)
+async def test_form_data_round_trips_through_objects_and_yaml() -> None:
+    result = await read_manifest(VIRTUAL_IP)
+    reread = await Manifests().read(pb.ReadRequest(text=result.yaml), REQUESTER)
+    assert (reread.yaml, reread.json) == (result.yaml, result.json)
+    assert [item.virtual_ip.spec.address for item in result.objects] == ["192.0.2.100/24"]
+    [data] = json.loads(result.json)
     assert data["spec"]["interface"] == {"n1": "eth0", "n2": "eno1"}
     assert data["spec"]["announceInterval"] == "30s"
 
 
-async def test_each_fault_names_its_object_and_its_field() -> None:
-    wrong = {**ADDRESS, "spec": {"address": "192.0.2.100/24", "announceInterval": "soon"}}
+async def test_each_validation_error_names_its_object_and_field() -> None:
+    invalid = {**VIRTUAL_IP, "spec": {"address": "192.0.2.100/24", "announceInterval": "soon"}}
     delay = {"apiVersion": "hasys/v1", "kind": "Delay", "metadata": {"name": "rest", "group": "web"}, "spec": {}}
-    made = await read(wrong, delay)
-    assert not made.objects
-    assert [(one.fault.key.name, one.fault.field) for one in made.faults] == [
+    result = await read_manifest(invalid, delay)
+    assert not result.objects
+    assert [(item.fault.key.name, item.fault.field) for item in result.faults] == [
         ("web-ip", "spec.announceInterval"),
         ("rest", "spec.duration"),
     ]
 
 
-async def test_what_was_observed_is_not_written() -> None:
+async def test_write_omits_status_and_server_metadata() -> None:
     stored = objects.Object()
     stored.delay.metadata.CopyFrom(objects.Metadata(name="rest", group="web", uid="1-0", resource_version=7))
     stored.delay.spec.duration.FromSeconds(3)
     stored.delay.status.state = "Running"
-    made = await Manifests().write(pb.WriteRequest(objects=[stored]), ASKER)
-    assert made.yaml == (
+    result = await Manifests().write(pb.WriteRequest(objects=[stored]), REQUESTER)
+    assert result.yaml == (
         "apiVersion: hasys/v1\nkind: Delay\nmetadata:\n  name: rest\n  group: web\n"
         "spec:\n  duration: 3s\n  onStartFailure: Stop\n"
     )
     with pytest.raises(Refused, match="an object has no kind"):
-        await Manifests().write(pb.WriteRequest(objects=[objects.Object()]), ASKER)
+        await Manifests().write(pb.WriteRequest(objects=[objects.Object()]), REQUESTER)
 
 
-async def test_settings_of_keepalived_become_objects_with_what_was_left_out() -> None:
+async def test_keepalived_config_is_translated_and_unsupported_lines_are_listed() -> None:
     text = "vrrp_instance web {\n  virtual_ipaddress {\n    192.0.2.100/24\n  }\n  strange yes\n}\n"
-    asked = pb.TranslateRequest(product="keepalived", text=text, nodes=["n1", "n2"])
-    made = await Manifests().translate(asked, ASKER)
-    assert [one.WhichOneof("kind") for one in made.manifest.objects] == ["group", "virtual_ip"]
-    assert any("strange" in line for line in made.left)
-    assert any("keepalived must not run beside it" in line for line in made.notes)
+    request = pb.TranslateRequest(product="keepalived", text=text, nodes=["n1", "n2"])
+    result = await Manifests().translate(request, REQUESTER)
+    assert [item.WhichOneof("kind") for item in result.manifest.objects] == ["group", "virtual_ip"]
+    assert any("strange" in line for line in result.left)
+    assert any("keepalived must not run beside it" in line for line in result.notes)
 
 
-async def test_a_translation_without_nodes_or_with_a_wrong_one_is_refused() -> None:
+async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> None:
     with pytest.raises(Refused, match="name the nodes"):
-        await Manifests().translate(pb.TranslateRequest(product="keepalived"), ASKER)
+        await Manifests().translate(pb.TranslateRequest(product="keepalived"), REQUESTER)
     with pytest.raises(Refused, match="0 to 1000"):
-        await Manifests().translate(pb.TranslateRequest(product="keepalived", nodes=["n1=high"]), ASKER)
+        await Manifests().translate(pb.TranslateRequest(product="keepalived", nodes=["n1=high"]), REQUESTER)

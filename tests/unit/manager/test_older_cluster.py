@@ -9,22 +9,22 @@ from typing import Any, cast
 import pytest
 
 from hasys.api.schema.errors import Invalid
-from hasys.manager.clusters import NEWER, RIGHTS, WATCHED, Cluster
-from hasys.manager.picture import Picture
+from hasys.manager.clusters import ACCESS_KIND, NEWER_KINDS, WATCHED_KINDS, WatchedCluster
+from hasys.manager.picture import ClusterState
 
 pytestmark = pytest.mark.anyio
 
 
-async def test_it_is_asked_for_the_kinds_that_it_knows() -> None:
-    later, asked = ("PostgreSQL", *NEWER, RIGHTS), list[str]()
+async def test_watch_falls_back_to_kinds_that_cluster_supports() -> None:
+    unsupported, requested = ("PostgreSQL", *NEWER_KINDS, ACCESS_KIND), list[str]()
 
-    async def learn(kinds: Sequence[str]) -> None:
-        for kind in later:
+    async def watch_objects(kinds: Sequence[str]) -> None:
+        for kind in unsupported:
             if kind in kinds:
                 raise Invalid((), f"kind {kind!r} is unknown: use one of Group, Event")
-        asked.extend(kinds)
+        requested.extend(kinds)
 
-    old = SimpleNamespace(picture=Picture(), _learn=learn)
-    await Cluster._follow_objects(cast(Any, old))
-    assert asked == [kind for kind in WATCHED if kind not in later]
-    assert not old.picture.knows_persons
+    cluster = SimpleNamespace(state=ClusterState(), _watch_objects=watch_objects)
+    await WatchedCluster._follow_objects(cast(Any, cluster))
+    assert requested == [kind for kind in WATCHED_KINDS if kind not in unsupported]
+    assert not cluster.state.supports_users

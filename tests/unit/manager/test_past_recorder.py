@@ -11,171 +11,171 @@ from typing import Any
 
 import pytest
 
-from hasys.api.client.watching import Merger
+from hasys.api.client.watching import WatchMerger
 from hasys.manager.database import Database
-from hasys.manager.past.asked import read
-from hasys.manager.past.events import ALWAYS, Events
-from hasys.manager.past.keeping import Keeping
-from hasys.manager.past.recorder import Recorder
-from hasys.manager.picture import Picture, Told
+from hasys.manager.past.asked import parse_query
+from hasys.manager.past.events import ALL_TIME, EventStore
+from hasys.manager.past.keeping import RetentionPolicy
+from hasys.manager.past.recorder import EventRecorder
+from hasys.manager.picture import ClusterState, SentState
 from hasys.model.errors import Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.fulldisk import full_after
+from tests.unit.fulldisk import limit_file_size
 from tests.unit.manager.told import T0, event
 
 pytestmark = pytest.mark.anyio
 
 
-class Cluster:
+class FakeCluster:
     """What the recorder uses of one: events ``e1`` to the newest."""
 
     def __init__(self) -> None:
         self.id = self.name = "a"
-        self.trouble = ""
-        self.age, self.time = 0.0, T0 + 100.0
+        self.error = ""
+        self.contact_age, self.leader_time = 0.0, T0 + 100.0
         self.client = SimpleNamespace(list=self._list)
         self.newest = 0
-        self.reached = True
+        self.reachable = True
 
-    def happens(self, count: int = 1) -> list[pb.Event]:
+    def add_events(self, count: int = 1) -> list[pb.Event]:
         self.newest += count
         return [event(number, at=number) for number in range(self.newest - count + 1, self.newest + 1)]
 
     async def _list(self, kind: str) -> api.ListResponse:
-        if not self.reached:
+        if not self.reachable:
             raise Unreached("no server answers")
-        every = (event(number, at=number) for number in range(1, self.newest + 1))
-        return api.ListResponse(objects=[pb.Object(event=one) for one in every])
+        events = (event(number, at=number) for number in range(1, self.newest + 1))
+        return api.ListResponse(objects=[pb.Object(event=item) for item in events])
 
 
-def recorder(database: Database, *clusters: Any, ahead: float = 0.0) -> Recorder:
-    """``ahead``: seconds by which the manager's clock is wrong."""
+def make_recorder(database: Database, *clusters: Any, clock_offset: float = 0.0) -> EventRecorder:
+    """``clock_offset``: seconds by which the manager's clock is wrong."""
 
     def now() -> float:
-        return T0 + 100.0 + ahead
+        return T0 + 100.0 + clock_offset
 
-    return Recorder(Events(database), Keeping(database), clusters, now)
-
-
-async def numbers(database: Database) -> list[int]:
-    found = await Events(database).find(read("", lambda name: [name]), ALWAYS, 100)
-    return sorted(int(one.event.metadata.name[1:]) for one in found)
+    return EventRecorder(EventStore(database), RetentionPolicy(database), clusters, now)
 
 
-async def test_what_a_locked_database_did_not_take_is_written_later_without_a_gap(
-    new_database: Path, tmp_path: Path
+async def stored_numbers(database: Database) -> list[int]:
+    stored = await EventStore(database).find(parse_query("", lambda name: [name]), ALL_TIME, 100)
+    return sorted(int(item.event.metadata.name[1:]) for item in stored)
+
+
+async def test_events_are_written_later_without_gap_when_database_is_locked(
+    template_database: Path, tmp_path: Path
 ) -> None:
-    file = shutil.copy(new_database, tmp_path / "other.db")
-    database = Database(f"sqlite:///{file}", patience=0)
-    cluster = Cluster()
-    records = recorder(database, cluster)
-    await records.told(cluster, cluster.happens(2))  # type: ignore[arg-type]
+    file = shutil.copy(template_database, tmp_path / "other.db")
+    database = Database(f"sqlite:///{file}", busy_timeout=0)
+    cluster = FakeCluster()
+    recorder = make_recorder(database, cluster)
+    await recorder.on_events(cluster, cluster.add_events(2))  # type: ignore[arg-type]
     other = sqlite3.connect(file, isolation_level=None)
     other.execute("BEGIN IMMEDIATE")
-    await records.told(cluster, cluster.happens())  # type: ignore[arg-type]
-    await records.told(cluster, cluster.happens(3))  # type: ignore[arg-type]
-    await records.catch_up()
-    assert await numbers(database) == [1, 2]
+    await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
+    await recorder.on_events(cluster, cluster.add_events(3))  # type: ignore[arg-type]
+    await recorder.catch_up()
+    assert await stored_numbers(database) == [1, 2]
     other.execute("ROLLBACK")
-    cluster.reached = False
-    await records.catch_up()
-    cluster.reached = True
-    await records.catch_up()
-    await records.told(cluster, cluster.happens())  # type: ignore[arg-type]
-    assert await numbers(database) == [1, 2, 3, 4, 5, 6, 7]
-    assert await Events(database).gaps("a", ALWAYS) == []
+    cluster.reachable = False
+    await recorder.catch_up()
+    cluster.reachable = True
+    await recorder.catch_up()
+    await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
+    assert await stored_numbers(database) == [1, 2, 3, 4, 5, 6, 7]
+    assert await EventStore(database).gaps("a", ALL_TIME) == []
     database.close()
     other.close()
 
 
-async def test_a_full_disk_loses_no_event(database: Database) -> None:
-    cluster = Cluster()
-    records = recorder(database, cluster)
-    await records.told(cluster, cluster.happens(2))  # type: ignore[arg-type]
-    with full_after(4096):
-        await records.told(cluster, cluster.happens(50))  # type: ignore[arg-type]
-        await records.catch_up()
-        assert await numbers(database) == [1, 2]
-        assert "cannot be used now" in records.trouble  # the page says so
-    await records.catch_up()
-    assert await numbers(database) == list(range(1, 53))
+async def test_full_disk_loses_no_event(database: Database) -> None:
+    cluster = FakeCluster()
+    recorder = make_recorder(database, cluster)
+    await recorder.on_events(cluster, cluster.add_events(2))  # type: ignore[arg-type]
+    with limit_file_size(4096):
+        await recorder.on_events(cluster, cluster.add_events(50))  # type: ignore[arg-type]
+        await recorder.catch_up()
+        assert await stored_numbers(database) == [1, 2]
+        assert "cannot be used now" in recorder.error  # the page says so
+    await recorder.catch_up()
+    assert await stored_numbers(database) == list(range(1, 53))
 
 
-async def test_until_when_everything_is_known_is_noted_of_clusters_that_are_heard_alone(database: Database) -> None:
-    heard, silent = Cluster(), Cluster()
-    silent.id, silent.age = "b", 80.0
-    records = recorder(database, heard, silent)
-    for cluster in (heard, silent):
-        await records.told(cluster, cluster.happens())  # type: ignore[arg-type]
-    await records.note()
-    reach = await Events(database).reach(["a", "b", "c"])
-    known = {name: tuple(time // 10**6 - T0 for time in times) for name, times in reach.items()}
-    assert known == {"a": (1, 100), "b": (1, 1)}
+async def test_watermark_advances_only_for_reachable_clusters(database: Database) -> None:
+    reachable, unreachable = FakeCluster(), FakeCluster()
+    unreachable.id, unreachable.contact_age = "b", 80.0
+    recorder = make_recorder(database, reachable, unreachable)
+    for cluster in (reachable, unreachable):
+        await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
+    await recorder.update_watermarks()
+    coverage = await EventStore(database).coverage(["a", "b", "c"])
+    spans = {name: tuple(time // 10**6 - T0 for time in times) for name, times in coverage.items()}
+    assert spans == {"a": (1, 100), "b": (1, 1)}
 
 
-async def test_a_clock_that_jumps_years_ahead_makes_no_event_old(
+async def test_events_are_not_pruned_when_manager_clock_jumps_years_ahead(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.manager.past.recorder.AGAIN", 0)
-    cluster, tidied = Cluster(), asyncio.Event()
-    records = recorder(database, cluster, ahead=10 * 365 * 86400)
-    await records.told(cluster, cluster.happens(3))  # type: ignore[arg-type]
-    forget = Events.forget
+    monkeypatch.setattr("hasys.manager.past.recorder.RETRY_SECONDS", 0)
+    cluster, pruned = FakeCluster(), asyncio.Event()
+    recorder = make_recorder(database, cluster, clock_offset=10 * 365 * 86400)
+    await recorder.on_events(cluster, cluster.add_events(3))  # type: ignore[arg-type]
+    prune = EventStore.prune
 
-    async def forgets(events: Events, before: int) -> int:
-        gone = await forget(events, before)
-        tidied.set()
-        return gone
+    async def prune_and_signal(events: EventStore, before: int) -> int:
+        count = await prune(events, before)
+        pruned.set()
+        return count
 
-    monkeypatch.setattr(Events, "forget", forgets)
-    running = asyncio.create_task(records.run())
+    monkeypatch.setattr(EventStore, "prune", prune_and_signal)
+    running = asyncio.create_task(recorder.run())
     async with asyncio.timeout(5):
-        await tidied.wait()
+        await pruned.wait()
     running.cancel()
-    assert await numbers(database) == [1, 2, 3]
+    assert await stored_numbers(database) == [1, 2, 3]
 
 
-def test_a_watch_tells_what_happened_after_a_restore_though_the_numbers_begin_again() -> None:
-    merger = Merger()
-    merger.merge(_answer(event(1), event(2), event(3)))
-    merger.begin_again()
+def test_watch_reports_event_with_reused_number_after_restore() -> None:
+    merger = WatchMerger()
+    merger.merge(_watch_response(event(1), event(2), event(3)))
+    merger.relist()
     restored = event(2)
     restored.metadata.resource_version = 1 << 40
-    told = merger.merge(_answer(event(1), restored))
-    assert [change.object.event for change in told.changes] == [restored]
+    merged = merger.merge(_watch_response(event(1), restored))
+    assert [change.object.event for change in merged.changes] == [restored]
 
 
-def test_a_watch_that_begins_anew_tells_a_browser_nothing_twice() -> None:
-    picture, told = Picture(), Told()
-    picture.learn(_answer(event(1), event(2)).changes)
-    picture.news(told, lambda _: True)
-    picture.learn(_answer(event(1), event(2), event(3)).changes)
-    news = picture.news(told, lambda _: True)
-    assert news is not None
-    assert [one.metadata.name for one in news.events] == ["e3"]
+def test_restarted_watch_sends_no_duplicate_events_to_browser() -> None:
+    state, sent = ClusterState(), SentState()
+    state.apply_changes(_watch_response(event(1), event(2)).changes)
+    state.changes_since(sent, lambda _: True)
+    state.apply_changes(_watch_response(event(1), event(2), event(3)).changes)
+    update = state.changes_since(sent, lambda _: True)
+    assert update is not None
+    assert [item.metadata.name for item in update.events] == ["e3"]
 
 
-def _answer(*events: pb.Event) -> api.WatchResponse:
-    changes = [api.Change(type=api.WatchResponse.ADDED, object=pb.Object(event=one)) for one in events]
+def _watch_response(*events: pb.Event) -> api.WatchResponse:
+    changes = [api.Change(type=api.WatchResponse.ADDED, object=pb.Object(event=item)) for item in events]
     return api.WatchResponse(changes=changes, resource_version=5)
 
 
-async def test_a_clock_that_is_set_back_stops_no_note_that_nothing_is_missing(
+async def test_watermarks_are_updated_when_clock_is_set_back(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.manager.past.recorder.AGAIN", 0)
-    monkeypatch.setattr("hasys.manager.past.recorder.HEARD", 0)
-    times, noted = iter(range(10**9, 0, -(10**5))), asyncio.Queue[None]()
-    events = Events(database)
-    records = Recorder(events, Keeping(database), [], lambda: float(next(times)))
+    monkeypatch.setattr("hasys.manager.past.recorder.RETRY_SECONDS", 0)
+    monkeypatch.setattr("hasys.manager.past.recorder.WATERMARK_INTERVAL_SECONDS", 0)
+    times, updates = iter(range(10**9, 0, -(10**5))), asyncio.Queue[None]()
+    events = EventStore(database)
+    recorder = EventRecorder(events, RetentionPolicy(database), [], lambda: float(next(times)))
 
-    async def note() -> None:
-        noted.put_nowait(None)
+    async def record_update() -> None:
+        updates.put_nowait(None)
 
-    monkeypatch.setattr(records, "note", note)
-    running = asyncio.create_task(records.run())
+    monkeypatch.setattr(recorder, "update_watermarks", record_update)
+    running = asyncio.create_task(recorder.run())
     async with asyncio.timeout(5):
         for _ in range(3):
-            await noted.get()
+            await updates.get()
     running.cancel()

@@ -15,16 +15,16 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.errors import Invalid
-from hasys.manager.accounts import Accounts, Person
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Clusters
+from hasys.manager.accounts import AccountStore, User
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.outages.tracker import OutageTracker
-from hasys.manager.past.events import Events, Kept, Span
-from hasys.manager.past.history import History
-from hasys.manager.past.keeping import Keeping
-from hasys.manager.past.sheets import sheet
-from hasys.manager.picture import Picture
+from hasys.manager.past.events import EventStore, StoredEvent, TimeSpan
+from hasys.manager.past.history import GroupHistory
+from hasys.manager.past.keeping import RetentionPolicy
+from hasys.manager.past.sheets import export_events
+from hasys.manager.picture import ClusterState
 from hasys.manager.services.past import Past
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
@@ -35,7 +35,7 @@ from tests.unit.manager.told import T0, event
 
 pytestmark = pytest.mark.anyio
 
-ASKER = Asker("192.0.2.1", person=Person("kim"))
+REQUESTER = Requester("192.0.2.1", user=User("kim"))
 NOW = T0 + 86_400.0
 APP = objects.Key(kind="Application", group="web", name="web-app")
 FAILOVER = [
@@ -50,97 +50,101 @@ FAILOVER = [
 ]
 
 
-def past(database: Database, sees: Callable[[pb.GroupNews], bool] = lambda _: True) -> Past:
-    picture = Picture()
+def history_service(database: Database, can_view: Callable[[pb.GroupNews], bool] = lambda _: True) -> Past:
+    state = ClusterState()
     views = [api.GroupView(name="web", phase="Running"), api.GroupView(name="db", phase="Failed")]
-    picture.see(api.StatusResponse(cluster=api.ClusterView(name="Seoul"), groups=views))
-    cluster = SimpleNamespace(id="a", name="Seoul", picture=picture, trouble="", outages=OutageTracker(0.0, 0.0))
-    accounts = Accounts(database, lambda: NOW, lambda: NOW)
+    state.apply_status(api.StatusResponse(cluster=api.ClusterView(name="Seoul"), groups=views))
+    cluster = SimpleNamespace(id="a", name="Seoul", state=state, trouble="", outages=OutageTracker(0.0, 0.0))
+    accounts = AccountStore(database, lambda: NOW, lambda: NOW)
     return Past(
-        Events(database), Keeping(database), cast("Clusters", [cluster]), accounts,
-        lambda asker: lambda _, group: sees(group),
+        EventStore(database), RetentionPolicy(database), cast("Clusters", [cluster]), accounts,
+        lambda requester: lambda _, group: can_view(group),
     )  # fmt: skip
 
 
 @pytest.fixture
-async def filled(database: Database) -> Database:
-    await Events(database).add("a", FAILOVER)
-    await Events(database).heard({"a": round(NOW * 1e6)})
+async def populated(database: Database) -> Database:
+    await EventStore(database).add("a", FAILOVER)
+    await EventStore(database).set_watermarks({"a": round(NOW * 1e6)})
     return database
 
 
-def numbers(response: pb.EventsResponse) -> str:
-    return " ".join(one.event.metadata.name[1:] for one in response.events)
+def event_numbers(response: pb.EventsResponse) -> str:
+    return " ".join(item.event.metadata.name[1:] for item in response.events)
 
 
-async def test_pages_of_a_search_follow_each_other_without_a_hole(filled: Database) -> None:
-    first = await past(filled).events(pb.EventsRequest(text="cluster:Seoul", limit=5), ASKER)
-    second = await past(filled).events(pb.EventsRequest(text="cluster:Seoul", limit=5, after=first.after), ASKER)
-    assert (numbers(first), numbers(second), second.after) == ("8 7 6 5 4", "3 2 1", "")
+async def test_search_pages_are_contiguous(populated: Database) -> None:
+    first = await history_service(populated).events(pb.EventsRequest(text="cluster:Seoul", limit=5), REQUESTER)
+    second = await history_service(populated).events(
+        pb.EventsRequest(text="cluster:Seoul", limit=5, after=first.after), REQUESTER
+    )
+    assert (event_numbers(first), event_numbers(second), second.after) == ("8 7 6 5 4", "3 2 1", "")
 
 
-async def test_events_of_one_move_name_it_and_later_ones_do_not(filled: Database) -> None:
-    found = await past(filled).events(pb.EventsRequest(), ASKER)
-    moves = {one.event.metadata.name: one.move for one in found.events}
+async def test_only_events_of_move_carry_its_id(populated: Database) -> None:
+    response = await history_service(populated).events(pb.EventsRequest(), REQUESTER)
+    moves = {item.event.metadata.name: item.move for item in response.events}
     assert [name for name, move in moves.items() if move == "a/web/2"] == ["e6", "e5", "e4"]
     assert [name for name, move in moves.items() if not move] == ["e8", "e7", "e3"]
 
 
-async def test_beside_an_event_stands_what_to_do(filled: Database) -> None:
-    failed, degraded, *others = (await past(filled).events(pb.EventsRequest(), ASKER)).events
+async def test_event_includes_advice(populated: Database) -> None:
+    failed, degraded, *others = (await history_service(populated).events(pb.EventsRequest(), REQUESTER)).events
     assert "hasys retry GROUP" in failed.advice
     assert "hasys status GROUP" in degraded.advice
     assert others[0].advice == ""
 
 
-async def test_the_bars_hold_every_event_of_the_search(filled: Database) -> None:
-    found = await past(filled).events(pb.EventsRequest(text="group:web", counts=True), ASKER)
-    assert sum(bar.normal + bar.warning + bar.critical for bar in found.bars) == 6
-    assert len(found.bars) <= 60
-    assert [bar.end for bar in found.bars[:-1]] == [bar.begin for bar in found.bars[1:]]
+async def test_histogram_covers_every_matching_event(populated: Database) -> None:
+    response = await history_service(populated).events(pb.EventsRequest(text="group:web", counts=True), REQUESTER)
+    assert sum(bar.normal + bar.warning + bar.critical for bar in response.bars) == 6
+    assert len(response.bars) <= 60
+    assert [bar.end for bar in response.bars[:-1]] == [bar.begin for bar in response.bars[1:]]
 
 
-async def test_people_see_events_of_their_groups_and_of_no_group(filled: Database) -> None:
-    service = past(filled, lambda group: group.view.name == "db")
-    assert numbers(await service.events(pb.EventsRequest(counts=True), ASKER)) == "8 3"
-    assert numbers(await service.events(pb.EventsRequest(text="group:web"), ASKER)) == ""
-    assert not (await service.moves(pb.MovesRequest(), ASKER)).moves
-    months = await service.availability(pb.AvailabilityRequest(month="2026-05"), ASKER)
-    assert [one.group for one in months.groups] == ["db"]
-    exported = await service.export(pb.ExportRequest(format="json"), ASKER)
-    assert {one["group"] for one in json.loads(exported.data)} == {"db", ""}
+async def test_user_sees_events_of_visible_groups_and_of_no_group(populated: Database) -> None:
+    service = history_service(populated, lambda group: group.view.name == "db")
+    assert event_numbers(await service.events(pb.EventsRequest(counts=True), REQUESTER)) == "8 3"
+    assert event_numbers(await service.events(pb.EventsRequest(text="group:web"), REQUESTER)) == ""
+    assert not (await service.moves(pb.MovesRequest(), REQUESTER)).moves
+    months = await service.availability(pb.AvailabilityRequest(month="2026-05"), REQUESTER)
+    assert [item.group for item in months.groups] == ["db"]
+    exported = await service.export(pb.ExportRequest(format="json"), REQUESTER)
+    assert {item["group"] for item in json.loads(exported.data)} == {"db", ""}
 
 
-async def test_events_about_a_node_do_not_reveal_the_name_of_another_group(database: Database) -> None:
+async def test_node_events_do_not_reveal_hidden_group_names(database: Database) -> None:
     events = [
         event(1, "NodeDrained", 1, cause="patching db"),
         event(2, "OperationFailed", 2, cause="db stays on n1, no other node can take it"),
         event(3, "NodeWentDown", 3, cause="it lost power while it held removed-group (epoch 3)"),
         event(4, "OperationSucceeded", 4, group="web", cause="web runs on n2"),
     ]
-    await Events(database).add("a", events)
-    service = past(database, lambda group: group.view.name == "web")
-    found = await service.events(pb.EventsRequest(), ASKER)
-    assert [one.event.message for one in found.events] == ["web: web runs on n2", "n1: patching (hidden)"]
-    assert b"db" not in (await service.export(pb.ExportRequest(format="csv"), ASKER)).data
-    assert numbers(await past(database).events(pb.EventsRequest(text="db"), ASKER)) == "2 1"
+    await EventStore(database).add("a", events)
+    service = history_service(database, lambda group: group.view.name == "web")
+    response = await service.events(pb.EventsRequest(), REQUESTER)
+    assert [item.event.message for item in response.events] == ["web: web runs on n2", "n1: patching (hidden)"]
+    assert b"db" not in (await service.export(pb.ExportRequest(format="csv"), REQUESTER)).data
+    assert event_numbers(await history_service(database).events(pb.EventsRequest(text="db"), REQUESTER)) == "2 1"
 
 
-async def test_who_changed_whose_rights_is_for_those_who_see_all_groups(database: Database) -> None:
-    about = objects.Key(kind="Access", name="kim")
-    changed = event(2, "ObjectChanged", 10, about=about, cause="spec.groups: web -> web, db")
-    await Events(database).add("a", [event(1, "NodeLost"), changed, event(3, "GroupRunning", 11, group="web")])
-    for sees, found in (
+async def test_access_changes_are_visible_only_to_users_who_see_all_groups(database: Database) -> None:
+    subject = objects.Key(kind="Access", name="kim")
+    changed = event(2, "ObjectChanged", 10, about=subject, cause="spec.groups: web -> web, db")
+    await EventStore(database).add("a", [event(1, "NodeLost"), changed, event(3, "GroupRunning", 11, group="web")])
+    for can_view, expected in (
         (lambda _: True, "3 2 1"),
         (lambda group: group.view.name == "web", "3 1"),
         (lambda _: False, ""),
     ):
-        assert numbers(await past(database, sees).events(pb.EventsRequest(), ASKER)) == found
+        assert (
+            event_numbers(await history_service(database, can_view).events(pb.EventsRequest(), REQUESTER)) == expected
+        )
 
 
 @proves("F13")
-async def test_a_move_tells_why_for_how_long_and_where_the_time_went(filled: Database) -> None:
-    newest, first = (await past(filled).moves(pb.MovesRequest(cluster="a", group="web"), ASKER)).moves
+async def test_move_reports_cause_outage_and_timeline(populated: Database) -> None:
+    newest, first = (await history_service(populated).moves(pb.MovesRequest(cluster="a", group="web"), REQUESTER)).moves
     assert (newest.kind, newest.source, newest.target, newest.cause) == ("failover", "n1", "n2", "n1 is lost")
     assert newest.outage.ToMilliseconds() == 1800
     assert [(mark.reason, mark.end.ToMilliseconds()) for mark in newest.marks] == [
@@ -150,49 +154,53 @@ async def test_a_move_tells_why_for_how_long_and_where_the_time_went(filled: Dat
 
 
 @proves("J5")
-async def test_the_month_of_a_group_names_each_interruption(filled: Database) -> None:
-    months = await past(filled).availability(pb.AvailabilityRequest(month="2026-05", time_zone="Asia/Seoul"), ASKER)
-    web = next(one for one in months.groups if one.group == "web")
-    assert [(one.cause, one.lasted.ToMilliseconds(), one.planned) for one in web.interruptions] == [
+async def test_monthly_availability_lists_each_interruption(populated: Database) -> None:
+    months = await history_service(populated).availability(
+        pb.AvailabilityRequest(month="2026-05", time_zone="Asia/Seoul"), REQUESTER
+    )
+    web = next(item for item in months.groups if item.group == "web")
+    assert [(item.cause, item.lasted.ToMilliseconds(), item.planned) for item in web.interruptions] == [
         ("n1 is lost", 1800, False)
     ]
     assert web.known.ToSeconds() == 86_395
     assert getattr(months, "from").ToSeconds() == T0
-    assert not (await past(filled).availability(pb.AvailabilityRequest(month="2026-04"), ASKER)).groups
+    assert not (
+        await history_service(populated).availability(pb.AvailabilityRequest(month="2026-04"), REQUESTER)
+    ).groups
 
 
-async def test_a_restart_that_began_before_the_span_counts_from_its_beginning(database: Database) -> None:
-    course = {0: "GroupRunning", 100: "GroupInterrupted", 101: "GroupDegraded", 400: "GroupRestored"}
-    events = Events(database)
-    await events.add("a", [event(n + 1, course[at], at, group="web", epoch=1) for n, at in enumerate(course)])
-    span = Span((T0 + 200) * 10**6, (T0 + 500) * 10**6)
-    found = await History(events).interruptions("a", "web", span, True, 1)
-    assert [(one.begin, one.lasted) for one in found] == [(span.begin, 200 * 10**6)]
+async def test_restart_that_began_before_span_counts_from_span_start(database: Database) -> None:
+    reasons = {0: "GroupRunning", 100: "GroupInterrupted", 101: "GroupDegraded", 400: "GroupRestored"}
+    events = EventStore(database)
+    await events.add("a", [event(n + 1, reasons[at], at, group="web", epoch=1) for n, at in enumerate(reasons)])
+    span = TimeSpan((T0 + 200) * 10**6, (T0 + 500) * 10**6)
+    interruptions = await GroupHistory(events).interruptions("a", "web", span, True, 1)
+    assert [(item.begin, item.duration) for item in interruptions] == [(span.begin, 200 * 10**6)]
 
 
 @proves("F5")
-async def test_what_people_wrote_is_no_formula_in_a_spreadsheet(filled: Database) -> None:
+async def test_export_escapes_spreadsheet_formulas(populated: Database) -> None:
     request = pb.ExportRequest(format="csv", search=pb.EventsRequest(text="group:db"), time_zone="Asia/Seoul")
-    made = await past(filled).export(request, ASKER)
-    heads, row = csv.reader(io.StringIO(made.data.decode("utf-8-sig")))
-    assert (heads[0], row[0]) == ("Time (Asia/Seoul)", "2026-05-29 07:58:20.000")
-    assert row[heads.index("Cause")] == "'=cmd|' /C calc'!A0"
+    response = await history_service(populated).export(request, REQUESTER)
+    header, row = csv.reader(io.StringIO(response.data.decode("utf-8-sig")))
+    assert (header[0], row[0]) == ("Time (Asia/Seoul)", "2026-05-29 07:58:20.000")
+    assert row[header.index("Cause")] == "'=cmd|' /C calc'!A0"
     request.format = "xlsx"
-    with zipfile.ZipFile(io.BytesIO((await past(filled).export(request, ASKER)).data)) as book:
-        page = book.read("xl/worksheets/sheet1.xml").decode()
-    assert "=cmd" in page
-    assert "<f>" not in page
+    with zipfile.ZipFile(io.BytesIO((await history_service(populated).export(request, REQUESTER)).data)) as workbook:
+        sheet = workbook.read("xl/worksheets/sheet1.xml").decode()
+    assert "=cmd" in sheet
+    assert "<f>" not in sheet
 
 
 @pytest.mark.parametrize("first", ["=", "+", "\uff1d", "\uff20"])
-def test_a_formula_in_letters_as_wide_as_korean_ones_is_text_too(first: str) -> None:
+def test_export_escapes_full_width_formula_prefixes(first: str) -> None:
     written = event(1, cause=f"{first}1+1")
-    text = sheet("csv", [Kept(1, "a", written, None)], str, UTC, "ko").decode("utf-8-sig")
+    text = export_events("csv", [StoredEvent(1, "a", written, None)], str, UTC, "ko").decode("utf-8-sig")
     assert f",'{first}1+1," in text
 
 
 @pytest.mark.parametrize(
-    ("call", "request_", "says"),
+    ("call", "request_", "expected_error"),
     [
         ("events", pb.EventsRequest(text="grade:loud"), "grade:loud"),
         ("events", pb.EventsRequest(after="x"), "after"),
@@ -203,13 +211,15 @@ def test_a_formula_in_letters_as_wide_as_korean_ones_is_text_too(first: str) -> 
         ("keep", pb.KeepRequest(days=0), "1 to 3650"),
     ],
 )
-async def test_a_wrong_request_is_told_how_it_is_right(database: Database, call: str, request_: Any, says: str) -> None:
-    with pytest.raises((Invalid, Refused), match=says):
-        await getattr(past(database), call)(request_, ASKER)
+async def test_invalid_request_error_describes_valid_input(
+    database: Database, call: str, request_: Any, expected_error: str
+) -> None:
+    with pytest.raises((Invalid, Refused), match=expected_error):
+        await getattr(history_service(database), call)(request_, REQUESTER)
 
 
-async def test_for_how_long_events_are_kept_is_set_and_its_size_is_told(filled: Database) -> None:
-    made = await past(filled).keep(pb.KeepRequest(days=30), ASKER)
-    assert (made.days, made.events, made.since) == (30, 8, Timestamp(seconds=T0))
-    assert made.bytes > 0
-    assert (await past(filled).kept(pb.KeptRequest(), ASKER)).days == 30
+async def test_retention_can_be_set_and_reports_store_size(populated: Database) -> None:
+    response = await history_service(populated).keep(pb.KeepRequest(days=30), REQUESTER)
+    assert (response.days, response.events, response.since) == (30, 8, Timestamp(seconds=T0))
+    assert response.bytes > 0
+    assert (await history_service(populated).kept(pb.KeptRequest(), REQUESTER)).days == 30

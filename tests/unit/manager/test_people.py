@@ -8,57 +8,61 @@ from typing import cast
 
 import pytest
 
-from hasys.config import LABEL
-from hasys.manager.accounts import Accounts, Person
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Clusters
+from hasys.config import DNS_LABEL
+from hasys.manager.accounts import AccountStore, User
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
-from hasys.manager.picture import Picture
+from hasys.manager.picture import ClusterState
 from hasys.manager.services.people import People
-from hasys.manager.sessions import Sessions
-from hasys.manager.signon import Member, SignOn
-from hasys.manager.v1 import manager_pb2 as page
+from hasys.manager.sessions import SessionStore
+from hasys.manager.signon import ExternalIdentity, SingleSignOn
+from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.manager.test_rights_shown import picture, tell
+from tests.unit.manager.test_rights_shown import apply_objects, cluster_state
 
-__all__ = ["picture"]
+__all__ = ["cluster_state"]
 pytestmark = pytest.mark.anyio
-KIM = Asker("here", person=Person("kim", administrator=True))
+KIM = Requester("here", user=User("kim", administrator=True))
 
 
 @pytest.fixture
-async def people(database: Database, picture: Picture, tmp_path: Path) -> People:
+async def users(database: Database, cluster_state: ClusterState, tmp_path: Path) -> People:
     """Kim administers the manager, and has the group web in cluster c."""
-    accounts = Accounts(database, lambda: 1000.0, lambda: 1000.0)
-    await accounts.enter(await accounts.first_link(), "kim", "horse battery")
+    accounts = AccountStore(database, lambda: 1000.0, lambda: 1000.0)
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     clusters = cast(
-        Clusters, [SimpleNamespace(id="c", picture=picture, rights=lambda person: picture.rights(person.name))]
+        ClusterRegistry,
+        [SimpleNamespace(id="c", cluster_state=cluster_state, rights=lambda user: cluster_state.rights(user.name))],
     )
-    sessions = Sessions(database, lambda: 1000.0, lambda: 1000.0)
-    return People(accounts, sessions, clusters, SignOn(tmp_path / "sign-on.yaml"))
+    sessions = SessionStore(database, lambda: 1000.0, lambda: 1000.0)
+    return People(accounts, sessions, clusters, SingleSignOn(tmp_path / "sign-on.yaml"))
 
 
-async def standing(people: People, name: str) -> page.Standing:
-    listed = await people.list(page.ListPeopleRequest(), KIM)
-    return next(one for one in listed.people if one.name == name).standings[0]
+async def access_of(service: People, name: str) -> manager_pb.Standing:
+    listed = await service.list(manager_pb.ListPeopleRequest(), KIM)
+    return next(user for user in listed.people if user.name == name).standings[0]
 
 
-async def test_beside_each_person_stands_what_he_may_do_in_each_cluster(people: People, picture: Picture) -> None:
-    assert await standing(people, "kim") == page.Standing(cluster="c", groups={"web": "Operator"})
-    tell(picture, pb.Access(metadata=pb.Metadata(name="all"), spec=pb.AccessSpec(person="kim", role=pb.Access.Editor)))
-    assert await standing(people, "kim") == page.Standing(cluster="c", role="Editor")
+async def test_user_list_shows_permissions_per_cluster(users: People, cluster_state: ClusterState) -> None:
+    assert await access_of(users, "kim") == manager_pb.Standing(cluster="c", groups={"web": "Operator"})
+    apply_objects(
+        cluster_state,
+        pb.Access(metadata=pb.Metadata(name="all"), spec=pb.AccessSpec(person="kim", role=pb.Access.Editor)),
+    )
+    assert await access_of(users, "kim") == manager_pb.Standing(cluster="c", role="Editor")
 
 
-async def test_who_has_no_rights_gets_a_name_for_his_object_that_replaces_no_other(
-    people: People, picture: Picture
+async def test_user_without_permissions_is_offered_unused_access_object_name(
+    users: People, cluster_state: ClusterState
 ) -> None:
-    await people.put(page.Person(name="Lee.J@x.kr"), KIM)
-    assert (await standing(people, "Lee.J@x.kr")).access == "lee-j-x-kr"
-    tell(picture, pb.Access(metadata=pb.Metadata(name="lee-j-x-kr"), spec=pb.AccessSpec(person="park")))
-    assert (await standing(people, "Lee.J@x.kr")).access == "lee-j-x-kr-2"
+    await users.put(manager_pb.Person(name="Lee.J@x.kr"), KIM)
+    assert (await access_of(users, "Lee.J@x.kr")).access == "lee-j-x-kr"
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="lee-j-x-kr"), spec=pb.AccessSpec(person="park")))
+    assert (await access_of(users, "Lee.J@x.kr")).access == "lee-j-x-kr-2"
 
 
-async def test_no_two_users_or_directory_groups_are_offered_the_same_object_name(people: People) -> None:
+async def test_offered_access_object_names_are_unique_and_valid(users: People) -> None:
     offered = []
     for name in (
         "김철수",
@@ -68,51 +72,57 @@ async def test_no_two_users_or_directory_groups_are_offered_the_same_object_name
         "j.lee",
         "j-lee",
     ):  # each command is copied before the next user exists
-        await people.put(page.Person(name=name), KIM)
-        offered.append((await standing(people, name)).access)
-    await people._accounts.admit(Member("park", ("park", "운영팀", "개발팀")))
-    park = await standing(people, "park")
+        await users.put(manager_pb.Person(name=name), KIM)
+        offered.append((await access_of(users, name)).access)
+    await users._accounts.admit_external(ExternalIdentity("park", ("park", "운영팀", "개발팀")))
+    park = await access_of(users, "park")
     offered += [park.access, *park.directory.values()]
     assert len(set(offered)) == len(offered) == 10
-    assert all(LABEL.match(name) for name in offered)
+    assert all(DNS_LABEL.match(name) for name in offered)
 
 
-async def test_rights_can_be_given_to_everybody_in_a_group_of_his_directory(people: People, picture: Picture) -> None:
-    await people._accounts.admit(Member("park", ("Plant 1", "ops")))
-    assert (await standing(people, "park")).directory == {"Plant 1": "plant-1", "ops": "ops"}
+async def test_access_object_name_is_offered_for_each_directory_group(
+    users: People, cluster_state: ClusterState
+) -> None:
+    await users._accounts.admit_external(ExternalIdentity("park", ("Plant 1", "ops")))
+    assert (await access_of(users, "park")).directory == {"Plant 1": "plant-1", "ops": "ops"}
 
 
-async def test_groups_that_the_administrator_does_not_see_are_not_named(people: People, picture: Picture) -> None:
-    await people.put(page.Person(name="lee"), KIM)
+async def test_groups_hidden_from_administrator_are_not_listed(users: People, cluster_state: ClusterState) -> None:
+    await users.put(manager_pb.Person(name="lee"), KIM)
     rights = pb.AccessSpec(person="lee", role=pb.Access.Editor, groups=["db", "web"])
-    tell(picture, pb.Access(metadata=pb.Metadata(name="lee"), spec=rights))
-    assert await standing(people, "lee") == page.Standing(cluster="c", groups={"web": "Editor"})
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="lee"), spec=rights))
+    assert await access_of(users, "lee") == manager_pb.Standing(cluster="c", groups={"web": "Editor"})
 
 
-async def test_the_log_says_what_changed_and_nothing_when_nothing_did(people: People) -> None:
-    for lee in (page.Person(name="lee", administrator=True), page.Person(name="lee"), page.Person(name="lee")):
-        await people.put(lee, KIM)
-    await people.put(page.Person(name="lee", locked=True), KIM)
-    log = (await people.log(page.LogRequest(), KIM)).deeds
-    assert [deed.what for deed in reversed(log)] == [
+async def test_audit_log_records_only_actual_changes(users: People) -> None:
+    for lee in (
+        manager_pb.Person(name="lee", administrator=True),
+        manager_pb.Person(name="lee"),
+        manager_pb.Person(name="lee"),
+    ):
+        await users.put(lee, KIM)
+    await users.put(manager_pb.Person(name="lee", locked=True), KIM)
+    log = (await users.log(manager_pb.LogRequest(), KIM)).deeds
+    assert [entry.what for entry in reversed(log)] == [
         "added lee; made lee administrator",
         "took administration from lee",
         "locked lee",
     ]
 
 
-async def test_a_long_log_is_read_page_by_page(people: People, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.manager.services.people._PAGE", 2)
+async def test_audit_log_is_paginated(users: People, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.manager.services.people._PAGE_SIZE", 2)
     for name in ("a", "b", "c", "d"):
-        await people.put(page.Person(name=name), KIM)
-    read, before = [], ""
+        await users.put(manager_pb.Person(name=name), KIM)
+    pages, before = [], ""
     for _ in range(2):
-        answer = await people.log(page.LogRequest(before=before), KIM)
-        read.append([deed.what for deed in answer.deeds])
-        before = answer.before
-    assert (read, before) == ([["added d", "added c"], ["added b", "added a"]], "")
+        response = await users.log(manager_pb.LogRequest(before=before), KIM)
+        pages.append([entry.what for entry in response.deeds])
+        before = response.before
+    assert (pages, before) == ([["added d", "added c"], ["added b", "added a"]], "")
 
 
-async def test_administrators_are_told_what_is_wrong_with_the_other_login(people: People, tmp_path: Path) -> None:
+async def test_user_list_reports_sso_configuration_error(users: People, tmp_path: Path) -> None:
     (tmp_path / "sign-on.yaml").write_text("ldap: {serv: ldaps://ldap.example.com}")
-    assert "ldap.serv: unknown field" in (await people.list(page.ListPeopleRequest(), KIM)).trouble
+    assert "ldap.serv: unknown field" in (await users.list(manager_pb.ListPeopleRequest(), KIM)).trouble

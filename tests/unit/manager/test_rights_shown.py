@@ -6,8 +6,8 @@ import pytest
 
 from hasys.api.schema.access import Role
 from hasys.api.schema.kinds import wrap
-from hasys.manager.picture import Picture, Told
-from hasys.manager.v1 import manager_pb2 as page
+from hasys.manager.picture import ClusterState, SentState
+from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.model import level
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -15,56 +15,58 @@ from tests.proofs import proves
 
 
 @pytest.fixture
-def picture() -> Picture:
+def cluster_state() -> ClusterState:
     """Groups web and db; Kim has web."""
-    made = Picture()
-    made.see(api.StatusResponse(groups=[api.GroupView(name="web"), api.GroupView(name="db")]))
+    state = ClusterState()
+    state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web"), api.GroupView(name="db")]))
     kim = pb.AccessSpec(person="kim", role=pb.Access.Operator, groups=["web"])
-    tell(
-        made, pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=level.LEVEL)),
+    apply_objects(
+        state, pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=level.LEVEL)),
         *(pb.Group(metadata=pb.Metadata(name=name)) for name in ("web", "db")),
         pb.Access(metadata=pb.Metadata(name="kim"), spec=kim),
     )  # fmt: skip
-    return made
+    return state
 
 
-def tell(picture: Picture, *messages: pb.Cluster | pb.Group | pb.Access | pb.Event) -> None:
-    picture.learn(api.Change(type=api.WatchResponse.MODIFIED, object=wrap(one)) for one in messages)
+def apply_objects(state: ClusterState, *messages: pb.Cluster | pb.Group | pb.Access | pb.Event) -> None:
+    state.apply_changes(api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message)) for message in messages)
 
 
 @proves("F9")
-def test_a_person_has_the_rights_of_his_access_and_nobody_else_has_any(picture: Picture) -> None:
-    assert picture.rights("kim").groups == {"web": Role.OPERATOR}
-    assert picture.rights("park").anywhere == Role.NOBODY
+def test_user_has_only_permissions_of_own_access_object(cluster_state: ClusterState) -> None:
+    assert cluster_state.rights("kim").group_roles == {"web": Role.OPERATOR}
+    assert cluster_state.rights("park").highest_role == Role.NOBODY
 
 
-def test_while_a_cluster_is_upgraded_everybody_looks_at_everything(picture: Picture) -> None:
-    old = pb.ClusterStatus(level=level.of_kind("Access") - 1)
-    tell(picture, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
-    assert (picture.older, picture.rights("park").everywhere) == (True, Role.VIEWER)
+def test_every_user_is_viewer_while_cluster_level_predates_access(cluster_state: ClusterState) -> None:
+    old = pb.ClusterStatus(level=level.kind_level("Access") - 1)
+    apply_objects(cluster_state, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
+    assert (cluster_state.is_legacy, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
 
 
-def test_events_of_no_group_are_for_those_who_see_all_but_what_happens_to_nodes(picture: Picture) -> None:
+def test_events_without_group_need_global_access_except_node_events(cluster_state: ClusterState) -> None:
     for number, kind in enumerate(("Access", "Node", "Group"), 1):
-        about = pb.Key(kind=kind, name="db")
-        tell(picture, pb.Event(metadata=pb.Metadata(name=f"e{number}"), regarding=about, reason="NodeLost"))
+        subject = pb.Key(kind=kind, name="db")
+        apply_objects(
+            cluster_state, pb.Event(metadata=pb.Metadata(name=f"e{number}"), regarding=subject, reason="NodeLost")
+        )
 
-    def seen(person: str) -> list[str]:
-        rights = picture.rights(person)
-        news = picture.news(Told(), lambda group: rights.sees(group.view.name))
-        assert isinstance(news, page.ClusterNews)
-        return [event.regarding.kind for event in news.events]
+    def visible_kinds(user: str) -> list[str]:
+        rights = cluster_state.rights(user)
+        update = cluster_state.changes_since(SentState(), lambda group: rights.can_view(group.view.name))
+        assert isinstance(update, manager_pb.ClusterNews)
+        return [event.regarding.kind for event in update.events]
 
-    assert seen("kim") == ["Node"]
+    assert visible_kinds("kim") == ["Node"]
     boss = pb.AccessSpec(person="boss")
-    tell(picture, pb.Access(metadata=pb.Metadata(name="boss"), spec=boss))
-    assert seen("boss") == ["Access", "Node", "Group"]
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="boss"), spec=boss))
+    assert visible_kinds("boss") == ["Access", "Node", "Group"]
 
 
-def test_a_group_of_a_directory_gives_its_people_rights_and_the_cluster_hears_of_no_other(picture: Picture) -> None:
+def test_directory_group_grants_permissions_and_others_are_not_forwarded(cluster_state: ClusterState) -> None:
     operators = pb.AccessSpec(directory_group="operators", role=pb.Access.Operator, groups=["db"])
-    tell(picture, pb.Access(metadata=pb.Metadata(name="operators"), spec=operators))
-    his = ("canteen", "operators")
-    assert picture.rights("park", his).groups == {"db": Role.OPERATOR}
-    assert picture.rights("park", ("canteen",)).anywhere == Role.NOBODY
-    assert picture.that_count(his) == ["operators"]
+    apply_objects(cluster_state, pb.Access(metadata=pb.Metadata(name="operators"), spec=operators))
+    directory_groups = ("canteen", "operators")
+    assert cluster_state.rights("park", directory_groups).group_roles == {"db": Role.OPERATOR}
+    assert cluster_state.rights("park", ("canteen",)).highest_role == Role.NOBODY
+    assert cluster_state.relevant_groups(directory_groups) == ["operators"]

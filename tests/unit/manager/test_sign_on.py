@@ -17,16 +17,16 @@ import pytest
 import requests
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Accounts, Person
-from hasys.manager.calls import Asker
-from hasys.manager.clusters import Clusters
+from hasys.manager.accounts import AccountStore, User
+from hasys.manager.calls import Requester
+from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
-from hasys.manager.home import Home
+from hasys.manager.home import DataDirectory
 from hasys.manager.services.door import Door
 from hasys.manager.services.people import People
-from hasys.manager.sessions import ASKED, LoggedOut, Sessions
-from hasys.manager.signon import Member, SignOn
-from hasys.manager.signon.openid import PATIENCE
+from hasys.manager.sessions import SSO_MAX_AGE_SECONDS, NotAuthenticated, SessionStore
+from hasys.manager.signon import ExternalIdentity, SingleSignOn
+from hasys.manager.signon.openid import LOGIN_TIMEOUT_SECONDS
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from tests.oidc import provider
@@ -36,10 +36,10 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore:.*deprecated"),  # the provider's, and ldap3's
     pytest.mark.filterwarnings("ignore:'OpenIDCode.generate_user_info' does not accept"),  # the provider's
 ]
-BACK = "https://manager:7443/signed-on"
+REDIRECT_URL = "https://manager:7443/signed-on"
 
 
-class Clock:
+class FakeClock:
     """Of the manager: it may go wrong."""
 
     def __init__(self) -> None:
@@ -50,8 +50,8 @@ class Clock:
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 @pytest.fixture(scope="module")
@@ -62,68 +62,71 @@ def issuer() -> Iterator[str]:
 
 
 @pytest.fixture
-def file(tmp_path: Path, issuer: str) -> Path:
-    made = tmp_path / "sign-on.yaml"
-    made.write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s3, title: Plant login}}")
-    return made
+def sso_file(tmp_path: Path, issuer: str) -> Path:
+    path = tmp_path / "sign-on.yaml"
+    path.write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s3, title: Plant login}}")
+    return path
 
 
 @pytest.fixture
-def accounts(database: Database, clock: Clock) -> Accounts:
-    return Accounts(database, clock, clock)
+def accounts(database: Database, clock: FakeClock) -> AccountStore:
+    return AccountStore(database, clock, clock)
 
 
 @pytest.fixture
-def door(database: Database, accounts: Accounts, file: Path, clock: Clock) -> Door:
-    return Door(accounts, Sessions(database, clock, clock), SignOn(file, clock))
+def login_service(database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock) -> Door:
+    return Door(accounts, SessionStore(database, clock, clock), SingleSignOn(sso_file, clock))
 
 
-def _write(file: Path, text: str) -> None:
-    file.write_text(text)
+def _write(path: Path, text: str) -> None:
+    path.write_text(text)
 
 
-async def came_back(door: Door) -> pb.SignedRequest:
+async def log_in_at_provider(service: Door) -> pb.SignedRequest:
     """As a browser does after Kim has logged in there."""
-    begun = await door.sign_on(pb.SignOnRequest(back=BACK), Asker("here"))
-    answer = requests.post(begun.url, data={"sub": "1"}, allow_redirects=False, timeout=10)  # noqa: ASYNC210
-    words = parse_qs(urlsplit(answer.headers["Location"]).query)
-    return pb.SignedRequest(state=words["state"][0], kept=begun.state, code=words["code"][0])
+    started = await service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    response = requests.post(started.url, data={"sub": "1"}, allow_redirects=False, timeout=10)  # noqa: ASYNC210
+    query = parse_qs(urlsplit(response.headers["Location"]).query)
+    return pb.SignedRequest(state=query["state"][0], kept=started.state, code=query["code"][0])
 
 
-async def test_who_logs_in_there_gets_in_here_with_his_groups(door: Door, accounts: Accounts) -> None:
-    assert (await door.look(pb.LookRequest(), Asker("here"))).sign_on == "Plant login"
-    assert (await door.signed(await came_back(door), Asker("here"))).name == "kim"
+async def test_oidc_user_logs_in_with_groups(login_service: Door, accounts: AccountStore) -> None:
+    assert (await login_service.look(pb.LookRequest(), Requester("here"))).sign_on == "Plant login"
+    assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
     assert (await accounts.find("kim")).groups == ("operators", "plant 1")
 
 
-async def test_a_login_that_another_browser_began_is_refused_and_each_counts_once(door: Door) -> None:
-    back = await came_back(door)
-    forged = pb.SignedRequest(state=back.state, kept="another", code=back.code)
+async def test_oidc_callback_is_bound_to_browser_and_works_once(login_service: Door) -> None:
+    callback = await log_in_at_provider(login_service)
+    forged = pb.SignedRequest(state=callback.state, kept="another", code=callback.code)
     with pytest.raises(Denied, match="not begun in this browser"):
-        await door.signed(forged, Asker("there"))
-    await door.signed(back, Asker("here"))
+        await login_service.signed(forged, Requester("there"))
+    await login_service.signed(callback, Requester("here"))
     with pytest.raises(Denied, match="not begun in this browser"):
-        await door.signed(back, Asker("here"))
+        await login_service.signed(callback, Requester("here"))
 
 
-async def test_a_login_that_took_too_long_is_refused(door: Door, clock: Clock) -> None:
-    back = await came_back(door)
-    clock.now += PATIENCE + 1
+async def test_oidc_login_expires(login_service: Door, clock: FakeClock) -> None:
+    callback = await log_in_at_provider(login_service)
+    clock.now += LOGIN_TIMEOUT_SECONDS + 1
     with pytest.raises(Denied, match="too long ago"):
-        await door.signed(back, Asker("here"))
+        await login_service.signed(callback, Requester("here"))
 
 
 @pytest.mark.parametrize(
-    ("claim", "value", "said"), [("aud", "another", "aud"), ("exp", 1000, "expired"), ("nonce", "old", "nonce")]
+    ("claim", "value", "expected_error"),
+    [("aud", "another", "aud"), ("exp", 1000, "expired"), ("nonce", "old", "nonce")],
 )
-async def test_a_token_for_another_program_or_an_old_one_proves_nothing(
-    door: Door, monkeypatch: pytest.MonkeyPatch, claim: str, value: object, said: str
+async def test_id_token_with_wrong_audience_expiry_or_nonce_is_refused(
+    login_service: Door, monkeypatch: pytest.MonkeyPatch, claim: str, value: object, expected_error: str
 ) -> None:
-    back = await came_back(door)
+    callback = await log_in_at_provider(login_service)
     encode = joserfc.jwt.encode
-    monkeypatch.setattr(joserfc.jwt, "encode", lambda head, told, *more: encode(head, {**told, claim: value}, *more))
-    with pytest.raises(Denied, match=f"does not prove who you are.*{said}"):
-        await door.signed(back, Asker("here"))
+    monkeypatch.setattr(
+        joserfc.jwt, "encode", lambda header, claims, *args: encode(header, {**claims, claim: value}, *args)
+    )
+    with pytest.raises(Denied, match=f"does not prove who you are.*{expected_error}"):
+        await login_service.signed(callback, Requester("here"))
 
 
 @pytest.mark.parametrize(
@@ -133,29 +136,33 @@ async def test_a_token_for_another_program_or_an_old_one_proves_nothing(
         ({"groups": ["0760b6cf-170e-4a14-91b3-4b78e0739963"]}, "sent IDs instead of group names for kim"),
     ],
 )
-async def test_administrators_learn_why_the_groups_of_a_user_grant_no_rights(
-    database: Database, accounts: Accounts, file: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch,
+async def test_administrators_are_warned_when_group_claim_is_unusable(
+    database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch,
     claims: dict[str, object], warning: str,
 ) -> None:  # fmt: skip
-    sessions, sign_on, asker = Sessions(database, clock, clock), SignOn(file, clock), Asker("here")
-    door = Door(accounts, sessions, sign_on)
-    back = await came_back(door)
+    sessions, sign_on, requester = (
+        SessionStore(database, clock, clock),
+        SingleSignOn(sso_file, clock),
+        Requester("here"),
+    )
+    service = Door(accounts, sessions, sign_on)
+    callback = await log_in_at_provider(service)
     encode = joserfc.jwt.encode
-    monkeypatch.setattr(joserfc.jwt, "encode", lambda head, sent, *more: encode(head, {**sent, **claims}, *more))
-    assert (await door.signed(back, asker)).name == "kim"
-    people = People(accounts, sessions, Clusters(file.parent, clock), sign_on)
-    assert warning in (await people.list(pb.ListPeopleRequest(), asker)).trouble
-    assert warning in (await people.log(pb.LogRequest(), asker)).deeds[0].what
+    monkeypatch.setattr(joserfc.jwt, "encode", lambda header, sent, *args: encode(header, {**sent, **claims}, *args))
+    assert (await service.signed(callback, requester)).name == "kim"
+    users = People(accounts, sessions, ClusterRegistry(sso_file.parent, clock), sign_on)
+    assert warning in (await users.list(pb.ListPeopleRequest(), requester)).trouble
+    assert warning in (await users.log(pb.LogRequest(), requester)).deeds[0].what
 
 
-async def test_a_provider_with_a_private_ca_is_reached_if_the_machine_trusts_it(
-    door: Door, file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
+    login_service: Door, sso_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    certificate, key = Home(tmp_path).certificate()
+    certificate, key = DataDirectory(tmp_path).default_certificate()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
 
-    async def describe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve_discovery(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         body = json.dumps({"issuer": issuer, "authorization_endpoint": f"{issuer}/login"})
         writer.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
@@ -166,55 +173,59 @@ async def test_a_provider_with_a_private_ca_is_reached_if_the_machine_trusts_it(
     for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-    async with await asyncio.start_server(describe, "127.0.0.1", 0, ssl=context) as server:
+    async with await asyncio.start_server(serve_discovery, "127.0.0.1", 0, ssl=context) as server:
         issuer = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        _write(file, f"openid: {{issuer: '{issuer}', client: hasys}}")
-        assert (await door.sign_on(pb.SignOnRequest(back=BACK), Asker("here"))).url.startswith(f"{issuer}/login")
+        _write(sso_file, f"openid: {{issuer: '{issuer}', client: hasys}}")
+        assert (await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))).url.startswith(
+            f"{issuer}/login"
+        )
 
 
-async def test_accounts_with_a_password_work_when_the_provider_is_gone(
-    door: Door, accounts: Accounts, file: Path
+async def test_password_login_works_when_provider_is_down(
+    login_service: Door, accounts: AccountStore, sso_file: Path
 ) -> None:
-    await accounts.enter(await accounts.first_link(), "lee", "horse battery")
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]  # nobody else's, and closed again
-    _write(file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]  # nobody else's, and closed again
+    _write(sso_file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
     with pytest.raises(Unavailable, match=r"gives no answer .* log in with a password"):
-        await door.sign_on(pb.SignOnRequest(back=BACK), Asker("here"))
-    assert (await door.login(pb.LoginRequest(name="lee", password="horse battery"), Asker("here"))).name == "lee"
+        await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    assert (
+        await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))
+    ).name == "lee"
 
 
-async def test_nobody_gets_the_account_of_somebody_who_has_a_password_here(accounts: Accounts) -> None:
-    await accounts.enter(await accounts.first_link(), "kim", "horse battery")
+async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStore) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     with pytest.raises(Denied, match="kim has a password here"):
-        await accounts.admit(Member("kim", ("operators",)))
+        await accounts.admit_external(ExternalIdentity("kim", ("operators",)))
     assert (await accounts.find("kim")).groups == ()
 
 
-async def test_an_account_that_is_locked_stays_so_and_no_password_is_changed_here(accounts: Accounts) -> None:
-    await accounts.enter(await accounts.first_link(), "boss", "horse battery")
-    await accounts.admit(Member("kim"))
+async def test_sso_account_stays_locked_and_has_no_local_password(accounts: AccountStore) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "boss", "horse battery")
+    await accounts.admit_external(ExternalIdentity("kim"))
     with pytest.raises(Refused, match="is not kept here"):
         await accounts.change_password("kim", "", "horse battery", "here")
-    await accounts.put(Person("kim", locked=True))
+    await accounts.put(User("kim", locked=True))
     with pytest.raises(Denied, match="locked"):
-        await accounts.admit(Member("kim"))
+        await accounts.admit_external(ExternalIdentity("kim"))
 
 
-async def test_the_directory_is_asked_again_after_half_a_day(door: Door, database: Database, clock: Clock) -> None:
-    asker = Asker("here")
-    await door.signed(await came_back(door), asker)
-    sessions = Sessions(database, clock, clock)
+async def test_sso_session_expires_after_max_age(login_service: Door, database: Database, clock: FakeClock) -> None:
+    requester = Requester("here")
+    await login_service.signed(await log_in_at_provider(login_service), requester)
+    sessions = SessionStore(database, clock, clock)
     await sessions.load()
     for _ in range(3):
-        await sessions.use(asker.secret or "")
-        clock.now += ASKED / 3
-    with pytest.raises(LoggedOut):
-        await sessions.use(asker.secret or "")
+        await sessions.authenticate(requester.cookie_secret or "")
+        clock.now += SSO_MAX_AGE_SECONDS / 3
+    with pytest.raises(NotAuthenticated):
+        await sessions.authenticate(requester.cookie_secret or "")
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected_error"),
     [
         ("openid: {issuer: 'http://login.example.com', client: hasys}", "openid.issuer.*https://"),
         ("openid: {issuer: 'https://login.example.com'}", "openid.client: missing"),
@@ -223,14 +234,16 @@ async def test_the_directory_is_asked_again_after_half_a_day(door: Door, databas
         ("openid: {", "cannot be read"),
     ],
 )
-async def test_a_wrong_file_is_refused_in_one_line_and_passwords_work_on(
-    door: Door, accounts: Accounts, file: Path, text: str, said: str
+async def test_invalid_sso_file_gives_one_line_error_and_passwords_still_work(
+    login_service: Door, accounts: AccountStore, sso_file: Path, text: str, expected_error: str
 ) -> None:
-    await accounts.enter(await accounts.first_link(), "lee", "horse battery")
-    _write(file, text)
-    with pytest.raises(ConfigRefused, match=said) as refused:
-        await door.sign_on(pb.SignOnRequest(back=BACK), Asker("here"))
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
+    _write(sso_file, text)
+    with pytest.raises(ConfigRefused, match=expected_error) as refused:
+        await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
     assert "\n" not in str(refused.value)
     with pytest.raises(Denied, match="is wrong"):  # as for everybody who is not known
-        await door.login(pb.LoginRequest(name="park", password="horse battery"), Asker("here"))
-    assert (await door.login(pb.LoginRequest(name="lee", password="horse battery"), Asker("here"))).name == "lee"
+        await login_service.login(pb.LoginRequest(name="park", password="horse battery"), Requester("here"))
+    assert (
+        await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))
+    ).name == "lee"

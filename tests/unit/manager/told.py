@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.model.events import CATALOGUE
+from hasys.model.events import CATALOG
 from hasys.v1 import objects_pb2 as pb
 
 T0 = 1_780_000_000
@@ -17,16 +17,16 @@ def event(
     message: str = "",
 ) -> pb.Event:  # fmt: skip
     """``at``: seconds after T0; of the group itself unless ``about`` names a part of it."""
-    made = pb.Event(
-        type=CATALOGUE[reason].grade, reason=reason, node=node, epoch=epoch, cause=cause, actor=actor, clock="n3",
+    result = pb.Event(
+        type=CATALOG[reason].severity, reason=reason, node=node, epoch=epoch, cause=cause, actor=actor, clock="n3",
         message=message or f"{group or node}: {cause}", regarding=about or pb.Key(kind="Node", name=node),
     )  # fmt: skip
     if group and about is None:
-        made.regarding.CopyFrom(pb.Key(kind="Group", name=group))
-    made.metadata.name = f"e{number}"
-    made.metadata.resource_version = number + 100
-    made.time.FromMicroseconds(round((T0 + at) * 1e6))
-    made.metadata.created.FromMicroseconds(round((T0 + max(at, recorded)) * 1e6))
+        result.regarding.CopyFrom(pb.Key(kind="Group", name=group))
+    result.metadata.name = f"e{number}"
+    result.metadata.resource_version = number + 100
+    result.time.FromMicroseconds(round((T0 + at) * 1e6))
+    result.metadata.created.FromMicroseconds(round((T0 + max(at, recorded)) * 1e6))
     if took:
-        made.duration.CopyFrom(Duration(seconds=int(took), nanos=round(took % 1 * 1e9)))
-    return made
+        result.duration.CopyFrom(Duration(seconds=int(took), nanos=round(took % 1 * 1e9)))
+    return result

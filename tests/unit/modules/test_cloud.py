@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.modules.shelf import part
+from hasys.modules.shelf import find_part
 
-SCRIPT = part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
-PROGRAM = f"""#!{sys.executable}
+SCRIPT = find_part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
+STUB_CLI = f"""#!{sys.executable}
 import json, pathlib, sys
 folder = pathlib.Path(__file__).parent
 with (folder / "asked").open("a") as asked:
@@ -25,42 +25,42 @@ for words, answer in answers.items():
             sys.exit("ERROR: it is gone")
         print(json.dumps(answer))
 """
-Move = Callable[..., tuple[int, str, list[list[str]]]]
+MoveAddress = Callable[..., tuple[int, str, list[list[str]]]]
 
 
 @pytest.fixture
-def move(tmp_path: Path) -> Move:
+def move_address(tmp_path: Path) -> MoveAddress:
     """Tell the cloud from n2; returns the exit status, the last words, and what its program was asked."""
     for name in ("aws", "gcloud", "az"):
-        (tmp_path / name).write_text(PROGRAM)
+        (tmp_path / name).write_text(STUB_CLI)
         (tmp_path / name).chmod(0o755)
 
-    def moved(arguments: Sequence[str], answers: object = None) -> tuple[int, str, list[list[str]]]:
-        (tmp_path / "answers").write_text(json.dumps(answers or {}))
+    def run(arguments: Sequence[str], responses: object = None) -> tuple[int, str, list[list[str]]]:
+        (tmp_path / "answers").write_text(json.dumps(responses or {}))
         environment = {"PATH": str(tmp_path), "HASYS_NODE": "n2", "HASYS_GROUP": "db"}
         command = [sys.executable, "-c", SCRIPT, *arguments]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
-        asked = tmp_path / "asked"
-        lines = asked.read_text().splitlines() if asked.exists() else []
-        return done.returncode, done.stderr.strip(), [json.loads(line) for line in lines]
+        process = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
+        call_log = tmp_path / "asked"
+        lines = call_log.read_text().splitlines() if call_log.exists() else []
+        return process.returncode, process.stderr.strip(), [json.loads(line) for line in lines]
 
-    return moved
+    return run
 
 
-def test_aws_moves_an_address_in_one_request(move: Move) -> None:
-    status, _, asked = move(["aws", "10.0.0.9/24", "n1=eni-1,n2=eni-2"])
+def test_aws_moves_address_in_one_request(move_address: MoveAddress) -> None:
+    status, _, calls = move_address(["aws", "10.0.0.9/24", "n1=eni-1,n2=eni-2"])
     request = "aws ec2 assign-private-ip-addresses --allow-reassignment --network-interface-id eni-2"
-    assert (status, asked) == (0, [[*request.split(), "--private-ip-addresses", "10.0.0.9"]])
+    assert (status, calls) == (0, [[*request.split(), "--private-ip-addresses", "10.0.0.9"]])
 
 
-def test_google_keeps_the_other_aliases_of_both_instances(move: Move) -> None:
+def test_google_keeps_other_aliases_of_both_instances(move_address: MoveAddress) -> None:
     other = {"ipCidrRange": "172.16.0.1/32", "subnetworkRangeName": "r1"}
-    answers = {
+    responses = {
         "describe one": {"networkInterfaces": [{"aliasIpRanges": [other, {"ipCidrRange": "10.0.0.9/32"}]}]},
         "describe two": {"networkInterfaces": [{"aliasIpRanges": [{"ipCidrRange": "10.0.0.8/32"}]}]},
     }
-    status, _, asked = move(["google", "10.0.0.9/24", "n1=zone-b/one, n2=zone-c/two"], answers)
-    updates = [words[-3:] for words in asked if "update" in words]
+    status, _, calls = move_address(["google", "10.0.0.9/24", "n1=zone-b/one, n2=zone-c/two"], responses)
+    updates = [args[-3:] for args in calls if "update" in args]
     assert status == 0
     assert updates == [
         ["one", "--zone=zone-b", "--aliases=r1:172.16.0.1/32"],
@@ -68,26 +68,24 @@ def test_google_keeps_the_other_aliases_of_both_instances(move: Move) -> None:
     ]
 
 
-def test_azure_takes_the_address_from_the_other_interface_first(move: Move) -> None:
-    status, _, asked = move(["azure", "10.0.0.9/24", "n1=shop/nic-1,n2=shop/nic-2"])
+def test_azure_removes_address_from_other_interface_first(move_address: MoveAddress) -> None:
+    status, _, calls = move_address(["azure", "10.0.0.9/24", "n1=shop/nic-1,n2=shop/nic-2"])
     assert status == 0
-    assert [(words[4], words[8]) for words in asked] == [("delete", "nic-1"), ("create", "nic-2")]
-    assert asked[-1][-4:] == ["--name", "hasys-db", "--private-ip-address", "10.0.0.9"]
+    assert [(args[4], args[8]) for args in calls] == [("delete", "nic-1"), ("create", "nic-2")]
+    assert calls[-1][-4:] == ["--name", "hasys-db", "--private-ip-address", "10.0.0.9"]
 
 
-def test_a_server_that_is_gone_holds_nothing_up(move: Move) -> None:
-    status, _, asked = move(["azure", "10.0.0.9/24", "n1=shop/nic-1,n2=shop/nic-2"], {"delete": None})
-    assert (status, asked[-1][4]) == (0, "create")
+def test_deleted_server_does_not_block_move(move_address: MoveAddress) -> None:
+    status, _, calls = move_address(["azure", "10.0.0.9/24", "n1=shop/nic-1,n2=shop/nic-2"], {"delete": None})
+    assert (status, calls[-1][4]) == (0, "create")
 
 
-def test_what_the_cloud_refuses_is_said_in_its_words(move: Move) -> None:
-    assert move(["aws", "10.0.0.9/24", "n1=eni-1,n2=eni-2"], {"ec2": None})[:2] == (1, "aws: ERROR: it is gone")
+def test_cloud_error_is_reported_verbatim(move_address: MoveAddress) -> None:
+    assert move_address(["aws", "10.0.0.9/24", "n1=eni-1,n2=eni-2"], {"ec2": None})[:2] == (1, "aws: ERROR: it is gone")
 
 
 @pytest.mark.parametrize(("cloud", "servers"), [("aws", "n1=eni-1"), ("azure", "n1=nic-1,n2=nic-2"), ("google", "x")])
-def test_servers_that_are_not_named_right_are_refused_before_anything_is_asked(
-    move: Move, cloud: str, servers: str
-) -> None:
-    status, said, asked = move([cloud, "10.0.0.9/24", servers])
-    assert (status, asked) == (1, [])
-    assert "hasys module upgrade db --set cloud-servers=n2=" in said
+def test_invalid_server_list_is_refused_before_any_request(move_address: MoveAddress, cloud: str, servers: str) -> None:
+    status, stderr, calls = move_address([cloud, "10.0.0.9/24", servers])
+    assert (status, calls) == (1, [])
+    assert "hasys module upgrade db --set cloud-servers=n2=" in stderr

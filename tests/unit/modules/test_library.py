@@ -11,61 +11,67 @@ import pytest
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.modules import filling
-from hasys.modules.module import Module, holds
-from hasys.modules.shelf import LIBRARY, library
+from hasys.modules.module import Module, is_condition_met
+from hasys.modules.shelf import LIBRARY_DIR, builtin_modules
 
-ANSWERS = {
+SAMPLE_VALUES = {
     "address": "192.0.2.9/24", "unit": "some.service", "folder": "/srv/some", "cluster": "15/main", "port": "4000",
     "clients": "192.0.2.0/24", "settings": "/etc/some.conf", "device": "/dev/drbd0", "resource": "r0",
     "home": "/opt/some",
 }  # fmt: skip
 
 
-def _choices(module: Module) -> list[dict[str, str]]:
+def _parameter_combinations(module: Module) -> list[dict[str, str]]:
     """Every way through its questions."""
-    of = [
-        [(one.name, answer) for answer in (*one.of, *([""] if one.optional else []))]
-        for one in module.parameters
-        if one.type == "choice"
+    options = [
+        [(parameter.name, value) for value in (*parameter.choices, *([""] if parameter.optional else []))]
+        for parameter in module.parameters
+        if parameter.type == "choice"
     ]
-    ways = []
-    for chosen in itertools.product(*of):
-        answers = dict(chosen)
-        for one in module.parameters:
-            if holds(one.when, answers):
-                answers.setdefault(one.name, ANSWERS.get(one.name) or one.default or "some")
-        ways.append({name: answer for name, answer in answers.items() if holds(_named(module, name), answers)})
-    return ways
+    combinations = []
+    for chosen in itertools.product(*options):
+        values = dict(chosen)
+        for parameter in module.parameters:
+            if is_condition_met(parameter.when, values):
+                values.setdefault(parameter.name, SAMPLE_VALUES.get(parameter.name) or parameter.default or "some")
+        combinations.append(
+            {name: value for name, value in values.items() if is_condition_met(_condition_of(module, name), values)}
+        )
+    return combinations
 
 
-def _named(module: Module, name: str) -> dict[str, str]:
-    return dict(next(one.when for one in module.parameters if one.name == name))
+def _condition_of(module: Module, name: str) -> dict[str, str]:
+    return dict(next(parameter.when for parameter in module.parameters if parameter.name == name))
 
 
-@pytest.mark.parametrize("module", library().values(), ids=lambda m: m.name)
-def test_a_module_makes_a_group_with_an_address_whatever_is_answered(module: Module) -> None:
-    for answers in _choices(module):
-        made = load([(module.name, filling.manifest(module, answers, "db", ["n1", "n2"]))]).objects
-        assert {"Group", "VirtualIP"} <= {ref_of(obj).kind for obj in made}
-        (group,) = (obj.group for obj in made if ref_of(obj).kind == "Group")
-        assert dict(group.spec.module.answers) == answers
-        assert {ref_of(obj).group for obj in made} == {"", "db"}
+@pytest.mark.parametrize("module", builtin_modules().values(), ids=lambda m: m.name)
+def test_module_renders_group_with_address_for_every_combination(module: Module) -> None:
+    for values in _parameter_combinations(module):
+        objects = load([(module.name, filling.render_manifest(module, values, "db", ["n1", "n2"]))]).objects
+        assert {"Group", "VirtualIP"} <= {ref_of(obj).kind for obj in objects}
+        (group,) = (obj.group for obj in objects if ref_of(obj).kind == "Group")
+        assert dict(group.spec.module.answers) == values
+        assert {ref_of(obj).group for obj in objects} == {"", "db"}
 
 
-@pytest.mark.parametrize("module", library().values(), ids=lambda m: m.name)
-def test_a_module_speaks_english_and_korean(module: Module) -> None:
-    told = [module.title, *(one.title for one in module.parameters), *(filter(None, (module.about, module.notes)))]
-    told += [one.help for one in module.parameters if one.help]
-    assert [text for text in told if text.keys() != {"en", "ko"}] == []
+@pytest.mark.parametrize("module", builtin_modules().values(), ids=lambda m: m.name)
+def test_module_texts_are_in_english_and_korean(module: Module) -> None:
+    texts = [
+        module.title,
+        *(parameter.title for parameter in module.parameters),
+        *(filter(None, (module.about, module.notes))),
+    ]
+    texts += [parameter.help for parameter in module.parameters if parameter.help]
+    assert [text for text in texts if text.keys() != {"en", "ko"}] == []
 
 
-@pytest.mark.parametrize("script", sorted(LIBRARY.glob("*/scripts/*.sh")), ids=lambda path: path.name)
-def test_a_script_of_a_module_can_be_read_by_any_shell(script: object) -> None:
+@pytest.mark.parametrize("script", sorted(LIBRARY_DIR.glob("*/scripts/*.sh")), ids=lambda path: path.name)
+def test_module_script_is_valid_posix_shell(script: object) -> None:
     assert subprocess.run(["dash", "-n", str(script)], check=False).returncode == 0
 
 
 @pytest.mark.parametrize(
-    ("scope", "its"),
+    ("scope", "matches"),
     [
         (r"machine-qemu\x2d1\x2dweb.scope", True),
         (r"machine-qemu\x2d12345\x2dweb.scope", True),
@@ -74,12 +80,12 @@ def test_a_script_of_a_module_can_be_read_by_any_shell(script: object) -> None:
         (r"machine-qemu\x2d1\x2dmyweb.scope", False),
     ],
 )
-def test_a_fence_ends_the_guest_of_the_group_and_no_other(scope: str, its: bool) -> None:
-    module = library()["kvm"]
-    answers = {"domain": "web", "address": "192.0.2.9/24", "folder": "/srv/vm", "data": "directory"}
+def test_fence_matches_only_the_guest_of_the_group(scope: str, matches: bool) -> None:
+    module = builtin_modules()["kvm"]
+    values = {"domain": "web", "address": "192.0.2.9/24", "folder": "/srv/vm", "data": "directory"}
     (machine,) = (
         obj.application
-        for obj in load([(module.name, filling.manifest(module, answers, "vm", ["n1", "n2"]))]).objects
+        for obj in load([(module.name, filling.render_manifest(module, values, "vm", ["n1", "n2"]))]).objects
         if ref_of(obj).kind == "Application"
     )
-    assert any(fnmatchcase(f"machine.slice/{scope}", one) for one in machine.spec.runs_in) == its
+    assert any(fnmatchcase(f"machine.slice/{scope}", pattern) for pattern in machine.spec.runs_in) == matches

@@ -13,31 +13,31 @@ from hasys.modules import packed
 FILES = {"module.yaml": "name: shop\n# 가게\n", "objects.yaml": "kind: Group\n", "scripts/a.sh": "exit 0\n"}
 
 
-def test_what_was_packed_comes_out_with_the_key_of_its_maker(tmp_path: Path) -> None:
-    key = packed.own_key(tmp_path / "keys" / "module.key")
-    files, maker = packed.unpack(packed.pack(FILES, key), "shop.hasys")
+def test_unpack_returns_files_and_signer_fingerprint(tmp_path: Path) -> None:
+    key = packed.load_or_create_key(tmp_path / "keys" / "module.key")
+    files, signer = packed.unpack(packed.pack(FILES, key), "shop.hasys")
     assert files == FILES
-    assert maker == packed.fingerprint(key.public_key().public_bytes_raw())
-    again = packed.own_key(tmp_path / "keys" / "module.key")
+    assert signer == packed.fingerprint(key.public_key().public_bytes_raw())
+    again = packed.load_or_create_key(tmp_path / "keys" / "module.key")
     assert again.private_bytes_raw() == key.private_bytes_raw()
 
 
-def test_a_changed_byte_is_noticed_wherever_it_is() -> None:
+def test_modified_byte_is_detected_at_any_position() -> None:
     data = packed.pack(FILES, Ed25519PrivateKey.generate())
-    head = data.index(b"\n")
-    for at in (20, head - 10, head + 1, head + 600, len(data) - 1):
+    header_end = data.index(b"\n")
+    for offset in (20, header_end - 10, header_end + 1, header_end + 600, len(data) - 1):
         with pytest.raises(Refused, match=r"no module|was changed"):
-            packed.unpack(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :], "shop.hasys")
+            packed.unpack(data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :], "shop.hasys")
 
 
 @pytest.mark.parametrize("data", [b"", b"{}\n", b"[1]\n", b"PK\x03\x04", b'{"format": "hasys-module-1"}\n'])
-def test_another_file_is_no_module(data: bytes) -> None:
+def test_other_file_formats_are_refused(data: bytes) -> None:
     with pytest.raises(Refused, match="shop is no module"):
         packed.unpack(data, "shop")
 
 
-def test_a_folder_saved_on_windows_reads_like_any_other(tmp_path: Path) -> None:
+def test_directory_saved_on_windows_is_normalized(tmp_path: Path) -> None:
     (tmp_path / "scripts").mkdir()
     for name, text in FILES.items():
         (tmp_path / name).write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
-    assert packed.from_folder(tmp_path) == FILES
+    assert packed.read_directory(tmp_path) == FILES

@@ -13,9 +13,9 @@ import pytest
 
 from hasys.monitors import http as http_check
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.names import Name
+from hasys.monitors.names import HostResolver
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import Blocking, Hanging
+from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 from tests import ports
 
@@ -33,7 +33,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def web() -> Iterator[int]:
+def web_port() -> Iterator[int]:
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()
@@ -47,106 +47,109 @@ def free_port() -> int:
     return ports.free_port()
 
 
-def name(host: str = "127.0.0.1", patience: float = 5.0) -> Name:
-    return Name(host, Blocking(anyio.CapacityLimiter(1)), patience)
+def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver:
+    return HostResolver(host, ThreadRunner(anyio.CapacityLimiter(1)), timeout)
 
 
-async def test_a_port_takes_connections_or_does_not(web: int, free_port: int) -> None:
-    assert (await TcpCheck(mpb.TcpMonitor(port=web), name()).look()).ok
-    closed = await TcpCheck(mpb.TcpMonitor(port=free_port), name()).look()
-    assert (closed.trouble, closed.detail) == (f"127.0.0.1 port {free_port} takes no connection", "Connection refused")
+async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: int) -> None:
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver()).run()).ok
+    closed = await TcpCheck(mpb.TcpMonitor(port=free_port), make_resolver()).run()
+    assert (closed.error, closed.detail) == (f"127.0.0.1 port {free_port} takes no connection", "Connection refused")
 
 
-async def test_a_port_answers_as_expected_or_does_not(web: int) -> None:
+async def test_tcp_check_matches_expected_response(web_port: int) -> None:
     request = "GET / HTTP/1.0\r\n\r\n"
-    assert (await TcpCheck(mpb.TcpMonitor(port=web, send=request, expect="all is well"), name()).look()).ok
-    other = await TcpCheck(mpb.TcpMonitor(port=web, send=request, expect="nothing like it"), name()).look()
-    assert other.trouble == f"127.0.0.1 port {web} does not answer as expected"
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="all is well"), make_resolver()).run()).ok
+    other = await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="nothing like it"), make_resolver()).run()
+    assert other.error == f"127.0.0.1 port {web_port} does not answer as expected"
 
 
-async def test_a_page_is_judged_by_status_and_content(web: int, free_port: int) -> None:
-    async def look(path: str, port: int = web, **spec: object) -> str:
+async def test_http_check_verifies_status_and_content(web_port: int, free_port: int) -> None:
+    async def check_error(path: str, port: int = web_port, **spec: object) -> str:
         url = f"http://127.0.0.1:{port}{path}"
-        part = mpb.HttpMonitor(url=url, **spec)  # type: ignore[arg-type]
-        return (await HttpCheck(part, name(), Blocking(anyio.CapacityLimiter(4)), 5.0).look()).trouble.removeprefix(url)
+        monitor = mpb.HttpMonitor(url=url, **spec)  # type: ignore[arg-type]
+        return (
+            await HttpCheck(monitor, make_resolver(), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()
+        ).error.removeprefix(url)
 
-    assert await look("/") == ""
-    assert await look("/?a=b", contains="at /?a=b") == ""
-    assert await look("/busy") == " answers with status 503"
-    assert await look("/busy", statuses=[503]) == ""
-    assert await look("/", contains="sick") == " does not contain the expected text"
-    assert await look("/", free_port) == " does not answer"
+    assert await check_error("/") == ""
+    assert await check_error("/?a=b", contains="at /?a=b") == ""
+    assert await check_error("/busy") == " answers with status 503"
+    assert await check_error("/busy", statuses=[503]) == ""
+    assert await check_error("/", contains="sick") == " does not contain the expected text"
+    assert await check_error("/", free_port) == " does not answer"
 
 
-@pytest.mark.parametrize("silent", [False, True])
-async def test_a_name_that_is_not_resolved_is_blamed_and_not_the_service(
-    monkeypatch: pytest.MonkeyPatch, silent: bool
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_resolution_failure_is_inconclusive_and_names_the_host(
+    monkeypatch: pytest.MonkeyPatch, hangs: bool
 ) -> None:
-    over = threading.Event()
+    finished = threading.Event()
 
-    def away(*_: object, **__: object) -> None:
-        if silent:
-            over.wait(10)
+    def fail_lookup(*_: object, **__: object) -> None:
+        if hangs:
+            finished.wait(10)
         raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
 
-    monkeypatch.setattr(socket, "getaddrinfo", away)
-    limit = 0.05 if silent else 5.0
-    tcp = TcpCheck(mpb.TcpMonitor(port=1), name("db.test", limit))
+    monkeypatch.setattr(socket, "getaddrinfo", fail_lookup)
+    timeout = 0.05 if hangs else 5.0
+    tcp = TcpCheck(mpb.TcpMonitor(port=1), make_resolver("db.test", timeout))
     http = HttpCheck(
-        mpb.HttpMonitor(url="http://db.test/"), name("db.test", limit), Blocking(anyio.CapacityLimiter(4)), 1.0
+        mpb.HttpMonitor(url="http://db.test/"),
+        make_resolver("db.test", timeout),
+        ThreadRunner(anyio.CapacityLimiter(4)),
+        1.0,
     )
-    for found in (await tcp.look(), await tcp.look(), await http.look()):
-        assert found.trouble.startswith("the name db.test ")
-        assert ("not resolved within 0.05 s" if silent else "Temporary failure") in found.trouble
-        assert found.unsure
-    over.set()
+    for result in (await tcp.run(), await tcp.run(), await http.run()):
+        assert result.error.startswith("the name db.test ")
+        assert ("not resolved within 0.05 s" if hangs else "Temporary failure") in result.error
+        assert result.inconclusive
+    finished.set()
 
 
-async def test_the_next_address_of_a_name_is_asked_when_the_first_refuses(
-    monkeypatch: pytest.MonkeyPatch, web: int
-) -> None:
-    both = [(2, 1, 6, "", ("127.0.0.2", 0)), (2, 1, 6, "", ("127.0.0.1", 0))]
-    real = socket.getaddrinfo
+async def test_next_address_is_tried_when_first_refuses(monkeypatch: pytest.MonkeyPatch, web_port: int) -> None:
+    addresses = [(2, 1, 6, "", ("127.0.0.2", 0)), (2, 1, 6, "", ("127.0.0.1", 0))]
+    getaddrinfo = socket.getaddrinfo
     monkeypatch.setattr(
-        socket, "getaddrinfo", lambda host, *a, **k: both if host == "web.test" else real(host, *a, **k)
+        socket, "getaddrinfo", lambda host, *a, **k: addresses if host == "web.test" else getaddrinfo(host, *a, **k)
     )
-    assert (await TcpCheck(mpb.TcpMonitor(port=web), name("web.test")).look()).ok
-    page = mpb.HttpMonitor(url=f"http://web.test:{web}/", contains="all is well")
-    assert (await HttpCheck(page, name("web.test"), Blocking(anyio.CapacityLimiter(4)), 5.0).look()).ok
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver("web.test")).run()).ok
+    monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is well")
+    assert (await HttpCheck(monitor, make_resolver("web.test"), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()).ok
 
 
-async def test_a_server_that_never_ends_its_answer_holds_no_thread() -> None:
-    asking = Blocking(anyio.CapacityLimiter(4))
+async def test_cancelled_http_check_releases_its_thread() -> None:
+    runner = ThreadRunner(anyio.CapacityLimiter(4))
     with socket.create_server(("127.0.0.1", 0)) as server:
         url = f"http://127.0.0.1:{server.getsockname()[1]}/"
-        check = HttpCheck(mpb.HttpMonitor(url=url), name(), asking, 60.0)
+        check = HttpCheck(mpb.HttpMonitor(url=url), make_resolver(), runner, 60.0)
         with anyio.move_on_after(0.1):
-            await check.look()
+            await check.run()
         with anyio.fail_after(5):
-            while asking._under_way:
+            while runner._is_busy:
                 await anyio.lowlevel.checkpoint()
 
 
-async def test_a_call_that_hangs_is_left_behind_and_not_asked_again() -> None:
-    go = threading.Event()
-    asking = Blocking(anyio.CapacityLimiter(2))
+async def test_hung_call_is_abandoned_and_blocks_new_calls_until_it_returns() -> None:
+    release = threading.Event()
+    runner = ThreadRunner(anyio.CapacityLimiter(2))
     with anyio.move_on_after(0.05):
-        await asking.call(lambda: go.wait(10), "x")
-    with pytest.raises(Hanging, match="x: the last look still hangs"):
-        await asking.call(lambda: True, "x")
-    go.set()
+        await runner.call(lambda: release.wait(10), "x")
+    with pytest.raises(PreviousCallHung, match="x: the last look still hangs"):
+        await runner.call(lambda: True, "x")
+    release.set()
     with anyio.fail_after(5):
         while True:
             try:
-                assert await asking.call(lambda: True, "x")
+                assert await runner.call(lambda: True, "x")
                 break
-            except Hanging:
+            except PreviousCallHung:
                 await anyio.lowlevel.checkpoint()
 
 
-def test_certificates_are_judged_the_same_on_every_python() -> None:
-    trust = http_check._trust(insecure=False)
-    assert not trust.verify_flags & ssl.VERIFY_X509_STRICT
-    assert trust.verify_mode is ssl.CERT_REQUIRED
-    assert trust.check_hostname
-    assert http_check._trust(insecure=True).verify_mode is ssl.CERT_NONE
+def test_tls_verification_is_same_on_every_python_version() -> None:
+    context = http_check._create_tls_context(insecure=False)
+    assert not context.verify_flags & ssl.VERIFY_X509_STRICT
+    assert context.verify_mode is ssl.CERT_REQUIRED
+    assert context.check_hostname
+    assert http_check._create_tls_context(insecure=True).verify_mode is ssl.CERT_NONE

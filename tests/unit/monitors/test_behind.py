@@ -6,46 +6,48 @@ from pathlib import Path
 
 import pytest
 
-from hasys.monitors.behind import Behind
+from hasys.monitors.behind import BackendChecker
 from hasys.resources.cgroup import Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.monitors.test_answers import free_port, web  # noqa: F401  fixtures
-from tests.unit.monitors.test_checks import Real, Said
+from tests.unit.monitors.test_answers import free_port, web_port  # noqa: F401  fixtures
+from tests.unit.monitors.test_checks import StubRunner, SubprocessRunner
 
 pytestmark = [pytest.mark.anyio, proves("E3")]
 
 
-async def trouble(port: int, common: pb.ServerCheck | None = None, commands: object = None, **server: object) -> str:
+async def probe_error(
+    port: int, default_check: pb.ServerCheck | None = None, runner: object = None, **server: object
+) -> str:
     """What one look at a server of this machine finds."""
     balancer = pb.LoadBalancer(metadata=pb.Metadata(name="lb", group="web"))
     balancer.spec.port = port
-    if common is not None:
-        balancer.spec.check.CopyFrom(common)
-    behind = Behind(Cgroup(Path("/nowhere")), "n1", lambda _: commands)  # type: ignore[arg-type,return-value]
-    return await behind.look(balancer, pb.RealServer(address="127.0.0.1", **server))()  # type: ignore[arg-type]
+    if default_check is not None:
+        balancer.spec.check.CopyFrom(default_check)
+    checker = BackendChecker(Cgroup(Path("/nowhere")), "n1", lambda _: runner)  # type: ignore[arg-type,return-value]
+    return await checker.create_probe(balancer, pb.RealServer(address="127.0.0.1", **server))()  # type: ignore[arg-type]
 
 
-async def test_without_a_check_its_port_must_take_connections(web: int, free_port: int) -> None:  # noqa: F811
-    assert await trouble(web) == ""
-    assert await trouble(free_port) == f"127.0.0.1 port {free_port} takes no connection"
+async def test_default_check_requires_port_to_accept_connections(web_port: int, free_port: int) -> None:  # noqa: F811
+    assert await probe_error(web_port) == ""
+    assert await probe_error(free_port) == f"127.0.0.1 port {free_port} takes no connection"
 
 
-async def test_a_page_is_asked_for_at_the_server_itself(web: int, free_port: int) -> None:  # noqa: F811
-    assert await trouble(web, pb.ServerCheck(http=pb.HttpCheck(path="/health"))) == ""
+async def test_http_check_is_sent_to_backend_address(web_port: int, free_port: int) -> None:  # noqa: F811
+    assert await probe_error(web_port, pb.ServerCheck(http=pb.HttpCheck(path="/health"))) == ""
     busy = pb.ServerCheck(http=pb.HttpCheck(path="/busy"))
-    assert await trouble(web, busy) == f"http://127.0.0.1:{web}/busy answers with status 503"
-    assert await trouble(free_port, pb.ServerCheck(http=pb.HttpCheck(), port=web)) == ""
+    assert await probe_error(web_port, busy) == f"http://127.0.0.1:{web_port}/busy answers with status 503"
+    assert await probe_error(free_port, pb.ServerCheck(http=pb.HttpCheck(), port=web_port)) == ""
 
 
-async def test_a_server_with_a_check_of_its_own_has_no_other(web: int) -> None:  # noqa: F811
+async def test_backend_check_overrides_load_balancer_check(web_port: int) -> None:  # noqa: F811
     busy = pb.ServerCheck(http=pb.HttpCheck(path="/busy"))
-    assert await trouble(web, busy, check=pb.ServerCheck(tcp=pb.TcpCheck())) == ""
+    assert await probe_error(web_port, busy, check=pb.ServerCheck(tcp=pb.TcpCheck())) == ""
 
 
-async def test_a_script_knows_the_server_and_says_when_it_is_not_ready_yet() -> None:
+async def test_script_check_receives_backend_and_can_report_not_ready() -> None:
     script = mpb.ScriptMonitor(command=["sh", "-c", 'test "$HASYS_SERVER $HASYS_PORT" = "127.0.0.1 80"'])
-    assert await trouble(80, pb.ServerCheck(script=script), Real()) == ""
-    assert await trouble(81, pb.ServerCheck(script=script), Real()) == "sh: exit status 1"
-    assert "not yet" in await trouble(80, pb.ServerCheck(script=script), Said("", 75))
+    assert await probe_error(80, pb.ServerCheck(script=script), SubprocessRunner()) == ""
+    assert await probe_error(81, pb.ServerCheck(script=script), SubprocessRunner()) == "sh: exit status 1"
+    assert "not yet" in await probe_error(80, pb.ServerCheck(script=script), StubRunner("", 75))

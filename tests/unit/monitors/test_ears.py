@@ -5,14 +5,14 @@ from __future__ import annotations
 import ipaddress
 
 from hasys.model import arp
-from hasys.neighbours import ArpEar
+from hasys.neighbours import ArpListener
 
-ME, OTHER = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
-BUFFERED = 300
+OWN_MAC, OTHER_MAC = b"\x02\0\0\0\0\x01", b"\x02\0\0\0\0\x02"
+BUFFERED_FRAMES = 300
 """Frames: more than a packet socket holds by default (208 KiB at 768 bytes each)."""
 
 
-class Buffer:
+class FakeSocket:
     """What waits in a socket."""
 
     def __init__(self, frames: list[bytes]) -> None:
@@ -27,11 +27,11 @@ class Buffer:
 
 def frame(sender: str, operation: int, mac: bytes) -> bytes:
     packed = ipaddress.IPv4Address(sender).packed
-    return arp.frame(operation, mac, packed, packed)
+    return arp.build_frame(operation, mac, packed, packed)
 
 
-def test_an_answer_is_heard_behind_all_that_a_crowded_network_said_since_the_last_round() -> None:
-    crowd = [frame("192.0.2.77", arp.REQUEST, OTHER)] * BUFFERED
-    ear = ArpEar.__new__(ArpEar)
-    ear.socket = Buffer([*crowd, frame("192.0.2.1", arp.REPLY, ME)])  # type: ignore[assignment]
-    assert [told.address for told in ear.hear()][-1] == "192.0.2.1"
+def test_reply_is_received_behind_full_buffer_of_other_frames() -> None:
+    noise = [frame("192.0.2.77", arp.REQUEST, OTHER_MAC)] * BUFFERED_FRAMES
+    listener = ArpListener.__new__(ArpListener)
+    listener.socket = FakeSocket([*noise, frame("192.0.2.1", arp.REPLY, OWN_MAC)])  # type: ignore[assignment]
+    assert [claim.address for claim in listener.receive()][-1] == "192.0.2.1"

@@ -7,11 +7,16 @@ from typing import Any
 
 import pytest
 
-from hasys.model.arp import Told
-from hasys.model.networks import Fault, Trouble
+from hasys.model.arp import ArpClaim
+from hasys.model.networks import FaultLevel, InterfaceFault
 from hasys.monitors import networks
-from hasys.monitors.health import MISSES
-from hasys.monitors.networks import HURRY, PERIOD, NetworkMonitor, Watched
+from hasys.monitors.health import MAX_MISSED_PROBES
+from hasys.monitors.networks import (
+    FAST_PROBE_INTERVAL_SECONDS,
+    PROBE_INTERVAL_SECONDS,
+    MonitoredNetworks,
+    NetworkMonitor,
+)
 from hasys.resources.addresses import Link
 
 LINKS = {
@@ -20,130 +25,139 @@ LINKS = {
 }
 
 
-class Machine:
+class FakeInterfaces:
     """Two interfaces, and what is on the first."""
 
     def __init__(self) -> None:
-        self.revision, self.trouble = 1, ""
+        self.revision, self.error = 1, ""
         self.addresses = [("10.0.0.1", 24), ("10.0.0.100", 24)]
 
     def link(self, name: str) -> Link | None:
         return LINKS.get(name)
 
-    def on(self, name: str) -> Sequence[tuple[str, int]]:
+    def addresses_on(self, name: str) -> Sequence[tuple[str, int]]:
         return self.addresses
 
-    async def changed(self, since: int, address: str | None = None) -> None:
+    async def wait_for_change(self, since: int, address: str | None = None) -> None:
         raise NotImplementedError
 
 
-class Ear:
-    """``asked``: (who, in whose name) of all ears; ``told``: what they hear; ``broken``: no ear can be opened."""
+class FakeArpListener:
+    """``queries``: (who, in whose name) of all ears; ``claims``: what they hear; ``broken``: no ear can be opened."""
 
-    asked: list[tuple[str, str]]
-    told: list[Told]
+    queries: list[tuple[str, str]]
+    claims: list[ArpClaim]
     broken: bool
 
     def __init__(self, interface: str) -> None:
         if self.broken:
             raise OSError("no")
 
-    def ask(self, target: str, sender: str, mac: bytes) -> None:
-        self.asked.append((target, sender))
+    def query(self, target: str, sender: str, mac: bytes) -> None:
+        self.queries.append((target, sender))
 
-    def hear(self) -> Iterator[Told]:
-        return iter(self.told)
+    def receive(self) -> Iterator[ArpClaim]:
+        return iter(self.claims)
 
 
 @pytest.fixture
-def ear(monkeypatch: pytest.MonkeyPatch) -> type[Ear]:
-    Ear.asked, Ear.told, Ear.broken = [], [], False
-    monkeypatch.setattr(networks, "ArpEar", Ear)
+def listener(monkeypatch: pytest.MonkeyPatch) -> type[FakeArpListener]:
+    FakeArpListener.queries, FakeArpListener.claims, FakeArpListener.broken = [], [], False
+    monkeypatch.setattr(networks, "ArpListener", FakeArpListener)
     monkeypatch.setattr("socket.if_nameindex", lambda: [(link.index, name) for name, link in LINKS.items()])
-    return Ear
+    return FakeArpListener
 
 
-class Rig:
+class MonitorHarness:
     """A monitor whose rounds are called."""
 
     def __init__(self) -> None:
-        self.machine = Machine()
-        self.watched = needed("10.0.0.2")
-        self.monitor = NetworkMonitor(self.machine, lambda: self.watched, self.tell)
+        self.interfaces = FakeInterfaces()
+        self.targets = monitored("10.0.0.2")
+        self.monitor = NetworkMonitor(self.interfaces, lambda: self.targets, self.on_faults)
 
-    async def tell(self, troubles: tuple[Any, ...]) -> None:
+    async def on_faults(self, faults: tuple[Any, ...]) -> None:
         raise NotImplementedError
 
-    def round(self, *, claims: bool = False) -> list[tuple[str, str]]:
-        Ear.asked.clear()
-        self.monitor._look(0.0, ask=True, claims=claims)
-        return list(Ear.asked)
+    def run_round(self, *, probe_conflicts: bool = False) -> list[tuple[str, str]]:
+        FakeArpListener.queries.clear()
+        self.monitor._refresh(0.0, send_probes=True, probe_conflicts=probe_conflicts)
+        return list(FakeArpListener.queries)
 
 
-def needed(*members: str) -> Watched:
-    return Watched(frozenset({"eth0"}), frozenset({"10.0.0.100"}), {f"m{i}": (a,) for i, a in enumerate(members)})
+def monitored(*members: str) -> MonitoredNetworks:
+    return MonitoredNetworks(
+        frozenset({"eth0"}), frozenset({"10.0.0.100"}), {f"m{i}": (a,) for i, a in enumerate(members)}
+    )
 
 
-def test_members_on_the_link_are_asked_in_the_name_of_our_own_address(ear: type[Ear]) -> None:
-    rig = Rig()
-    assert rig.round() == [("10.0.0.2", "10.0.0.1")]
-    assert rig.round() == [("10.0.0.2", "10.0.0.1")]
+def test_members_on_link_are_probed_from_own_address(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    assert harness.run_round() == [("10.0.0.2", "10.0.0.1")]
+    assert harness.run_round() == [("10.0.0.2", "10.0.0.1")]
 
 
-def test_the_next_round_knows_another_address_of_a_member_of_ours_and_of_a_gateway(ear: type[Ear]) -> None:
-    rig = Rig()
-    rig.round()
-    rig.watched = needed("10.0.0.3")
-    assert rig.round() == [("10.0.0.3", "10.0.0.1")]
-    rig.machine.addresses, rig.machine.revision = [("10.0.0.9", 24)], 2
-    assert rig.round() == [("10.0.0.3", "10.0.0.9")]
-    rig.monitor._routes = {"eth0": ("10.0.0.254",)}
-    assert rig.round() == [("10.0.0.254", "10.0.0.9"), ("10.0.0.3", "10.0.0.9")]
+def test_next_round_uses_changed_member_own_and_gateway_addresses(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    harness.run_round()
+    harness.targets = monitored("10.0.0.3")
+    assert harness.run_round() == [("10.0.0.3", "10.0.0.1")]
+    harness.interfaces.addresses, harness.interfaces.revision = [("10.0.0.9", 24)], 2
+    assert harness.run_round() == [("10.0.0.3", "10.0.0.9")]
+    harness.monitor._gateways = {"eth0": ("10.0.0.254",)}
+    assert harness.run_round() == [("10.0.0.254", "10.0.0.9"), ("10.0.0.3", "10.0.0.9")]
 
 
-def test_who_owes_an_answer_is_asked_sooner_until_it_counts_as_silent(ear: type[Ear]) -> None:
-    rig = Rig()
-    pauses = []
-    for _ in range(MISSES + 2):
-        rig.round()
-        pauses.append(rig.monitor._pause)
-    assert pauses == [PERIOD, *[HURRY] * (MISSES - 1), PERIOD, PERIOD]
-    assert pytest.approx(1.2) == PERIOD + (MISSES - 1) * HURRY
+def test_probe_interval_shortens_after_miss_until_neighbor_is_unreachable(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    intervals = []
+    for _ in range(MAX_MISSED_PROBES + 2):
+        harness.run_round()
+        intervals.append(harness.monitor._probe_interval)
+    assert intervals == [
+        PROBE_INTERVAL_SECONDS,
+        *[FAST_PROBE_INTERVAL_SECONDS] * (MAX_MISSED_PROBES - 1),
+        PROBE_INTERVAL_SECONDS,
+        PROBE_INTERVAL_SECONDS,
+    ]
+    assert pytest.approx(1.2) == PROBE_INTERVAL_SECONDS + (MAX_MISSED_PROBES - 1) * FAST_PROBE_INTERVAL_SECONDS
 
 
-def test_a_kernel_that_does_not_answer_is_told_and_no_reason_to_move(ear: type[Ear]) -> None:
-    rig = Rig()
-    rig.machine.trouble = "the kernel did not list addresses within 5 s"
-    rig.round()
+def test_unresponsive_kernel_is_reported_only_as_unsteady(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    harness.interfaces.error = "the kernel did not list addresses within 5 s"
+    harness.run_round()
     text = "the kernel did not list addresses within 5 s: what is known of interface eth0 may be old"
-    assert rig.monitor._untold == (Trouble("eth0", Fault.UNSTEADY, text),)
-    rig.machine.trouble = ""
-    rig.round()
-    assert rig.monitor._untold == ()
+    assert harness.monitor._faults_to_report == (InterfaceFault("eth0", FaultLevel.UNSTEADY, text),)
+    harness.interfaces.error = ""
+    harness.run_round()
+    assert harness.monitor._faults_to_report == ()
 
 
-def test_an_ear_that_cannot_be_opened_is_tried_again_in_the_next_round(ear: type[Ear]) -> None:
-    rig = Rig()
-    ear.broken = True
-    assert rig.round() == []
-    ear.broken = False
-    assert rig.round() == [("10.0.0.2", "10.0.0.1")]
+def test_listener_that_fails_to_open_is_retried_in_next_round(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    listener.broken = True
+    assert harness.run_round() == []
+    listener.broken = False
+    assert harness.run_round() == [("10.0.0.2", "10.0.0.1")]
 
 
-def test_an_address_is_defended_from_the_next_round_on_and_no_longer_than_wanted(ear: type[Ear]) -> None:
-    rig = Rig()
-    rig.watched = needed()
-    assert rig.round(claims=True) == []
-    with rig.monitor.defended("eth0", "10.0.0.100", lambda mac: None):
-        assert rig.round(claims=True) == [("10.0.0.100", "")]
-        assert rig.round() == []
-    assert rig.round(claims=True) == []
+def test_conflict_probes_are_sent_only_while_address_is_defended(listener: type[FakeArpListener]) -> None:
+    harness = MonitorHarness()
+    harness.targets = monitored()
+    assert harness.run_round(probe_conflicts=True) == []
+    with harness.monitor.defend("eth0", "10.0.0.100", lambda mac: None):
+        assert harness.run_round(probe_conflicts=True) == [("10.0.0.100", "")]
+        assert harness.run_round() == []
+    assert harness.run_round(probe_conflicts=True) == []
 
 
-def test_no_interface_of_this_machine_is_a_foreign_one(ear: type[Ear]) -> None:
+def test_claim_from_own_interface_is_no_conflict(listener: type[FakeArpListener]) -> None:
     """Both networks on one switch: the kernel answers for an address of eth0 on eth1 as well."""
-    rig, challenged = Rig(), list[str]()
-    ear.told = [Told("10.0.0.100", mac) for mac in ("02:00:00:00:00:01", "02:00:00:00:00:02", "02:00:00:00:00:99")]
-    with rig.monitor.defended("eth0", "10.0.0.100", challenged.append):
-        rig.round()
-    assert challenged == ["02:00:00:00:00:99"]
+    harness, conflicts = MonitorHarness(), list[str]()
+    listener.claims = [
+        ArpClaim("10.0.0.100", mac) for mac in ("02:00:00:00:00:01", "02:00:00:00:00:02", "02:00:00:00:00:99")
+    ]
+    with harness.monitor.defend("eth0", "10.0.0.100", conflicts.append):
+        harness.run_round()
+    assert conflicts == ["02:00:00:00:00:99"]

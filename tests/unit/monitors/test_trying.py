@@ -17,25 +17,25 @@ from tests.unit.store.test_controllers import config
 pytestmark = pytest.mark.anyio
 
 
-async def seen(spec: mpb.MonitorSpec, run_dir: Path) -> tuple[str, str]:
+async def check_once(spec: mpb.MonitorSpec, run_dir: Path) -> tuple[str, str]:
     monitor = pb.Monitor(metadata=pb.Metadata(name="look", group="web"), spec=spec)
-    found = await try_monitor(monitor, [group(), vip()], replace(config(), run_dir=run_dir))
-    assert found.node == "n1"
-    return found.trouble, found.detail
+    result = await try_monitor(monitor, [group(), vip()], replace(config(), run_dir=run_dir))
+    assert result.node == "n1"
+    return result.trouble, result.detail
 
 
-async def test_it_says_what_it_sees(tmp_path: Path) -> None:
+async def test_single_check_returns_error_and_detail(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        trouble, detail = await seen(mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=port)), tmp_path)
-        assert trouble == ""
+        error, detail = await check_once(mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=port)), tmp_path)
+        assert error == ""
         assert detail.endswith(" ms")
-    trouble, _ = await seen(mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=port)), tmp_path)
-    assert str(port) in trouble
-    assert "10.77.0.100" in (await seen(mpb.MonitorSpec(virtual_ip=mpb.VirtualIPMonitor()), tmp_path))[0]
-    assert await seen(mpb.MonitorSpec(network=mpb.NetworkMonitor(interfaces=["lo"])), tmp_path) == ("", "")
+    error, _ = await check_once(mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=port)), tmp_path)
+    assert str(port) in error
+    assert "10.77.0.100" in (await check_once(mpb.MonitorSpec(virtual_ip=mpb.VirtualIPMonitor()), tmp_path))[0]
+    assert await check_once(mpb.MonitorSpec(network=mpb.NetworkMonitor(interfaces=["lo"])), tmp_path) == ("", "")
 
 
-async def test_a_rate_is_taken_over_a_moment(tmp_path: Path) -> None:
-    trouble, detail = await seen(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=100)), tmp_path)
-    assert (trouble in ("", "processor use is at or over 100 %"), detail.endswith(" %")) == (True, True)
+async def test_single_check_samples_rate_over_short_interval(tmp_path: Path) -> None:
+    error, detail = await check_once(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=100)), tmp_path)
+    assert (error in ("", "processor use is at or over 100 %"), detail.endswith(" %")) == (True, True)

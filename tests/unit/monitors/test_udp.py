@@ -8,33 +8,33 @@ import anyio.lowlevel
 import pytest
 
 from hasys.monitors import udp
-from hasys.monitors.port import Check, Found
+from hasys.monitors.port import Check, CheckResult
 
 pytestmark = pytest.mark.anyio
 
 
-class Says(Check):
-    def __init__(self, trouble: str = "") -> None:
-        self._trouble = trouble
+class StubCheck(Check):
+    def __init__(self, error: str = "") -> None:
+        self._error = error
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         await anyio.lowlevel.checkpoint()
-        return Found(self._trouble)
+        return CheckResult(self._error)
 
 
-async def test_a_port_is_well_while_a_program_listens_and_a_refusal_counts_for_a_while(
+async def test_udp_port_is_healthy_while_bound_and_refusal_counts_until_it_expires(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as program:
-        program.bind(("127.0.0.1", 0))
-        address, port = program.getsockname()
-        check = udp.UdpCheck(address, port, Says())
-        assert (await check.look()).ok
-        assert (await udp.UdpCheck(address, port, Says("it is off")).look()).trouble == "it is off"
-    monkeypatch.setattr(udp, "QUIET", 3600)
-    assert (await check.look()).trouble == f"127.0.0.1 port {port} refuses datagrams"
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as program:
-        program.bind((address, port))
-        assert not (await check.look()).ok
-        monkeypatch.setattr(udp, "QUIET", 0)
-        assert (await check.look()).ok
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as listener:
+        listener.bind(("127.0.0.1", 0))
+        address, port = listener.getsockname()
+        check = udp.UdpCheck(address, port, StubCheck())
+        assert (await check.run()).ok
+        assert (await udp.UdpCheck(address, port, StubCheck("it is off")).run()).error == "it is off"
+    monkeypatch.setattr(udp, "REFUSAL_VALID_SECONDS", 3600)
+    assert (await check.run()).error == f"127.0.0.1 port {port} refuses datagrams"
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as listener:
+        listener.bind((address, port))
+        assert not (await check.run()).ok
+        monkeypatch.setattr(udp, "REFUSAL_VALID_SECONDS", 0)
+        assert (await check.run()).ok

@@ -9,9 +9,9 @@ import anyio
 import pytest
 
 from hasys.model.errors import HasysError
-from hasys.monitors.evaluation import Action, Restarts, Settings, Verdict
-from hasys.monitors.port import Check, Found
-from hasys.monitors.watcher import Outside, Pace, Watcher
+from hasys.monitors.evaluation import EvaluationPolicy, FailureAction, RestartPolicy, Verdict
+from hasys.monitors.port import Check, CheckResult
+from hasys.monitors.watcher import CheckSchedule, MonitorCallbacks, MonitorTask
 
 pytestmark = pytest.mark.anyio
 
@@ -23,112 +23,133 @@ def anyio_backend() -> tuple[str, dict[str, object]]:
     return "trio", {"clock": trio.testing.MockClock(autojump_threshold=0)}
 
 
-class Scripted(Check):
+class ScriptedCheck(Check):
     """Looks as told: a text is trouble, "" is well, "hang" never comes back, "raise" is an error."""
 
-    def __init__(self, looks: Sequence[str]) -> None:
-        self._looks = list(looks)
+    def __init__(self, script: Sequence[str]) -> None:
+        self._script = list(script)
         self.times: list[float] = []
 
-    async def look(self) -> Found:
+    async def run(self) -> CheckResult:
         self.times.append(anyio.current_time())
-        told = self._looks.pop(0) if self._looks else ""
-        if told == "hang":
+        step = self._script.pop(0) if self._script else ""
+        if step == "hang":
             await anyio.sleep_forever()
-        if told == "raise":
+        if step == "raise":
             raise OSError(5, "Input/output error")
-        if told == "bug":
+        if step == "bug":
             raise RuntimeError("oops")
-        return Found(told, value=7.0, unit="%")
+        return CheckResult(step, value=7.0, unit="%")
 
 
-class Ear:
+class CallbackRecorder:
     """Hears what a watcher says."""
 
-    def __init__(self, fails: bool = False) -> None:
-        self.said: list[str] = []
+    def __init__(self, restart_fails: bool = False) -> None:
+        self.verdicts: list[str] = []
         self.events: list[str] = []
-        self.figures: list[float] = []
-        self.answers: list[float] = []
-        self._fails = fails
+        self.values: list[float] = []
+        self.first_success_times: list[float] = []
+        self._restart_fails = restart_fails
 
-    def outside(self) -> Outside:
-        return Outside(
-            self._said, self._record, self._answered, lambda value, unit: self.figures.append(value), self._restart
+    def callbacks(self) -> MonitorCallbacks:
+        return MonitorCallbacks(
+            self._on_verdict,
+            self._record_event,
+            self._on_first_success,
+            lambda value, unit: self.values.append(value),
+            self._restart,
         )
 
-    def _said(self, verdict: Verdict) -> None:
-        self.said.append(f"{verdict.state.value} {verdict.message}".strip())
+    def _on_verdict(self, verdict: Verdict) -> None:
+        self.verdicts.append(f"{verdict.state.value} {verdict.message}".strip())
 
-    def _answered(self) -> None:
-        self.answers.append(anyio.current_time())
+    def _on_first_success(self) -> None:
+        self.first_success_times.append(anyio.current_time())
 
-    def _record(self, reason: str, cause: str) -> None:
+    def _record_event(self, reason: str, cause: str) -> None:
         self.events.append(f"{reason} {cause}".strip())
 
     async def _restart(self) -> str:
-        if self._fails:
+        if self._restart_fails:
             raise HasysError("exit status 1")
         return "done"
 
 
 @asynccontextmanager
-async def watching(check: Check, ear: Ear, seconds: float, **settings: object) -> AsyncIterator[None]:
-    watcher = Watcher(check, Settings(**settings), Pace(interval=2.0, timeout=1.0), ear.outside())  # type: ignore[arg-type]
+async def run_monitor(
+    check: Check, recorder: CallbackRecorder, seconds: float, **settings: object
+) -> AsyncIterator[None]:
+    task = MonitorTask(
+        check, EvaluationPolicy(**settings), CheckSchedule(interval=2.0, timeout=1.0), recorder.callbacks()
+    )  # type: ignore[arg-type]
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(watcher.run)
+        tasks.start_soon(task.run)
         await anyio.sleep(seconds)
         tasks.cancel_scope.cancel()
     yield
 
 
-async def test_it_says_each_state_once_and_records_failure_and_recovery() -> None:
-    ear = Ear()
-    async with watching(Scripted(["", "gone", "gone", "gone", ""]), ear, 20, failures=2, action=Action.FAILOVER):
-        assert ear.said == ["Waiting", "Ok", "Failed gone", "Ok"]
-        assert ear.events == ["MonitorFailed gone; Failover", "MonitorRecovered"]
+async def test_each_state_is_reported_once_with_failure_and_recovery_events() -> None:
+    recorder = CallbackRecorder()
+    async with run_monitor(
+        ScriptedCheck(["", "gone", "gone", "gone", ""]),
+        recorder,
+        20,
+        failure_threshold=2,
+        action=FailureAction.FAILOVER,
+    ):
+        assert recorder.verdicts == ["Waiting", "Ok", "Failed gone", "Ok"]
+        assert recorder.events == ["MonitorFailed gone; Failover", "MonitorRecovered"]
 
 
-async def test_the_first_good_look_is_an_answer_and_no_later_one_is() -> None:
-    ear, check = Ear(), Scripted(["gone", "", "", "gone", "gone", "gone", ""])
-    async with watching(check, ear, 20):
-        assert ear.answers == check.times[1:2]
+async def test_first_success_callback_is_invoked_only_once() -> None:
+    recorder, check = CallbackRecorder(), ScriptedCheck(["gone", "", "", "gone", "gone", "gone", ""])
+    async with run_monitor(check, recorder, 20):
+        assert recorder.first_success_times == check.times[1:2]
 
 
-async def test_looks_fall_on_multiples_of_the_interval_and_begin_after_the_start_delay() -> None:
-    check = Scripted([])
-    async with watching(check, Ear(), 11, start_delay=5.0):
+async def test_checks_are_aligned_to_interval_and_begin_after_start_delay() -> None:
+    check = ScriptedCheck([])
+    async with run_monitor(check, CallbackRecorder(), 11, start_delay=5.0):
         assert [time % 2.0 for time in check.times] == [0.0] * len(check.times)
         assert len(check.times) == 3
 
 
 @pytest.mark.parametrize(
-    ("look", "says"),
+    ("step", "expected"),
     [
         ("hang", "Failed no answer within 1 s"),
         ("raise", "Failed Input/output error"),
         ("bug", "Failed internal error: RuntimeError: oops"),
     ],
 )
-async def test_what_hangs_or_breaks_counts_as_failed(look: str, says: str) -> None:
-    ear = Ear()
-    async with watching(Scripted([look] * 9), ear, 12, failures=3):
-        assert ear.said == ["Waiting", says]
+async def test_hang_or_exception_counts_as_failure(step: str, expected: str) -> None:
+    recorder = CallbackRecorder()
+    async with run_monitor(ScriptedCheck([step] * 9), recorder, 12, failure_threshold=3):
+        assert recorder.verdicts == ["Waiting", expected]
 
 
-@pytest.mark.parametrize(("fails", "how"), [(False, "done"), (True, "failed: exit status 1")])
-async def test_each_restart_is_an_event_with_how_it_went(fails: bool, how: str) -> None:
-    ear = Ear(fails)
-    restarts = Restarts(start_time=1.0, retries=2, backoff=1.0)
-    async with watching(Scripted(["gone"] * 20), ear, 30, failures=1, action=Action.RESTART, restarts=restarts):
-        assert ear.events == [
-            f"MonitorRestart gone; restart 1 of 2: {how}",
-            f"MonitorRestart gone; restart 2 of 2: {how}",
+@pytest.mark.parametrize(("fails", "outcome"), [(False, "done"), (True, "failed: exit status 1")])
+async def test_each_restart_is_recorded_as_event_with_outcome(fails: bool, outcome: str) -> None:
+    recorder = CallbackRecorder(fails)
+    restarts = RestartPolicy(start_time=1.0, retries=2, backoff=1.0)
+    async with run_monitor(
+        ScriptedCheck(["gone"] * 20),
+        recorder,
+        30,
+        failure_threshold=1,
+        action=FailureAction.RESTART,
+        restart_policy=restarts,
+    ):
+        assert recorder.events == [
+            f"MonitorRestart gone; restart 1 of 2: {outcome}",
+            f"MonitorRestart gone; restart 2 of 2: {outcome}",
             "MonitorFailed gone after 2 restarts; Failover",
         ]
 
 
-async def test_figures_are_told_at_each_look() -> None:
-    ear = Ear()
-    async with watching(Scripted([]), ear, 9):
-        assert ear.figures == [7.0] * 4 or ear.figures == [7.0] * 5
+async def test_value_is_reported_for_each_check() -> None:
+    recorder = CallbackRecorder()
+    async with run_monitor(ScriptedCheck([]), recorder, 9):
+        assert recorder.values == [7.0] * 4 or recorder.values == [7.0] * 5

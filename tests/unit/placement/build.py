@@ -5,18 +5,18 @@ from __future__ import annotations
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
-from hasys.model.view import Group, Node, NodeSeen
+from hasys.model.view import Group, Node, NodeObservation
 
 _T = TypeVar("_T", Node, Group)
 
 
-def node(name: str, at: float, **changes: object) -> Node:
+def make_node(name: str, at: float, **changes: object) -> Node:
     """One that is well, heard at this time."""
-    seen = NodeSeen(heard=at, confirmed=at, armed=True, agent_alive=True, boot_id="b", last_boot="b")
-    return changed(Node(name, seen=seen), **changes)
+    observation = NodeObservation(heard=at, confirmed=at, armed=True, agent_alive=True, boot_id="b", last_boot="b")
+    return with_changes(Node(name, seen=observation), **changes)
 
 
-def changed(subject: _T, **changes: Any) -> _T:
+def with_changes(subject: _T, **changes: Any) -> _T:
     """With these facts: what is wanted, else what is seen, else what is recorded."""
     for name, value in changes.items():
         if name in {f.name for f in fields(subject)}:

@@ -6,45 +6,45 @@ from dataclasses import replace
 from typing import TypeVar
 
 from hasys.model.records import GroupRecord, NodeRecord, OperationRecord
-from hasys.model.view import Node, View
-from hasys.placement import decide as deciding
-from hasys.placement.conditions import Condition, condition_of
-from hasys.placement.decision import Decision, Event, Write
+from hasys.model.view import ClusterView, Node
+from hasys.placement import decide as decide_module
+from hasys.placement.conditions import NodeCondition, condition_of
+from hasys.placement.decision import Decision, Event, RecordWrite
 
 _R = TypeVar("_R", GroupRecord, NodeRecord, OperationRecord)
 
 
-class Decided(Decision):
+class DecisionSummary(Decision):
     """A decision as tests read it."""
 
     @property
     def groups(self) -> dict[str, GroupRecord]:
-        return self._last(GroupRecord)
+        return self._last_writes(GroupRecord)
 
     @property
     def nodes(self) -> dict[str, NodeRecord]:
-        return self._last(NodeRecord)
+        return self._last_writes(NodeRecord)
 
     @property
     def operations(self) -> dict[str, OperationRecord]:
-        return self._last(OperationRecord)
+        return self._last_writes(OperationRecord)
 
     @property
     def events(self) -> list[Event]:
         return [step for step in self.steps if isinstance(step, Event)]
 
-    def _last(self, kind: type[_R]) -> dict[str, _R]:
-        return {s.name: s.record for s in self.steps if isinstance(s, Write) and isinstance(s.record, kind)}
+    def _last_writes(self, kind: type[_R]) -> dict[str, _R]:
+        return {s.name: s.record for s in self.steps if isinstance(s, RecordWrite) and isinstance(s.record, kind)}
 
 
-def read(decision: Decision) -> Decided:
-    return Decided(decision.changes, decision.next_look)
+def summarize(decision: Decision) -> DecisionSummary:
+    return DecisionSummary(decision.changes, decision.next_check)
 
 
-def decide(view: View, now: float) -> Decided:
+def decide(view: ClusterView, now: float) -> DecisionSummary:
     """At this moment."""
-    return read(deciding.decide(replace(view, now=now)))
+    return summarize(decide_module.decide(replace(view, now=now)))
 
 
-def condition_at(node: Node, now: float, view: View) -> Condition:
+def condition_at(node: Node, now: float, view: ClusterView) -> NodeCondition:
     return condition_of(node, replace(view, now=now))

@@ -6,93 +6,98 @@ import pytest
 
 from hasys.model.records import NodeState
 from hasys.model.timing import PROFILES, Timing
-from hasys.model.view import Node, Role, View
-from hasys.placement.conditions import boot_grace, listening, lost_at
-from tests.unit.placement.build import changed, node
+from hasys.model.view import ClusterView, Node, Role
+from hasys.placement.conditions import boot_grace, discovery_timeout, lost_at
+from tests.unit.placement.build import make_node, with_changes
 from tests.unit.placement.decided import condition_at
 
-PROFILE = pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
+ALL_PROFILES = pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
 
 
-def heard(at: float, *, confirmed: float | None = None) -> Node:
-    return node("n1", at, confirmed=at if confirmed is None else confirmed)
+def node_seen_at(at: float, *, confirmed: float | None = None) -> Node:
+    return make_node("n1", at, confirmed=at if confirmed is None else confirmed)
 
 
-def led(timing: Timing, *, since: float = 0.0, silent_since: float = 0.0, cold: bool = False) -> View:
-    return View(timing, leader_since=since, silent_since=silent_since, now=since, cold=cold)
+def leader_view(timing: Timing, *, since: float = 0.0, silent_since: float = 0.0, cold: bool = False) -> ClusterView:
+    return ClusterView(timing, leader_since=since, silent_since=silent_since, now=since, cold=cold)
 
 
-@PROFILE
-def test_silence_shorter_than_the_suspicion_time_is_forgiven(timing: Timing) -> None:
-    known, view = heard(50.0), led(timing)
-    assert condition_at(known, 50.0 + timing.suspicion * 0.99, view).ready
-    assert condition_at(known, 50.0 + timing.suspicion, view).lost
+@ALL_PROFILES
+def test_node_is_lost_only_after_suspicion_timeout(timing: Timing) -> None:
+    node, view = node_seen_at(50.0), leader_view(timing)
+    assert condition_at(node, 50.0 + timing.suspicion_timeout * 0.99, view).is_ready
+    assert condition_at(node, 50.0 + timing.suspicion_timeout, view).is_lost
 
 
-@PROFILE
-def test_a_node_is_called_lost_before_its_grant_has_ended(timing: Timing) -> None:
+@ALL_PROFILES
+def test_node_is_declared_lost_before_its_grant_expires(timing: Timing) -> None:
     """The commit of the new assignment must be done when the grant ends: then one datagram ends the failover."""
-    assert timing.suspicion + timing.rtt + timing.fsync < timing.grant_over
+    assert timing.suspicion_timeout + timing.rtt + timing.fsync < timing.grant_expiry
 
 
-@PROFILE
-def test_a_deaf_node_is_lost_from_its_last_confirmation_on(timing: Timing) -> None:
-    deaf = heard(60.0, confirmed=60.0 - timing.leader_fallback - 0.01)
-    assert lost_at(deaf, led(timing)) == pytest.approx(60.0 - timing.leader_fallback - 0.01 + timing.suspicion)
+@ALL_PROFILES
+def test_node_that_receives_nothing_is_timed_from_last_confirmation(timing: Timing) -> None:
+    node = node_seen_at(60.0, confirmed=60.0 - timing.leader_fallback - 0.01)
+    assert lost_at(node, leader_view(timing)) == pytest.approx(
+        60.0 - timing.leader_fallback - 0.01 + timing.suspicion_timeout
+    )
 
 
-@PROFILE
-def test_a_node_that_confirms_is_counted_from_when_it_was_heard(timing: Timing) -> None:
-    assert lost_at(heard(60.0, confirmed=60.0 - timing.keepalive), led(timing)) == 60.0 + timing.suspicion
+@ALL_PROFILES
+def test_node_that_confirms_is_timed_from_last_keepalive(timing: Timing) -> None:
+    assert (
+        lost_at(node_seen_at(60.0, confirmed=60.0 - timing.keepalive), leader_view(timing))
+        == 60.0 + timing.suspicion_timeout
+    )
 
 
-LONGER = pytest.mark.parametrize("profile", ["default", "wan"])
+SLOWER_PROFILES = pytest.mark.parametrize("profile", ["default", "wan"])
 """Changed to ``fast``: its leader_fallback and suspicion are shorter than two periods of these."""
 
 
-@LONGER
-def test_who_still_keeps_the_longer_periods_is_not_lost_by_the_shorter_ones(profile: str) -> None:
+@SLOWER_PROFILES
+def test_node_on_old_longer_periods_is_not_lost_under_new_timeouts(profile: str) -> None:
     old, new = PROFILES[profile], PROFILES["fast"]
-    view = led(new.patient(old.ttl))
-    known = heard(60.0, confirmed=60.0 - old.keepalive)  # what it confirms came with its keep-alive before
-    assert condition_at(known, 60.0 + old.keepalive + old.retry, view).ready
-    elected = led(new.patient(old.ttl), since=90.0, silent_since=10.0)
-    assert condition_at(heard(9.0), 90.0 + old.keepalive + 3 * old.retry, elected).ready
-    assert new.patient(new.ttl) == new
+    view = leader_view(new.relaxed_for(old.ttl))
+    node = node_seen_at(60.0, confirmed=60.0 - old.keepalive)  # what it confirms came with its keep-alive before
+    assert condition_at(node, 60.0 + old.keepalive + old.retry, view).is_ready
+    elected = leader_view(new.relaxed_for(old.ttl), since=90.0, silent_since=10.0)
+    assert condition_at(node_seen_at(9.0), 90.0 + old.keepalive + 3 * old.retry, elected).is_ready
+    assert new.relaxed_for(new.ttl) == new
 
 
-@PROFILE
-def test_a_new_leader_listens_before_it_calls_anybody_lost(timing: Timing) -> None:
+@ALL_PROFILES
+def test_new_leader_waits_for_discovery_timeout_before_declaring_node_lost(timing: Timing) -> None:
     """However long the election took."""
-    view = led(timing, since=90.0, silent_since=10.0)
-    assert lost_at(Node("n1"), view) == pytest.approx(90.0 + listening(view))
+    view = leader_view(timing, since=90.0, silent_since=10.0)
+    assert lost_at(Node("n1"), view) == pytest.approx(90.0 + discovery_timeout(view))
     assert condition_at(Node("n1"), 90.0, view).state is NodeState.NOT_READY
 
 
-@PROFILE
-def test_the_loss_of_leader_and_active_together_costs_no_second_suspicion_time(timing: Timing) -> None:
+@ALL_PROFILES
+def test_losing_leader_and_active_together_needs_one_suspicion_timeout(timing: Timing) -> None:
     """Silence counts from the old leader's last round, not from the election."""
     election = timing.election_max + 2 * timing.rtt
-    view = led(timing, since=election, silent_since=0.0)
-    assert lost_at(Node("n1"), view) <= max(timing.suspicion, election + listening(view))
-    assert lost_at(Node("n1"), view) < timing.grant_over + timing.keepalive + 2 * timing.rtt
+    view = leader_view(timing, since=election, silent_since=0.0)
+    assert lost_at(Node("n1"), view) <= max(timing.suspicion_timeout, election + discovery_timeout(view))
+    assert lost_at(Node("n1"), view) < timing.grant_expiry + timing.keepalive + 2 * timing.rtt
 
 
-@PROFILE
-def test_after_a_cold_start_absence_proves_nothing_for_a_while(timing: Timing) -> None:
-    view = led(timing, cold=True)
+@ALL_PROFILES
+def test_absent_node_gets_boot_grace_after_cold_start(timing: Timing) -> None:
+    view = leader_view(timing, cold=True)
     assert lost_at(Node("n1"), view) == pytest.approx(boot_grace(view))
 
 
-def test_fitness_is_told_with_its_reason() -> None:
-    view = led(PROFILES["default"])
-    unarmed = node("n1", 9.0, message="no gate", armed=False)
-    no_agent = node("n1", 9.0, agent_alive=False)
-    assert condition_at(unarmed, 9.0, view).why == "no gate"
-    assert condition_at(no_agent, 9.0, view).why == "its agent does not run"
+def test_not_ready_condition_has_reason() -> None:
+    view = leader_view(PROFILES["default"])
+    unarmed = make_node("n1", 9.0, message="no gate", armed=False)
+    no_agent = make_node("n1", 9.0, agent_alive=False)
+    assert condition_at(unarmed, 9.0, view).reason == "no gate"
+    assert condition_at(no_agent, 9.0, view).reason == "its agent does not run"
 
 
-def test_a_witness_is_judged_by_its_store() -> None:
-    view = led(PROFILES["default"])
-    assert condition_at(Node("w", Role.WITNESS), 999.0, view).ready
-    assert condition_at(changed(Node("w", Role.WITNESS), connected=False), 999.0, view).lost
+def test_witness_condition_follows_its_store_connection() -> None:
+    view = leader_view(PROFILES["default"])
+    assert condition_at(Node("w", Role.WITNESS), 999.0, view).is_ready
+    assert condition_at(with_changes(Node("w", Role.WITNESS), connected=False), 999.0, view).is_lost

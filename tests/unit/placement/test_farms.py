@@ -6,154 +6,161 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.buckets import ALL
+from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.findings import Finding, MonitorAction
 from hasys.model.records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, Group, Node, Resource, ResourceState, View
+from hasys.model.view import Candidate, ClusterView, Group, Node, Resource, ResourceState
 from hasys.placement import farms
-from hasys.placement.shares import shared
+from hasys.placement.shares import distribute_buckets
 from tests.proofs import proves
-from tests.unit.placement.build import changed, node
+from tests.unit.placement.build import make_node, with_changes
 from tests.unit.placement.decided import decide
 
 NOW = 100.0
 NODES = ("n1", "n2", "n3")
-EVENLY = shared({}, dict.fromkeys(NODES, 1))
+EVEN_SHARES = distribute_buckets({}, dict.fromkeys(NODES, 1))
 
 
-def seat(name: str, state: ResourceState = ResourceState.RUNNING) -> Group:
+def make_instance(name: str, state: ResourceState = ResourceState.RUNNING) -> Group:
     app = Resource("Application", "nginx", name, 1, state)
     record = GroupRecord(Assignment(name, 1), Phase.RUNNING)
     return Group(f"web@{name}", (Candidate(name),), owner="web", resources=(app,), record=record)
 
 
-def view(shares: dict[str, int], *failed: str, **weights: int) -> View:
+def make_view(shares: dict[str, int], *failed: str, **weights: int) -> ClusterView:
     """A farm of three nodes with these shares; on the ``failed`` ones nginx does not run."""
     record = GroupRecord(Assignment("n1", 1), Phase.RUNNING, seed=7, shares=shares)
     farm = Group("web", tuple(Candidate(n, weight=weights.get(n, 1)) for n in NODES), farm=True, record=record)
-    seats = [seat(n, ResourceState.FAILED if n in failed else ResourceState.RUNNING) for n in NODES]
-    nodes = {n: _node(n, shares.get(n, 0), serves=n not in failed) for n in NODES}
-    return View(PROFILES["default"], 0.0, 0.0, NOW, nodes=nodes, groups={g.name: g for g in (farm, *seats)})
+    instances = [make_instance(n, ResourceState.FAILED if n in failed else ResourceState.RUNNING) for n in NODES]
+    nodes = {n: _make_node(n, shares.get(n, 0), is_serving=n not in failed) for n in NODES}
+    return ClusterView(PROFILES["default"], 0.0, 0.0, NOW, nodes=nodes, groups={g.name: g for g in (farm, *instances)})
 
 
-def _node(name: str, opened: int, *, serves: bool) -> Node:
-    return node(name, NOW, serving=frozenset({f"web@{name}"} if serves else ()), open={f"web@{name}": opened})
+def _make_node(name: str, opened: int, *, is_serving: bool) -> Node:
+    return make_node(name, NOW, serving=frozenset({f"web@{name}"} if is_serving else ()), open={f"web@{name}": opened})
 
 
-def shares(seen: View) -> dict[str, int]:
+def bucket_counts(view: ClusterView) -> dict[str, int]:
     """Node -> how many buckets it has after the next look."""
-    decided = decide(seen, NOW).groups.get("web")
-    found = decided.shares if decided is not None else seen.groups["web"].record.shares
-    assert sum(found.values()) in (0, ALL), "each client has one node"
-    return {name: buckets.bit_count() for name, buckets in found.items()}
+    record = decide(view, NOW).groups.get("web")
+    shares = record.shares if record is not None else view.groups["web"].record.shares
+    assert sum(shares.values()) in (0, ALL_BUCKETS), "each client has one node"
+    return {name: buckets.bit_count() for name, buckets in shares.items()}
 
 
 @proves("E1")
-def test_every_node_that_serves_gets_its_part_by_weight() -> None:
-    assert sorted(shares(view({})).values()) == [85, 85, 86]
-    assert shares(view({}, n3=2)) == {"n1": 64, "n2": 64, "n3": 128}
-    assert shares(view({}, n3=0)) == {"n1": 128, "n2": 128}
+def test_buckets_are_shared_among_serving_nodes_by_weight() -> None:
+    assert sorted(bucket_counts(make_view({})).values()) == [85, 85, 86]
+    assert bucket_counts(make_view({}, n3=2)) == {"n1": 64, "n2": 64, "n3": 128}
+    assert bucket_counts(make_view({}, n3=0)) == {"n1": 128, "n2": 128}
 
 
-def test_a_new_part_for_each_node_takes_no_time_that_an_event_could_tell() -> None:
-    (event,) = (event for event in decide(view({}), NOW).events if event.reason == "ClientsShared")
+def test_redistribution_event_has_no_duration() -> None:
+    (event,) = (event for event in decide(make_view({}), NOW).events if event.reason == "ClientsShared")
     assert event.duration is None, "it is done at once, however long the farm has run"
 
 
 @proves("E2")
-def test_who_does_not_serve_loses_its_part_at_once_and_nobody_else_does() -> None:
-    after = decide(view(EVENLY, "n2"), NOW).groups["web"].shares
+def test_failed_node_loses_its_buckets_immediately_and_others_keep_theirs() -> None:
+    after = decide(make_view(EVEN_SHARES, "n2"), NOW).groups["web"].shares
     assert after.keys() == {"n1", "n3"}
-    assert all(after[name] & EVENLY[name] == EVENLY[name] for name in after)
+    assert all(after[name] & EVEN_SHARES[name] == EVEN_SHARES[name] for name in after)
 
 
-@pytest.mark.parametrize(("connected", "stops"), [(True, 60.0), (False, 3.0)])
-def test_a_node_that_leaves_stops_when_nobody_is_connected_or_their_time_is_over(connected: bool, stops: float) -> None:
-    seen = view(shared(EVENLY, {"n1": 1, "n3": 1}))
-    to = frozenset({"web@n2"} if connected else ())
-    drained = changed(seen.nodes["n2"], drained=True, connected_to=to)
-    farm = changed(seen.groups["web"], turned_away={"n2": NOW})
-    leaving = replace(seen, nodes={**seen.nodes, "n2": drained}, groups={**seen.groups, "web": farm})
-    assert farms.empty_at(leaving.groups["web@n2"], leaving) == NOW + stops
+@pytest.mark.parametrize(("connected", "stops_after"), [(True, 60.0), (False, 3.0)])
+def test_draining_node_stops_when_connections_end_or_time_out(connected: bool, stops_after: float) -> None:
+    view = make_view(distribute_buckets(EVEN_SHARES, {"n1": 1, "n3": 1}))
+    connected_to = frozenset({"web@n2"} if connected else ())
+    drained = with_changes(view.nodes["n2"], drained=True, connected_to=connected_to)
+    farm = with_changes(view.groups["web"], turned_away={"n2": NOW})
+    leaving = replace(view, nodes={**view.nodes, "n2": drained}, groups={**view.groups, "web": farm})
+    assert farms.drain_deadline(leaving.groups["web@n2"], leaving) == NOW + stops_after
 
 
 @proves("E2")
-def test_who_returns_gets_its_part_when_the_last_change_is_complete() -> None:
-    two = shared(EVENLY, {"n1": 1, "n3": 1})
-    seen = view(two)
-    assert shares(seen)["n2"] == 85
-    late = changed(seen.nodes["n1"], open={"web@n1": EVENLY["n1"] | EVENLY["n2"]})
-    assert shares(replace(seen, nodes={**seen.nodes, "n1": late})).get("n2", 0) == 0
+def test_returning_node_gets_buckets_after_previous_change_completes() -> None:
+    two_nodes = distribute_buckets(EVEN_SHARES, {"n1": 1, "n3": 1})
+    view = make_view(two_nodes)
+    assert bucket_counts(view)["n2"] == 85
+    late = with_changes(view.nodes["n1"], open={"web@n1": EVEN_SHARES["n1"] | EVEN_SHARES["n2"]})
+    assert bucket_counts(replace(view, nodes={**view.nodes, "n1": late})).get("n2", 0) == 0
 
 
-def test_of_nodes_against_which_monitors_speak_one_is_better_than_none() -> None:
+def test_one_node_keeps_serving_when_monitors_fail_on_all_nodes() -> None:
     """What a monitor says never makes a farm serve less than it could."""
-    seen = view(EVENLY)
-    groups = dict(seen.groups)
+    view = make_view(EVEN_SHARES)
+    groups = dict(view.groups)
     for name in NODES:
         finding = Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0)
         groups[f"web@{name}"] = replace(groups[f"web@{name}"], findings=(finding,))
-        found = shares(replace(seen, groups=dict(groups)))
-        assert (found.get(name, 0) == 0) is (name != "n3")
+        counts = bucket_counts(replace(view, groups=dict(groups)))
+        assert (counts.get(name, 0) == 0) is (name != "n3")
 
 
-def test_a_node_whose_monitor_comes_and_goes_gets_clients_again_later_each_time() -> None:
+def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> None:
     """Else a third of them would move to and fro with it."""
-    ill = (Finding("page", "n2", MonitorAction.FAILOVER, "500", 1),)
-    now, one, waits = NOW, seat("n2"), []
+    failures = (Finding("page", "n2", MonitorAction.FAILOVER, "500", 1),)
+    now, instance, waits = NOW, make_instance("n2"), []
     for _ in range(12):
-        one = replace(one, findings=ill).since(one, now, 0)
-        one = replace(one, findings=()).since(one, now := now + 2, 0)
-        seen = replace(view(EVENLY), now=now)
-        waits.append(max(0.0, farms.settled_at(one, seen) - now))
+        instance = replace(instance, findings=failures).with_change_times(instance, now, 0)
+        instance = replace(instance, findings=()).with_change_times(instance, now := now + 2, 0)
+        view = replace(make_view(EVEN_SHARES), now=now)
+        waits.append(max(0.0, farms.stable_at(instance, view) - now))
         now += 3
     assert waits == [0, 5, 10, 20, 40, 80, 160, 300, 300, 300, 300, 300]
-    seen = replace(view(EVENLY), now=now, groups={**view(EVENLY).groups, "web@n2": one})
-    heard = {name: changed(node, heard=now, confirmed=now) for name, node in seen.nodes.items()}
-    seen = replace(seen, nodes=heard)
-    assert shares(seen) == {"n1": 128, "n3": 128}
-    assert "have yet to stay well" in farms.why_none(one, seen)
-    assert decide(seen, now).next_look is not None
-    assert farms.settled_at(one, replace(seen, now=now + farms.FORGOTTEN)) < now, "in the end it is forgotten"
+    view = replace(make_view(EVEN_SHARES), now=now, groups={**make_view(EVEN_SHARES).groups, "web@n2": instance})
+    nodes = {name: with_changes(node, heard=now, confirmed=now) for name, node in view.nodes.items()}
+    view = replace(view, nodes=nodes)
+    assert bucket_counts(view) == {"n1": 128, "n3": 128}
+    assert "have yet to stay well" in farms.explain_no_clients(instance, view)
+    assert decide(view, now).next_check is not None
+    assert farms.stable_at(instance, replace(view, now=now + farms.FLAP_WINDOW_SECONDS)) < now, (
+        "in the end it is forgotten"
+    )
 
 
 @pytest.mark.parametrize("state", [ResourceState.STARTING, ResourceState.FAILED])
-def test_a_farm_is_degraded_by_a_change_only_where_that_fails(state: ResourceState) -> None:
-    seen = view(shared(EVENLY, {"n1": 1, "n3": 1}))
-    begins = seat("n2", state)
-    begins = replace(begins, record=replace(begins.record, phase=Phase.DEGRADED))
-    changed_there = replace(seen, groups={**seen.groups, "web@n2": begins}, changing=frozenset({"web@n2"}))
-    decided = decide(changed_there, NOW).groups.get("web")
-    phase = decided.phase if decided is not None else Phase.RUNNING
+def test_change_degrades_farm_only_when_it_fails(state: ResourceState) -> None:
+    view = make_view(distribute_buckets(EVEN_SHARES, {"n1": 1, "n3": 1}))
+    starting = make_instance("n2", state)
+    starting = replace(starting, record=replace(starting.record, phase=Phase.DEGRADED))
+    changing = replace(view, groups={**view.groups, "web@n2": starting}, changing_instances=frozenset({"web@n2"}))
+    record = decide(changing, NOW).groups.get("web")
+    phase = record.phase if record is not None else Phase.RUNNING
     assert phase is (Phase.DEGRADED if state is ResourceState.FAILED else Phase.RUNNING)
 
 
-@pytest.mark.parametrize("unfit", [False, True])
-def test_clients_leave_a_node_whose_programs_are_about_to_start_again(unfit: bool) -> None:
+@pytest.mark.parametrize("monitors_fail", [False, True])
+def test_buckets_leave_node_whose_processes_are_about_to_restart(monitors_fail: bool) -> None:
     """Also where monitors speak against the others: it would wait for ever."""
-    seen = view(EVENLY)
-    finding = (Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0) for name in NODES)
-    found = {f"web@{one.node}": replace(seen.groups[f"web@{one.node}"], findings=(one,)) for one in finding}
-    groups = {**seen.groups, **(found if unfit else {})}
-    assert shares(replace(seen, groups=groups, changing=frozenset({"web@n1"}))) == {"n2": 128, "n3": 128}
+    view = make_view(EVEN_SHARES)
+    findings = (Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0) for name in NODES)
+    failing = {
+        f"web@{finding.node}": replace(view.groups[f"web@{finding.node}"], findings=(finding,)) for finding in findings
+    }
+    groups = {**view.groups, **(failing if monitors_fail else {})}
+    assert bucket_counts(replace(view, groups=groups, changing_instances=frozenset({"web@n1"}))) == {
+        "n2": 128,
+        "n3": 128,
+    }
 
 
 @pytest.mark.parametrize(("before", "after"), [(Phase.STARTING, Phase.RUNNING), (Phase.DEGRADED, Phase.DEGRADED)])
-def test_a_farm_that_begins_serves_from_its_first_node_on_and_has_lost_nothing(before: Phase, after: Phase) -> None:
-    seen = view(EVENLY)
-    groups = dict(seen.groups)
+def test_starting_farm_is_running_from_its_first_node_unless_degraded(before: Phase, after: Phase) -> None:
+    view = make_view(EVEN_SHARES)
+    groups = dict(view.groups)
     groups["web"] = replace(groups["web"], record=replace(groups["web"].record, phase=before))
     for name in ("n2", "n3"):
-        begins = seat(name, ResourceState.STARTING)
-        groups[f"web@{name}"] = replace(begins, record=replace(begins.record, phase=Phase.STARTING))
-    decided = decide(replace(seen, groups=groups), NOW).groups.get("web")
-    assert (decided.phase if decided is not None else before) is after
+        starting = make_instance(name, ResourceState.STARTING)
+        groups[f"web@{name}"] = replace(starting, record=replace(starting.record, phase=Phase.STARTING))
+    record = decide(replace(view, groups=groups), NOW).groups.get("web")
+    assert (record.phase if record is not None else before) is after
 
 
 @pytest.mark.parametrize("lost", NODES)
-def test_a_new_leader_that_has_not_heard_a_node_leaves_it_its_clients(lost: str) -> None:
-    seen = view(EVENLY)
-    unheard = changed(seen.nodes[lost], heard=None, confirmed=None, boot_id="", serving=frozenset())
-    early = replace(seen, nodes={**seen.nodes, lost: unheard}, leader_since=NOW, silent_since=NOW)
-    assert shares(early)[lost] == EVENLY[lost].bit_count()
+def test_new_leader_leaves_buckets_with_node_it_has_not_seen_yet(lost: str) -> None:
+    view = make_view(EVEN_SHARES)
+    unseen = with_changes(view.nodes[lost], heard=None, confirmed=None, boot_id="", serving=frozenset())
+    early = replace(view, nodes={**view.nodes, lost: unseen}, leader_since=NOW, silent_since=NOW)
+    assert bucket_counts(early)[lost] == EVEN_SHARES[lost].bit_count()

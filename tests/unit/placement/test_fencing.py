@@ -8,8 +8,8 @@ import pytest
 
 from hasys.model.records import Assignment, FencingRecord, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, Fencing, Group, Node, Operation, OperationType, Role, View
-from hasys.placement.decision import AskFence, Write
+from hasys.model.view import Candidate, ClusterView, Fencing, Group, Node, Operation, OperationType, Role
+from hasys.placement.decision import FenceRequest, RecordWrite
 from tests.proofs import proves
 from tests.unit.placement import build
 from tests.unit.placement.decided import decide
@@ -17,59 +17,59 @@ from tests.unit.placement.decided import decide
 pytestmark = proves("A27")
 
 TIMING = PROFILES["default"]
-LOST = 50.0 + TIMING.suspicion
+LOST_AT = 50.0 + TIMING.suspicion_timeout
 FENCING = Fencing("fence_dummy", delay=5.0)
-OP = Operation("fence-n1-1", OperationType.FENCE, node="n1", by="n2", timeout=60.0, since=LOST + 5.0)
-UNDER_WAY = replace(FENCING, record=FencingRecord("fence-n1-1"))
-BEGUN = OperationRecord(OperationState.RUNNING)
+OP = Operation("fence-n1-1", OperationType.FENCE, node="n1", executor="n2", timeout=60.0, since=LOST_AT + 5.0)
+IN_PROGRESS = replace(FENCING, record=FencingRecord("fence-n1-1"))
+RUNNING = OperationRecord(OperationState.RUNNING)
 
 
-def node(name: str, heard: float, **changes: object) -> Node:
+def make_node(name: str, seen_at: float, **changes: object) -> Node:
     boot = f"boot of {name}"
-    return build.node(name, heard, **{"boot_id": boot, "last_boot": boot, **changes})
+    return build.make_node(name, seen_at, **{"boot_id": boot, "last_boot": boot, **changes})
 
 
-def group(holder: str = "n1") -> Group:
+def make_group(holder: str = "n1") -> Group:
     return Group("web", (Candidate("n1", 2), Candidate("n2", 1)), record=GroupRecord(Assignment(holder, 4)))
 
 
-def view(now: float, *, n1: Node, held: Group | None = None, op: Operation | None = None) -> View:
-    nodes = {"n1": n1, "n2": node("n2", now), "n3": node("n3", now), "w": Node("w", Role.WITNESS)}
-    groups = {"web": held or group()}
-    return View(TIMING, 0.0, 0.0, now, nodes=nodes, groups=groups, operations=(op,) if op else ())
+def make_view(now: float, *, n1: Node, group: Group | None = None, op: Operation | None = None) -> ClusterView:
+    nodes = {"n1": n1, "n2": make_node("n2", now), "n3": make_node("n3", now), "w": Node("w", Role.WITNESS)}
+    groups = {"web": group or make_group()}
+    return ClusterView(TIMING, 0.0, 0.0, now, nodes=nodes, groups=groups, operations=(op,) if op else ())
 
 
-def asked(now: float, seen: View) -> list[AskFence]:
-    return [step for step in decide(seen, now).steps if isinstance(step, AskFence)]
+def fence_requests(now: float, view: ClusterView) -> list[FenceRequest]:
+    return [step for step in decide(view, now).steps if isinstance(step, FenceRequest)]
 
 
-def ended(now: float, seen: View) -> list[str]:
+def fence_errors(now: float, view: ClusterView) -> list[str]:
     """Why each fence that ended was in vain; empty: it was not."""
-    writes = (step for step in decide(seen, now).steps if isinstance(step, Write))
+    writes = (step for step in decide(view, now).steps if isinstance(step, RecordWrite))
     return [step.record.failed for step in writes if isinstance(step.record, FencingRecord)]
 
 
-def confirmed(now: float, seen: View) -> list[str]:
+def fenced_boots(now: float, view: ClusterView) -> list[str]:
     """The boots that count as off."""
-    return [record.fence_boot_id for record in decide(seen, now).nodes.values() if record.fence_confirmed]
+    return [record.fence_boot_id for record in decide(view, now).nodes.values() if record.fence_confirmed]
 
 
-def states(now: float, seen: View) -> list[OperationState]:
-    return [record.state for record in decide(seen, now).operations.values()]
+def operation_states(now: float, view: ClusterView) -> list[OperationState]:
+    return [record.state for record in decide(view, now).operations.values()]
 
 
-def reasons(now: float, seen: View) -> list[str]:
-    return [event.reason for event in decide(seen, now).events]
+def event_reasons(now: float, view: ClusterView) -> list[str]:
+    return [event.reason for event in decide(view, now).events]
 
 
-def test_a_node_is_fenced_when_it_has_been_lost_for_the_delay_and_not_before() -> None:
-    lost = node("n1", 50.0, fencing=FENCING)
-    early = view(LOST + 4.9, n1=lost)
-    assert asked(LOST + 4.9, early) == []
-    assert (decide(early, LOST + 4.9).next_look or 0.0) <= LOST + 5.0
-    seen = view(LOST + 5.0, n1=lost)
-    assert asked(LOST + 5.0, seen) == [AskFence("n1", "n2", "n2 with fence_dummy: no keep-alive")]
-    assert "FenceStarted" in reasons(LOST + 5.0, seen)
+def test_lost_node_is_fenced_only_after_delay() -> None:
+    lost = make_node("n1", 50.0, fencing=FENCING)
+    early = make_view(LOST_AT + 4.9, n1=lost)
+    assert fence_requests(LOST_AT + 4.9, early) == []
+    assert (decide(early, LOST_AT + 4.9).next_check or 0.0) <= LOST_AT + 5.0
+    view = make_view(LOST_AT + 5.0, n1=lost)
+    assert fence_requests(LOST_AT + 5.0, view) == [FenceRequest("n1", "n2", "n2 with fence_dummy: no keep-alive")]
+    assert "FenceStarted" in event_reasons(LOST_AT + 5.0, view)
 
 
 @pytest.mark.parametrize(
@@ -78,110 +78,116 @@ def test_a_node_is_fenced_when_it_has_been_lost_for_the_delay_and_not_before() -
         {"fencing": None},
         {"fence_confirmed": True},
         {"shutdown_boot_id": "boot of n1"},
-        {"fencing": UNDER_WAY},
+        {"fencing": IN_PROGRESS},
         {"fencing": replace(FENCING, record=FencingRecord(failed="no route to the device"))},
     ],
     ids=["no fencing", "known to be off", "shut down in order", "under way", "failed already"],
 )
-def test_it_is_asked_for_once_and_only_when_it_helps(changes: dict[str, object]) -> None:
-    lost = node("n1", 50.0, **{"fencing": FENCING, **changes})
-    assert asked(LOST + 60.0, view(LOST + 60.0, n1=lost)) == []
+def test_fence_is_requested_only_once_and_only_when_useful(changes: dict[str, object]) -> None:
+    lost = make_node("n1", 50.0, **{"fencing": FENCING, **changes})
+    assert fence_requests(LOST_AT + 60.0, make_view(LOST_AT + 60.0, n1=lost)) == []
 
 
-def test_a_node_that_holds_nothing_is_left_alone() -> None:
-    lost = node("n1", 50.0, fencing=FENCING)
-    assert asked(LOST + 60.0, view(LOST + 60.0, n1=lost, held=group("n2"))) == []
-    may = build.changed(group("n2"), may_hold=frozenset({"n1"}))
-    assert asked(LOST + 60.0, view(LOST + 60.0, n1=lost, held=may))
+def test_lost_node_that_holds_nothing_is_not_fenced() -> None:
+    lost = make_node("n1", 50.0, fencing=FENCING)
+    assert fence_requests(LOST_AT + 60.0, make_view(LOST_AT + 60.0, n1=lost, group=make_group("n2"))) == []
+    maybe_held = build.with_changes(make_group("n2"), may_hold=frozenset({"n1"}))
+    assert fence_requests(LOST_AT + 60.0, make_view(LOST_AT + 60.0, n1=lost, group=maybe_held))
 
 
-def test_only_a_node_that_reaches_the_device_and_lives_does_it() -> None:
-    lost = node("n1", 50.0, fencing=replace(FENCING, nodes=("n3",)))
-    assert asked(LOST + 5.0, view(LOST + 5.0, n1=lost))[0].by == "n3"
-    lost = node("n1", 50.0, fencing=replace(FENCING, nodes=("n1", "gone", "w")))
-    assert asked(LOST + 5.0, view(LOST + 5.0, n1=lost)) == []
+def test_executor_must_be_live_node_that_reaches_fence_device() -> None:
+    lost = make_node("n1", 50.0, fencing=replace(FENCING, nodes=("n3",)))
+    assert fence_requests(LOST_AT + 5.0, make_view(LOST_AT + 5.0, n1=lost))[0].executor == "n3"
+    lost = make_node("n1", 50.0, fencing=replace(FENCING, nodes=("n1", "gone", "w")))
+    assert fence_requests(LOST_AT + 5.0, make_view(LOST_AT + 5.0, n1=lost)) == []
 
 
-def test_a_node_that_is_heard_again_in_time_is_not_switched_off() -> None:
-    now = LOST + 5.0
-    seen = view(now, n1=node("n1", now, fencing=UNDER_WAY), op=OP)
-    assert states(now, seen) == [OperationState.FAILED]
-    assert ended(now, seen) == [""]
+def test_node_that_returns_in_time_is_not_fenced() -> None:
+    now = LOST_AT + 5.0
+    view = make_view(now, n1=make_node("n1", now, fencing=IN_PROGRESS), op=OP)
+    assert operation_states(now, view) == [OperationState.FAILED]
+    assert fence_errors(now, view) == [""]
 
 
-def test_a_fence_that_succeeded_counts_as_fence_confirm() -> None:
-    now = LOST + 9.0
-    op = replace(OP, record=BEGUN, outcome="fence_dummy: reboot 0.4 s", succeeded=True)
-    seen = view(now, n1=node("n1", 50.0, fencing=UNDER_WAY), op=op)
-    assert confirmed(now, seen) == ["boot of n1"]
-    assert "NodeFenced" in reasons(now, seen)
-    assert states(now, seen) == [OperationState.SUCCEEDED]
+def test_successful_fence_counts_as_fence_confirm() -> None:
+    now = LOST_AT + 9.0
+    op = replace(OP, record=RUNNING, outcome="fence_dummy: reboot 0.4 s", succeeded=True)
+    view = make_view(now, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), op=op)
+    assert fenced_boots(now, view) == ["boot of n1"]
+    assert "NodeFenced" in event_reasons(now, view)
+    assert operation_states(now, view) == [OperationState.SUCCEEDED]
 
 
-def test_a_leader_that_never_heard_the_node_records_the_boot_that_its_store_heard_before() -> None:
-    now = LOST + 9.0
-    op = replace(OP, record=BEGUN, outcome="fence_dummy: off 0.4 s", succeeded=True)
-    unheard = node("n1", 50.0, fencing=UNDER_WAY, confirmed=None, boot_id="")
-    assert confirmed(now, view(now, n1=unheard, op=op)) == ["boot of n1"]
+def test_leader_that_never_saw_node_confirms_boot_its_store_saw_last() -> None:
+    now = LOST_AT + 9.0
+    op = replace(OP, record=RUNNING, outcome="fence_dummy: off 0.4 s", succeeded=True)
+    unseen = make_node("n1", 50.0, fencing=IN_PROGRESS, confirmed=None, boot_id="")
+    assert fenced_boots(now, make_view(now, n1=unseen, op=op)) == ["boot of n1"]
 
 
 @proves("A18")
-def test_a_node_that_led_and_is_lost_will_be_rebooted_as_any_other() -> None:
-    unheard = node("n1", 50.0, confirmed=None, boot_id="")
-    decision = decide(view(LOST + 1.0, n1=unheard, held=build.changed(group(), reboots=True)), LOST + 1.0)
-    wanted = decision.nodes["n1"].reboot
-    assert wanted is not None
-    assert wanted.boot_id == "boot of n1"
+def test_lost_former_leader_is_scheduled_for_reboot_like_any_node() -> None:
+    unseen = make_node("n1", 50.0, confirmed=None, boot_id="")
+    decision = decide(
+        make_view(LOST_AT + 1.0, n1=unseen, group=build.with_changes(make_group(), reboots=True)), LOST_AT + 1.0
+    )
+    reboot = decision.nodes["n1"].reboot
+    assert reboot is not None
+    assert reboot.boot_id == "boot of n1"
 
 
 @proves("S1b")
-def test_the_next_boot_of_a_rebooted_node_is_not_taken_for_the_one_that_was_fenced() -> None:
-    now = LOST + 9.0
-    op = replace(OP, record=BEGUN, outcome="fence_dummy: reboot 8.0 s", succeeded=True)
-    seen = view(now, n1=node("n1", now, fencing=UNDER_WAY, boot_id="next"), op=op)
-    assert confirmed(now, seen) == []
-    assert ended(now, seen) == [""]
+def test_fence_does_not_confirm_next_boot_of_rebooted_node() -> None:
+    now = LOST_AT + 9.0
+    op = replace(OP, record=RUNNING, outcome="fence_dummy: reboot 8.0 s", succeeded=True)
+    view = make_view(now, n1=make_node("n1", now, fencing=IN_PROGRESS, boot_id="next"), op=op)
+    assert fenced_boots(now, view) == []
+    assert fence_errors(now, view) == [""]
 
 
-def test_a_fence_that_failed_confirms_nothing_and_calls_for_an_operator() -> None:
-    now = LOST + 9.0
-    op = replace(OP, record=BEGUN, outcome="fence_dummy: exit status 1", succeeded=False)
-    seen = view(now, n1=node("n1", 50.0, fencing=UNDER_WAY), op=op)
-    assert confirmed(now, seen) == []
-    assert ended(now, seen) == ["fence_dummy: exit status 1"]
-    assert "FenceFailed" in reasons(now, seen)
+def test_failed_fence_confirms_nothing_and_emits_event() -> None:
+    now = LOST_AT + 9.0
+    op = replace(OP, record=RUNNING, outcome="fence_dummy: exit status 1", succeeded=False)
+    view = make_view(now, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), op=op)
+    assert fenced_boots(now, view) == []
+    assert fence_errors(now, view) == ["fence_dummy: exit status 1"]
+    assert "FenceFailed" in event_reasons(now, view)
 
 
-def test_a_group_that_waits_for_a_fence_that_failed_says_what_to_do() -> None:
-    moved = Assignment("n1", 4).moved("n2", "n1 is lost", revoke=True)
-    waits = build.changed(group(), assignment=moved, may_hold=frozenset({"n1"}))
+def test_group_blocked_by_failed_fence_has_instructions_in_reason() -> None:
+    moved = Assignment("n1", 4).move_to("n2", "n1 is lost", revoke=True)
+    waiting = build.with_changes(make_group(), assignment=moved, may_hold=frozenset({"n1"}))
     failed = replace(FENCING, record=FencingRecord(failed="fence_dummy: exit status 1"))
-    found = decide(view(LOST + 30, n1=node("n1", 50.0, fencing=failed), held=waits), LOST + 30).groups["web"]
-    assert (found.phase, found.reason) == (
+    record = decide(
+        make_view(LOST_AT + 30, n1=make_node("n1", 50.0, fencing=failed), group=waiting), LOST_AT + 30
+    ).groups["web"]
+    assert (record.phase, record.reason) == (
         Phase.BLOCKED,
         "n1 is lost and may still run it, and was not switched off: fence_dummy: exit status 1; "
         "switch n1 off for sure and hasys fence-confirm n1",
     )
-    trying = decide(view(LOST + 30, n1=node("n1", 50.0, fencing=UNDER_WAY), held=waits), LOST + 30).groups["web"]
-    assert trying.phase is Phase.FAILING_OVER
+    in_progress = decide(
+        make_view(LOST_AT + 30, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), group=waiting), LOST_AT + 30
+    ).groups["web"]
+    assert in_progress.phase is Phase.FAILING_OVER
 
 
-def test_a_failure_is_forgotten_when_the_node_is_heard_again() -> None:
-    seen = view(80.0, n1=node("n1", 80.0, fencing=replace(FENCING, record=FencingRecord(failed="no route"))))
-    assert ended(80.0, seen) == [""]
+def test_fence_failure_is_cleared_when_node_returns() -> None:
+    view = make_view(80.0, n1=make_node("n1", 80.0, fencing=replace(FENCING, record=FencingRecord(failed="no route"))))
+    assert fence_errors(80.0, view) == [""]
 
 
-def test_another_node_takes_over_when_the_one_that_was_at_it_is_lost() -> None:
-    now = LOST + 9.0
-    seen = view(now, n1=node("n1", 50.0, fencing=UNDER_WAY), op=replace(OP, record=BEGUN))
-    seen = replace(seen, nodes={**seen.nodes, "n2": node("n2", 50.0)})
-    assert ended(now, seen) == [""]
-    again = view(now, n1=node("n1", 50.0, fencing=FENCING))
-    again = replace(again, nodes={**again.nodes, "n2": node("n2", 50.0)})
-    assert asked(now, again)[0].by == "n3"
+def test_another_node_executes_fence_when_executor_is_lost() -> None:
+    now = LOST_AT + 9.0
+    view = make_view(now, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), op=replace(OP, record=RUNNING))
+    view = replace(view, nodes={**view.nodes, "n2": make_node("n2", 50.0)})
+    assert fence_errors(now, view) == [""]
+    retry_view = make_view(now, n1=make_node("n1", 50.0, fencing=FENCING))
+    retry_view = replace(retry_view, nodes={**retry_view.nodes, "n2": make_node("n2", 50.0)})
+    assert fence_requests(now, retry_view)[0].executor == "n3"
 
 
-def test_one_that_never_says_how_it_ended_is_given_up() -> None:
-    now = LOST + 5.0 + 6 * 60.0 + 30.0
-    seen = view(now, n1=node("n1", 50.0, fencing=UNDER_WAY), op=replace(OP, record=BEGUN))
-    assert states(now, seen) == [OperationState.FAILED]
+def test_fence_without_outcome_fails_after_timeout() -> None:
+    now = LOST_AT + 5.0 + 6 * 60.0 + 30.0
+    view = make_view(now, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), op=replace(OP, record=RUNNING))
+    assert operation_states(now, view) == [OperationState.FAILED]

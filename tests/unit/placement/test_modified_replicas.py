@@ -9,86 +9,95 @@ import pytest
 
 from hasys.model.copyset import CopySet, Notes
 from hasys.model.records import Assignment, GroupRecord
-from hasys.model.view import Copied, Group, Operation, OperationType
+from hasys.model.view import DirectoryReplica, Group, Operation, OperationType
 from hasys.placement import directories
-from tests.unit.placement.test_directories import BOOT, SET, WHOLE, decided, group, view
+from tests.unit.placement.test_directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 
-CLEAN = Copied(f"{BOOT}.8", Notes(copies=SET, line="line"))
-DOUBTFUL = Copied(f"{BOOT}.9", Notes(copies=SET))
-MODIFIED = Copied(f"{BOOT}.9", Notes(copies=SET, modified=True))
-
-
-def after(made: Group) -> CopySet:
-    return decided(made).groups["shop"].directories
+CLEAN = DirectoryReplica(f"{BOOT}.8", Notes(copies=IN_SYNC_SET, line="line"))
+DOUBTFUL = DirectoryReplica(f"{BOOT}.9", Notes(copies=IN_SYNC_SET))
+MODIFIED = DirectoryReplica(f"{BOOT}.9", Notes(copies=IN_SYNC_SET, modified=True))
 
 
-@pytest.mark.parametrize("copies", [SET, replace(SET, kept=True), replace(SET, permitted="n1")])
-def test_the_untouched_replica_is_promoted_in_place_of_the_modified_last_writer(copies: CopySet) -> None:
-    made = group(copies, {"n1": MODIFIED, "n2": CLEAN})
-    assert "was modified" in directories.why_not("n1", made, view(made))
-    assert (after(made).permitted, after(made).lossy) == ("n2", False)
+def next_in_sync_set(group: Group) -> CopySet:
+    return decide_for(group).groups["shop"].directories
 
 
-def test_if_every_replica_is_modified_only_a_user_can_choose_one() -> None:
-    told = {"n1": MODIFIED, "n2": MODIFIED}
-    assert not after(group(SET, told)).permitted
-    chosen = group(SET.forcing("n2"), told)
-    assert not directories.why_not("n2", chosen, view(chosen))
-    assert after(chosen).permitted == "n2"
+@pytest.mark.parametrize(
+    "in_sync_set", [IN_SYNC_SET, replace(IN_SYNC_SET, kept=True), replace(IN_SYNC_SET, permitted="n1")]
+)
+def test_unmodified_replica_is_promoted_instead_of_modified_last_primary(in_sync_set: CopySet) -> None:
+    group = make_group(in_sync_set, {"n1": MODIFIED, "n2": CLEAN})
+    assert "was modified" in directories.find_obstacle("n1", group, make_view(group))
+    assert (next_in_sync_set(group).permitted, next_in_sync_set(group).lossy) == ("n2", False)
 
 
-def test_a_stopped_group_can_be_forced_only_if_no_node_could_start_it() -> None:
-    stopped = GroupRecord(Assignment("", 2, stopped=True), directories=SET)
+def test_user_must_choose_when_every_replica_is_modified() -> None:
+    reports = {"n1": MODIFIED, "n2": MODIFIED}
+    assert not next_in_sync_set(make_group(IN_SYNC_SET, reports)).permitted
+    chosen = make_group(IN_SYNC_SET.force_primary("n2"), reports)
+    assert not directories.find_obstacle("n2", chosen, make_view(chosen))
+    assert next_in_sync_set(chosen).permitted == "n2"
+
+
+def test_stopped_group_can_be_forced_only_when_no_node_could_start_it() -> None:
+    stopped = GroupRecord(Assignment("", 2, stopped=True), directories=IN_SYNC_SET)
     force = Operation("f", OperationType.FAILOVER, "shop", "n1", accept_loss=True)
-    refused = decided(group(told={"n1": MODIFIED, "n2": Copied(WHOLE["n2"])}, record=stopped), force)
+    refused = decide_for(
+        make_group(reports={"n1": MODIFIED, "n2": DirectoryReplica(INCARNATIONS["n2"])}, record=stopped), force
+    )
     assert "hasys start shop" in refused.operations["f"].message
-    forced = decided(group(told={"n1": MODIFIED, "n2": MODIFIED}, record=stopped), force).groups["shop"]
+    forced = decide_for(make_group(reports={"n1": MODIFIED, "n2": MODIFIED}, record=stopped), force).groups["shop"]
     assert forced.assignment.node == "n1"
     assert forced.directories.is_chosen("n1")
 
 
-def test_a_report_from_before_the_resync_does_not_count_once_the_set_has_accepted_the_replica() -> None:
-    made = group(SET, {"n1": Copied(WHOLE["n1"]), "n2": replace(MODIFIED, life=WHOLE["n2"])})
-    assert not directories.why_not("n2", made, view(made))
+def test_report_from_before_resync_is_ignored_once_replica_is_in_sync() -> None:
+    group = make_group(
+        IN_SYNC_SET,
+        {"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": replace(MODIFIED, incarnation=INCARNATIONS["n2"])},
+    )
+    assert not directories.find_obstacle("n2", group, make_view(group))
 
 
-def test_a_doubtful_replica_is_the_last_resort_and_starts_a_new_line() -> None:
-    assert after(group(SET, {"n1": DOUBTFUL, "n2": CLEAN})).permitted == "n2"
-    last = after(group(SET, {"n1": DOUBTFUL, "n2": MODIFIED}))
+def test_doubtful_replica_is_last_resort_and_starts_new_timeline() -> None:
+    assert next_in_sync_set(make_group(IN_SYNC_SET, {"n1": DOUBTFUL, "n2": CLEAN})).permitted == "n2"
+    last = next_in_sync_set(make_group(IN_SYNC_SET, {"n1": DOUBTFUL, "n2": MODIFIED}))
     assert (last.permitted, last.lossy) == ("n1", True)
 
 
-def created_again(first: str, modified: str = "", copies: CopySet = SET, **notes: Any) -> Group:
+def recreated_group(
+    first: str, modified: str = "", in_sync_set: CopySet = IN_SYNC_SET, **metadata_changes: Any
+) -> Group:
     """Return a new group on the directories of one that was deleted."""
-    left = Notes(copies=copies, **{"released": True, **notes})
-    told = {node: Copied(f"{BOOT}.9", replace(left, modified=node in modified)) for node in WHOLE}
-    return group(told=told, record=GroupRecord(), first_copy=first)
+    metadata = Notes(copies=in_sync_set, **{"released": True, **metadata_changes})
+    reports = {
+        node: DirectoryReplica(f"{BOOT}.9", replace(metadata, modified=node in modified)) for node in INCARNATIONS
+    }
+    return make_group(reports=reports, record=GroupRecord(), first_copy=first)
 
 
 @pytest.mark.parametrize(
     ("first", "modified", "members"),
     [("n2", "n2", ["n2"]), ("n2", "", ["n2"]), ("n2", "n1 n2", ["n2"]), ("", "n1", ["n1"]), ("", "", ["n1", "n2"])],
 )
-def test_a_group_that_is_created_again_starts_on_the_files_that_the_user_means(
-    first: str, modified: str, members: list[str]
-) -> None:
-    formed = after(created_again(first, modified))
+def test_recreated_group_starts_on_the_files_the_user_intends(first: str, modified: str, members: list[str]) -> None:
+    formed = next_in_sync_set(recreated_group(first, modified))
     assert sorted(formed.members) == members
-    assert formed.generation > SET.generation
+    assert formed.generation > IN_SYNC_SET.generation
     assert bool(formed.line) == (len(members) == 2), "a new line makes the other node quarantine its files"
 
 
 @pytest.mark.parametrize(
-    ("made", "why"),
+    ("group", "reason"),
     [
-        (created_again("", "n2"), "the files on n2 changed after the group was deleted"),
-        (created_again("n2", copies=replace(SET, members={"n1": "x"})), "only n1 had all changes"),
+        (recreated_group("", "n2"), "the files on n2 changed after the group was deleted"),
+        (recreated_group("n2", in_sync_set=replace(IN_SYNC_SET, members={"n1": "x"})), "only n1 had all changes"),
     ],
 )
-def test_a_group_that_is_created_again_waits_if_the_choice_is_unclear(made: Group, why: str) -> None:
-    assert not after(made).members
-    assert why in directories.why_not("n1", made, view(made))
+def test_recreated_group_waits_when_choice_of_replica_is_unclear(group: Group, reason: str) -> None:
+    assert not next_in_sync_set(group).members
+    assert reason in directories.find_obstacle("n1", group, make_view(group))
 
 
-def test_first_copy_does_not_count_when_only_the_store_was_lost() -> None:
-    assert after(created_again("n2", released=False, line="line")).members == SET.members
+def test_first_copy_is_ignored_when_only_store_was_lost() -> None:
+    assert next_in_sync_set(recreated_group("n2", released=False, line="line")).members == IN_SYNC_SET.members

@@ -9,95 +9,95 @@ import pytest
 from hasys.model.findings import Finding, MonitorAction
 from hasys.model.records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, Group, GroupSeen, Resource, ResourceState, View
+from hasys.model.view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
 from hasys.placement import choice
-from hasys.placement.redundancy import why_alone
+from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.build import changed, node
-from tests.unit.placement.decided import Decided, decide
+from tests.unit.placement.build import make_node, with_changes
+from tests.unit.placement.decided import DecisionSummary, decide
 
 NOW = 100.0
 APP = Resource("Application", "app", "n1", 3, ResourceState.RUNNING)
 BUSY = Finding("busy", "n1", MonitorAction.FAILOVER, "processor use is at or over 90 %", epoch=3, since=NOW)
-GATEWAY = Finding("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NOW - 1, patience=8.0)
+GATEWAY = Finding("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NOW - 1, grace_period=8.0)
 
 
-def view(*findings: Finding, **changes: object) -> View:
+def make_view(*findings: Finding, **changes: object) -> ClusterView:
     """Group web runs on n1; n2 could take it."""
-    nodes = [node(n, NOW) for n in ("n1", "n2")]
+    nodes = [make_node(n, NOW) for n in ("n1", "n2")]
     web = Group(
         "web",
         (Candidate("n1", 100), Candidate("n2", 50)),
         resources=(APP,),
         findings=findings,
         record=GroupRecord(Assignment("n1", 3), Phase.RUNNING),
-        seen=GroupSeen(may_hold=frozenset({"n1"})),
+        seen=GroupObservation(may_hold=frozenset({"n1"})),
     )
-    web = changed(web, **changes)
-    whole = View(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW, groups={"web": web})
-    return replace(whole, nodes={n.name: n for n in nodes})
+    web = with_changes(web, **changes)
+    view = ClusterView(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW, groups={"web": web})
+    return replace(view, nodes={n.name: n for n in nodes})
 
 
-def moved(decision: Decided) -> list[str]:
+def move_targets(decision: DecisionSummary) -> list[str]:
     """Where the group goes."""
     return [record.assignment.node for record in decision.groups.values() if record.assignment.epoch > 3]
 
 
-def phases(decision: Decided) -> list[tuple[Phase, str]]:
+def phases(decision: DecisionSummary) -> list[tuple[Phase, str]]:
     return [(record.phase, record.reason) for record in decision.groups.values()]
 
 
-def test_a_failover_monitor_of_the_active_moves_the_group_in_order_and_counts_against_the_node() -> None:
-    decision = decide(view(BUSY), NOW)
-    assigned = decision.groups["web"].assignment
-    assert (assigned.node, assigned.revoked) == ("n2", False)
-    assert assigned.cause == "monitor busy: processor use is at or over 90 %"
+def test_failover_monitor_moves_group_gracefully_and_records_node_failure() -> None:
+    decision = decide(make_view(BUSY), NOW)
+    assignment = decision.groups["web"].assignment
+    assert (assignment.node, assignment.revoked) == ("n2", False)
+    assert assignment.cause == "monitor busy: processor use is at or over 90 %"
     assert list(decision.groups["web"].failures) == ["n1"]
 
 
 @pytest.mark.parametrize("finding", [replace(BUSY, epoch=2), replace(BUSY, node="n2"), replace(GATEWAY, node="n2")])
-def test_what_was_found_under_another_epoch_or_on_another_node_moves_nothing(finding: Finding) -> None:
-    assert moved(decide(view(finding), NOW)) == []
+def test_finding_from_other_epoch_or_node_moves_nothing(finding: Finding) -> None:
+    assert move_targets(decide(make_view(finding), NOW)) == []
 
 
 @proves("L3")
-def test_each_node_is_tried_once_and_then_the_group_stays_degraded_with_the_reason() -> None:
-    decision = decide(view(BUSY, failures={"n2": Failure(2, "the same")}), NOW)
-    assert moved(decision) == []
+def test_group_stays_degraded_with_reason_after_each_node_was_tried() -> None:
+    decision = decide(make_view(BUSY, failures={"n2": Failure(2, "the same")}), NOW)
+    assert move_targets(decision) == []
     reason = "monitor busy: processor use is at or over 90 %; no other node is better"
     assert phases(decision) == [(Phase.DEGRADED, reason)]
 
 
-def test_others_get_time_to_find_the_same_and_what_all_have_lost_moves_nothing() -> None:
-    waiting = decide(view(GATEWAY), NOW)
-    assert moved(waiting) == []
-    assert waiting.next_look is not None
-    assert NOW < waiting.next_look <= NOW + 7.0
+def test_move_waits_for_grace_period_and_is_skipped_when_all_nodes_fail() -> None:
+    waiting = decide(make_view(GATEWAY), NOW)
+    assert move_targets(waiting) == []
+    assert waiting.next_check is not None
+    assert NOW < waiting.next_check <= NOW + 7.0
     assert phases(waiting) == [(Phase.DEGRADED, "monitor gateway: no answer")]
     late = replace(GATEWAY, since=NOW - 8.0)
-    assert moved(decide(view(late), NOW)) == ["n2"]
-    assert moved(decide(view(late, replace(late, node="n2")), NOW)) == []
+    assert move_targets(decide(make_view(late), NOW)) == ["n2"]
+    assert move_targets(decide(make_view(late, replace(late, node="n2")), NOW)) == []
 
 
 @pytest.mark.parametrize(
     ("changes", "hint"), [({"manual": True}, "failover is Manual"), ({"paused": True}, "it is paused")]
 )
-def test_without_automatic_failover_it_stays_and_says_so(changes: dict[str, object], hint: str) -> None:
-    decision = decide(view(BUSY, **changes), NOW)
-    assert moved(decision) == []
+def test_group_stays_with_reason_when_automatic_failover_is_off(changes: dict[str, object], hint: str) -> None:
+    decision = decide(make_view(BUSY, **changes), NOW)
+    assert move_targets(decision) == []
     ((phase, reason),) = phases(decision)
     assert phase is Phase.DEGRADED
     assert hint in reason
 
 
-def test_a_stop_monitor_stops_the_group_and_pauses_it() -> None:
-    decision = decide(view(replace(BUSY, action=MonitorAction.STOP)), NOW)
-    assert moved(decision) == [""]
+def test_stop_monitor_stops_and_pauses_group() -> None:
+    decision = decide(make_view(replace(BUSY, action=MonitorAction.STOP)), NOW)
+    assert move_targets(decision) == [""]
     assert decision.groups["web"].paused
 
 
-def test_a_stopped_group_says_which_monitor_stopped_it() -> None:
-    stopped = view(
+def test_stopped_group_names_monitor_that_stopped_it() -> None:
+    stopped = make_view(
         assignment=Assignment("", 4, cause="monitor halt: no"), paused=True, may_hold=frozenset(), resources=()
     )
     ((phase, reason),) = phases(decide(stopped, NOW))
@@ -105,9 +105,9 @@ def test_a_stopped_group_says_which_monitor_stopped_it() -> None:
     assert reason.endswith("; monitor halt: no")
 
 
-def test_an_alert_moves_nothing_and_changes_no_phase() -> None:
-    decision = decide(view(replace(BUSY, action=MonitorAction.ALERT)), NOW)
-    assert moved(decision) == []
+def test_alert_monitor_changes_neither_node_nor_phase() -> None:
+    decision = decide(make_view(replace(BUSY, action=MonitorAction.ALERT)), NOW)
+    assert move_targets(decision) == []
     assert phases(decision) == []
 
 
@@ -115,7 +115,7 @@ PREFERS = Finding("near", "n1", MonitorAction.PREFER, "the primary is here", sin
 
 
 @pytest.mark.parametrize(
-    ("findings", "changes", "to"),
+    ("findings", "changes", "targets"),
     [
         ((PREFERS,), {}, ["n2"]),
         ((replace(PREFERS, since=NOW - 2),), {}, []),
@@ -126,33 +126,33 @@ PREFERS = Finding("near", "n1", MonitorAction.PREFER, "the primary is here", sin
         ((PREFERS,), {"failures": {"n2": Failure(2, "exit code 1")}}, []),
     ],
 )
-def test_a_group_goes_where_monitors_prefer_it_and_that_is_no_failure(
-    findings: tuple[Finding, ...], changes: dict[str, object], to: list[str]
+def test_group_moves_to_preferred_node_without_recording_failure(
+    findings: tuple[Finding, ...], changes: dict[str, object], targets: list[str]
 ) -> None:
-    picture = view(*findings, **changes)
-    decision = decide(picture, NOW)
-    assert moved(decision) == to
-    assert all(group.failures == picture.groups["web"].record.failures for group in decision.groups.values())
+    view = make_view(*findings, **changes)
+    decision = decide(view, NOW)
+    assert move_targets(decision) == targets
+    assert all(group.failures == view.groups["web"].record.failures for group in decision.groups.values())
 
 
-def test_a_node_that_monitors_do_not_prefer_is_redundancy_all_the_same() -> None:
-    picture = view(replace(PREFERS, node="n2"))
-    assert not why_alone(picture.groups["web"], picture)
+def test_non_preferred_node_still_provides_redundancy() -> None:
+    view = make_view(replace(PREFERS, node="n2"))
+    assert not explain_not_redundant(view.groups["web"], view)
 
 
-def test_a_node_against_which_a_monitor_speaks_is_taken_last_and_is_no_redundancy() -> None:
-    against = replace(GATEWAY, node="n2", patience=0.0)
-    picture = view(against)
-    group = picture.groups["web"]
-    assert choice.best(group, picture, without=["n1"]) == "n2"  # better than nothing
-    assert why_alone(group, picture)
-    assert not why_alone(view().groups["web"], view())
-    free = view(replace(GATEWAY, patience=0.0), assignment=Assignment(), may_hold=frozenset())
-    assert choice.best(free.groups["web"], free) == "n2"
+def test_node_with_failed_monitor_is_chosen_last_and_gives_no_redundancy() -> None:
+    finding = replace(GATEWAY, node="n2", grace_period=0.0)
+    view = make_view(finding)
+    group = view.groups["web"]
+    assert choice.select_node(group, view, without=["n1"]) == "n2"  # better than nothing
+    assert explain_not_redundant(group, view)
+    assert not explain_not_redundant(make_view().groups["web"], make_view())
+    unassigned = make_view(replace(GATEWAY, grace_period=0.0), assignment=Assignment(), may_hold=frozenset())
+    assert choice.select_node(unassigned.groups["web"], unassigned) == "n2"
 
 
-def test_a_resource_that_failed_counts_before_a_monitor() -> None:
+def test_failed_resource_takes_precedence_over_monitor() -> None:
     failed = replace(APP, state=ResourceState.FAILED, message="exit status 1")
-    decision = decide(view(BUSY, resources=(failed,)), NOW)
-    assigned = decision.groups["web"].assignment
-    assert assigned.cause == "app failed on n1: exit status 1"
+    decision = decide(make_view(BUSY, resources=(failed,)), NOW)
+    assignment = decision.groups["web"].assignment
+    assert assignment.cause == "app failed on n1: exit status 1"

@@ -16,122 +16,124 @@ from hasys.model.records import (
 )
 from hasys.model.timing import PROFILES
 from hasys.model.view import (
-    WOULD_FAIL,
+    MOVE_BLOCKED_MARKER,
     Candidate,
+    ClusterView,
     Group,
-    GroupSeen,
+    GroupObservation,
     Operation,
     OperationType,
     Resource,
     ResourceState,
-    View,
 )
-from tests.unit.placement.build import changed, node
-from tests.unit.placement.decided import Decided, decide
+from tests.unit.placement.build import make_node, with_changes
+from tests.unit.placement.decided import DecisionSummary, decide
 
 NOW = 100.0
-BEGUN = OperationRecord(OperationState.RUNNING, epoch=2)
-ASKED = Operation("switchover-1", OperationType.SWITCHOVER, "db", "n2", record=BEGUN, since=30.0)
+RUNNING = OperationRecord(OperationState.RUNNING, epoch=2)
+SWITCHOVER = Operation("switchover-1", OperationType.SWITCHOVER, "db", "n2", record=RUNNING, since=30.0)
 BUSY = "n1 still uses /dev/sdb: in.img on this disk is /dev/loop7"
 
 
-def disk(state: ResourceState, message: str, epoch: int = 1) -> Resource:
+def disk_resource(state: ResourceState, message: str, epoch: int = 1) -> Resource:
     return Resource("SharedDisk", "data", "n1", epoch, state, message)
 
 
-def app(state: ResourceState, epoch: int = 1) -> Resource:
+def app_resource(state: ResourceState, epoch: int = 1) -> Resource:
     return Resource("Application", "app", "n1", epoch, state)
 
 
-def moving(*resources: Resource, operation: str = ASKED.name) -> Group:
+def moving_group(*resources: Resource, operation: str = SWITCHOVER.name) -> Group:
     return Group(
         "db", (Candidate("n1", 100), Candidate("n2", 50)), stop_timeout=60.0, resources=resources,
         record=GroupRecord(Assignment("n2", 2, "n1", 1, operation=operation), Phase.STOPPING),
-        seen=GroupSeen(may_hold=frozenset({"n1"}), epoch_since=30.0),
+        seen=GroupObservation(may_hold=frozenset({"n1"}), epoch_since=30.0),
     )  # fmt: skip
 
 
-def decided(group: Group, *operations: Operation, **left: object) -> Decided:
-    """``left``: what is different on n1."""
-    view = View(
+def decide_for(group: Group, *operations: Operation, **n1_changes: object) -> DecisionSummary:
+    """``n1_changes``: what is different on n1."""
+    view = ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW,
-        nodes={"n1": node("n1", NOW, **{"state": NodeState.READY, **left}), "n2": node("n2", NOW)},
+        nodes={"n1": make_node("n1", NOW, **{"state": NodeState.READY, **n1_changes}), "n2": make_node("n2", NOW)},
         groups={"db": group}, operations=operations,
     )  # fmt: skip
     return decide(view, NOW)
 
 
-def assigned(decision: Decided) -> Assignment:
+def new_assignment(decision: DecisionSummary) -> Assignment:
     return decision.groups["db"].assignment
 
 
-def test_a_switchover_whose_disk_cannot_leave_turns_back_and_what_is_there_goes_on() -> None:
-    decision = decided(moving(disk(ResourceState.STOPPING, BUSY), app(ResourceState.STOPPED)), ASKED)
-    back = assigned(decision)
+def test_switchover_rolls_back_without_restart_when_disk_is_busy() -> None:
+    decision = decide_for(
+        moving_group(disk_resource(ResourceState.STOPPING, BUSY), app_resource(ResourceState.STOPPED)), SWITCHOVER
+    )
+    back = new_assignment(decision)
     assert (back.node, back.epoch, back.carried, back.revoked) == ("n1", 3, 1, True)
     assert any(e.reason == "MoveTurnedBack" and BUSY in e.message for e in decision.events)
-    end = decision.operations[ASKED.name]
-    assert end.state is OperationState.FAILED
-    assert BUSY in end.message
+    result = decision.operations[SWITCHOVER.name]
+    assert result.state is OperationState.FAILED
+    assert BUSY in result.message
 
 
-def test_what_else_does_not_stop_is_taken_by_force() -> None:
-    left = moving(disk(ResourceState.RUNNING, ""), app(ResourceState.STOPPING))
-    assert assigned(decided(left, ASKED)) == left.assignment.revoke_previous()
+def test_group_is_revoked_when_other_resource_does_not_stop() -> None:
+    group = moving_group(disk_resource(ResourceState.RUNNING, ""), app_resource(ResourceState.STOPPING))
+    assert new_assignment(decide_for(group, SWITCHOVER)) == group.assignment.revoke_previous()
 
 
-def test_a_group_that_moved_by_itself_is_not_sent_back_to_what_it_fled() -> None:
-    stuck = disk(ResourceState.STOPPING, BUSY)
-    fled = moving(stuck, operation="")
-    assert assigned(decided(fled)) == fled.assignment.revoke_previous()
-    broken = changed(moving(stuck), failures={"n1": Failure(1, "app is Failed")})
-    assert assigned(decided(broken, ASKED)) == broken.assignment.revoke_previous()
+def test_automatic_move_is_not_rolled_back_to_failed_node() -> None:
+    stuck = disk_resource(ResourceState.STOPPING, BUSY)
+    failed_over = moving_group(stuck, operation="")
+    assert new_assignment(decide_for(failed_over)) == failed_over.assignment.revoke_previous()
+    broken = with_changes(moving_group(stuck), failures={"n1": Failure(1, "app is Failed")})
+    assert new_assignment(decide_for(broken, SWITCHOVER)) == broken.assignment.revoke_previous()
 
 
-def test_a_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
-    runs = changed(
-        moving(disk(ResourceState.RUNNING, f"runs; {WOULD_FAIL}in.img on this disk is /dev/loop7")),
+def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
+    running = with_changes(
+        moving_group(disk_resource(ResourceState.RUNNING, f"runs; {MOVE_BLOCKED_MARKER}in.img on this disk is /dev/loop7")),
         assignment=Assignment("n1", 1), phase=Phase.RUNNING,
     )  # fmt: skip
-    decision = decided(runs, replace(ASKED, record=OperationRecord()))
+    decision = decide_for(running, replace(SWITCHOVER, record=OperationRecord()))
     assert decision.groups == {}
-    assert decision.operations[ASKED.name].message == (
+    assert decision.operations[SWITCHOVER.name].message == (
         "db cannot leave n1 in order: in.img on this disk is /dev/loop7; end that first, "
         "or hasys failover db --force --to n2"
     )
 
 
-def test_a_node_that_cannot_let_go_is_rebooted_where_that_is_wanted() -> None:
-    fled = moving(disk(ResourceState.STOPPING, BUSY))
-    fled = changed(fled, reboots=True, assignment=fled.assignment.revoke_previous())
-    wanted = Reboot("b", "db", 1, "app failed")
-    asked = decided(fled, reboot=wanted, in_use=frozenset({"db"}))
-    assert asked.nodes["n1"].reboot == replace(wanted, due=True)
-    early = changed(fled, epoch_since=NOW - 10)
-    assert "n1" not in decided(early, reboot=wanted, in_use=frozenset({"db"})).nodes
+def test_node_that_cannot_release_is_rebooted_when_configured() -> None:
+    failed_over = moving_group(disk_resource(ResourceState.STOPPING, BUSY))
+    failed_over = with_changes(failed_over, reboots=True, assignment=failed_over.assignment.revoke_previous())
+    reboot = Reboot("b", "db", 1, "app failed")
+    decision = decide_for(failed_over, reboot=reboot, in_use=frozenset({"db"}))
+    assert decision.nodes["n1"].reboot == replace(reboot, due=True)
+    early = with_changes(failed_over, epoch_since=NOW - 10)
+    assert "n1" not in decide_for(early, reboot=reboot, in_use=frozenset({"db"})).nodes
 
 
-def test_who_cannot_let_go_is_named_once_it_has_had_its_time() -> None:
-    fled = moving(disk(ResourceState.STOPPING, BUSY), operation="")
-    revoked = fled.assignment.revoke_previous()
-    fled = changed(fled, assignment=revoked, phase=Phase.FAILING_OVER, phase_since=NOW - 1)
-    said = {"in_use": frozenset({"db"}), "message": BUSY}
-    assert all(record.phase is not Phase.BLOCKED for record in decided(fled, **said).groups.values())
-    late = decided(changed(fled, phase_since=NOW - 3), **said).groups["db"]
+def test_node_that_cannot_release_is_named_as_blocker_after_grace_period() -> None:
+    failed_over = moving_group(disk_resource(ResourceState.STOPPING, BUSY), operation="")
+    revoked = failed_over.assignment.revoke_previous()
+    failed_over = with_changes(failed_over, assignment=revoked, phase=Phase.FAILING_OVER, phase_since=NOW - 1)
+    report = {"in_use": frozenset({"db"}), "message": BUSY}
+    assert all(record.phase is not Phase.BLOCKED for record in decide_for(failed_over, **report).groups.values())
+    late = decide_for(with_changes(failed_over, phase_since=NOW - 3), **report).groups["db"]
     assert (late.phase, late.reason) == (
         Phase.BLOCKED, f"n1 still uses what belongs to it: {BUSY}; n2 starts it as soon as n1 lets go, or restart n1",
     )  # fmt: skip
 
 
-def test_a_switchover_to_a_node_that_lacks_something_is_refused_before_anything_stops() -> None:
+def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops() -> None:
     record = GroupRecord(Assignment("n1", 1), Phase.RUNNING)
     group = Group("db", (Candidate("n1", 100), Candidate("n2", 50)), record=record)
-    asked = Operation("switchover-2", OperationType.SWITCHOVER, "db")
-    seen = View(
+    switchover = Operation("switchover-2", OperationType.SWITCHOVER, "db")
+    view = ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=NOW,
-        nodes={"n1": node("n1", NOW), "n2": node("n2", NOW, unable={"db": "app: it is not installed"})},
-        groups={"db": group}, operations=(asked,),
+        nodes={"n1": make_node("n1", NOW), "n2": make_node("n2", NOW, unable={"db": "app: it is not installed"})},
+        groups={"db": group}, operations=(switchover,),
     )  # fmt: skip
-    decision = decide(seen, NOW)
+    decision = decide(view, NOW)
     assert "db" not in decision.groups
-    assert decision.operations[asked.name].message == "n2 could not run db: app: it is not installed"
+    assert decision.operations[switchover.name].message == "n2 could not run db: app: it is not installed"

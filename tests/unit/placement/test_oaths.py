@@ -9,111 +9,113 @@ import pytest
 
 from hasys.model.records import Assignment, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
-from hasys.model.view import Candidate, Group, GroupSeen, Operation, OperationType, Resource, View
-from hasys.placement.conditions import first_look
-from hasys.placement.redundancy import why_alone
+from hasys.model.view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
+from hasys.placement.conditions import discovery_deadline
+from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.build import changed, node
+from tests.unit.placement.build import make_node, with_changes
 from tests.unit.placement.decided import decide
 
 TIMING = PROFILES["default"]
 NOW = 100.0
 IP = Resource("VirtualIP", "ip")
-BEGUN = OperationRecord(OperationState.RUNNING)
+RUNNING = OperationRecord(OperationState.RUNNING)
 
 
-def view(claims: Mapping[str, int], assignment: Assignment, since: float = 0.0, deleting: bool = False) -> View:
-    nodes = {name: node(name, NOW) for name in ("n1", "n2")}
+def make_view(
+    claims: Mapping[str, int], assignment: Assignment, since: float = 0.0, deleting: bool = False
+) -> ClusterView:
+    nodes = {name: make_node(name, NOW) for name in ("n1", "n2")}
     web = Group(
         "web", (Candidate("n1", 100), Candidate("n2", 50)), deleting=deleting,
-        record=GroupRecord(assignment, Phase.RUNNING), seen=GroupSeen(may_hold=frozenset(claims), claims=claims),
+        record=GroupRecord(assignment, Phase.RUNNING), seen=GroupObservation(may_hold=frozenset(claims), claims=claims),
     )  # fmt: skip
-    return View(TIMING, leader_since=since, silent_since=since, now=NOW, nodes=nodes, groups={"web": web})
+    return ClusterView(TIMING, leader_since=since, silent_since=since, now=NOW, nodes=nodes, groups={"web": web})
 
 
-def given(found: View, now: float = NOW) -> list[Assignment]:
+def new_assignments(view: ClusterView, now: float = NOW) -> list[Assignment]:
     """The group's new assignment, if it gets one."""
-    before = found.groups["web"].assignment
-    return [r.assignment for r in decide(found, now).groups.values() if r.assignment != before]
+    before = view.groups["web"].assignment
+    return [r.assignment for r in decide(view, now).groups.values() if r.assignment != before]
 
 
-def test_who_serves_on_an_oath_keeps_the_group_above_the_oaths_epoch() -> None:
-    found = view({"n2": 7}, Assignment("n1", 3))
-    (assignment,) = given(found)
+def test_node_with_override_keeps_group_at_next_epoch() -> None:
+    view = make_view({"n2": 7}, Assignment("n1", 3))
+    (assignment,) = new_assignments(view)
     assert (assignment.node, assignment.epoch) == ("n2", 8)
     assert (assignment.previous_node, assignment.previous_epoch, assignment.revoked) == ("n1", 3, True)
-    assert "OathAdopted" in [event.reason for event in decide(found, NOW).events]
+    assert "OathAdopted" in [event.reason for event in decide(view, NOW).events]
 
 
-def test_the_assigned_node_itself_gets_a_new_epoch_too() -> None:
-    (assignment,) = given(view({"n1": 4}, Assignment("n1", 3)))
+def test_assigned_node_with_override_also_gets_new_epoch() -> None:
+    (assignment,) = new_assignments(make_view({"n1": 4}, Assignment("n1", 3)))
     assert (assignment.node, assignment.epoch) == ("n1", 5)
 
 
-def test_an_oath_that_was_taken_over_already_changes_nothing() -> None:
-    assert given(view({"n2": 7}, Assignment("n2", 8))) == []
+def test_already_adopted_override_changes_nothing() -> None:
+    assert new_assignments(make_view({"n2": 7}, Assignment("n2", 8))) == []
 
 
-def test_of_two_oaths_the_assigned_nodes_counts() -> None:
-    (assignment,) = given(view({"n1": 4, "n2": 4}, Assignment("n2", 3)))
+def test_override_of_assigned_node_wins_over_another_override() -> None:
+    (assignment,) = new_assignments(make_view({"n1": 4, "n2": 4}, Assignment("n2", 3)))
     assert assignment.node == "n2"
 
 
-def shutting_down(found: View, node: str) -> View:
+def shutting_down(view: ClusterView, node: str) -> ClusterView:
     """Its hand-over was begun."""
-    drain = Operation("drain-1", OperationType.DRAIN, node=node, reason="shutdown", record=BEGUN)
-    nodes = {**found.nodes, node: changed(found.nodes[node], shutdown_boot_id="b")}
-    return replace(found, nodes=nodes, operations=(drain,))
+    drain = Operation("drain-1", OperationType.DRAIN, node=node, reason="shutdown", record=RUNNING)
+    nodes = {**view.nodes, node: with_changes(view.nodes[node], shutdown_boot_id="b")}
+    return replace(view, nodes=nodes, operations=(drain,))
 
 
-def ended(found: View, now: float = NOW) -> list[bool]:
-    return [r.state is OperationState.SUCCEEDED for r in decide(found, now).operations.values() if r != BEGUN]
+def drain_results(view: ClusterView, now: float = NOW) -> list[bool]:
+    return [r.state is OperationState.SUCCEEDED for r in decide(view, now).operations.values() if r != RUNNING]
 
 
 @proves("S5")
 @pytest.mark.parametrize("node", ["n1", "n2"])
-def test_a_node_that_shuts_down_meanwhile_waits_for_the_oath_to_be_taken_over_and_then_hands_the_group_over(
+def test_shutting_down_node_waits_for_adoption_and_then_hands_group_over(
     node: str,
 ) -> None:
-    before = shutting_down(view({"n2": 4}, Assignment("n1", 3), since=NOW), node)
-    assert (given(before), ended(before)) == ([], [])
-    heard = shutting_down(view({"n2": 4}, Assignment("n1", 3)), node)
-    (adopted,) = given(heard)
-    assert (adopted.node, ended(heard)) == ("n2", [])
-    taking = shutting_down(view({"n2": 4}, adopted), node)
-    assert all(a.node == "n2" for a in given(taking))
-    assert ended(taking) == ([True] if node == "n1" else [])
-    web = changed(taking.groups["web"], assignment=adopted, claims={})
-    assert ("n1" in [a.node for a in given(replace(taking, groups={"web": web}))]) is (node == "n2")
+    before = shutting_down(make_view({"n2": 4}, Assignment("n1", 3), since=NOW), node)
+    assert (new_assignments(before), drain_results(before)) == ([], [])
+    discovered = shutting_down(make_view({"n2": 4}, Assignment("n1", 3)), node)
+    (adopted,) = new_assignments(discovered)
+    assert (adopted.node, drain_results(discovered)) == ("n2", [])
+    adopting = shutting_down(make_view({"n2": 4}, adopted), node)
+    assert all(a.node == "n2" for a in new_assignments(adopting))
+    assert drain_results(adopting) == ([True] if node == "n1" else [])
+    web = with_changes(adopting.groups["web"], assignment=adopted, claims={})
+    assert ("n1" in [a.node for a in new_assignments(replace(adopting, groups={"web": web}))]) is (node == "n2")
 
 
 @proves("S5")
-def test_a_group_is_not_called_redundant_before_the_oath_is_taken_over() -> None:
-    found = view({"n2": 4}, Assignment("n1", 3), since=NOW)
-    assert why_alone(found.groups["web"], found)
-    found = view({"n2": 4}, Assignment("n2", 5))
-    assert not why_alone(found.groups["web"], found)
+def test_group_is_not_redundant_until_override_is_adopted() -> None:
+    view = make_view({"n2": 4}, Assignment("n1", 3), since=NOW)
+    assert explain_not_redundant(view.groups["web"], view)
+    view = make_view({"n2": 4}, Assignment("n2", 5))
+    assert not explain_not_redundant(view.groups["web"], view)
 
 
-def test_nothing_is_decided_before_everybody_could_be_heard() -> None:
-    found = view({"n2": 7}, Assignment("n1", 3), since=NOW)
-    assert given(found) == []
-    assert decide(found, NOW).next_look == pytest.approx(first_look(found))
+def test_override_is_not_adopted_before_discovery_deadline() -> None:
+    view = make_view({"n2": 7}, Assignment("n1", 3), since=NOW)
+    assert new_assignments(view) == []
+    assert decide(view, NOW).next_check == pytest.approx(discovery_deadline(view))
 
 
 @pytest.mark.parametrize("node", ["n3", "n1"])
-def test_an_oath_of_a_stranger_or_for_a_deleted_group_is_not_taken_over(node: str) -> None:
-    found = view({node: 7}, Assignment("n1", 3), deleting=node == "n1")
-    assert all(assignment.epoch != 8 for assignment in given(found))
+def test_override_of_non_candidate_or_for_deleted_group_is_not_adopted(node: str) -> None:
+    view = make_view({node: 7}, Assignment("n1", 3), deleting=node == "n1")
+    assert all(assignment.epoch != 8 for assignment in new_assignments(view))
 
 
-def test_a_silent_node_that_may_hold_it_on_an_oath_is_named_as_the_blocker() -> None:
-    found = view({}, Assignment("n1", 3))
-    silent = changed(found.nodes["n2"], heard=NOW - 50, confirmed=NOW - 50)
-    web = changed(found.groups["web"], phase=Phase.STARTING, oaths=frozenset({"n2"}), resources=(IP,))
-    found = replace(found, nodes={**found.nodes, "n2": silent}, groups={"web": web})
-    record = decide(found, NOW).groups["web"]
+def test_unreachable_node_with_possible_override_is_named_as_blocker() -> None:
+    view = make_view({}, Assignment("n1", 3))
+    unreachable = with_changes(view.nodes["n2"], heard=NOW - 50, confirmed=NOW - 50)
+    web = with_changes(view.groups["web"], phase=Phase.STARTING, oaths=frozenset({"n2"}), resources=(IP,))
+    view = replace(view, nodes={**view.nodes, "n2": unreachable}, groups={"web": web})
+    record = decide(view, NOW).groups["web"]
     assert record.phase is Phase.BLOCKED
     assert "hasys fence-confirm n2" in record.reason
-    confirmed = replace(found, nodes={**found.nodes, "n2": changed(silent, fence_confirmed=True)})
+    confirmed = replace(view, nodes={**view.nodes, "n2": with_changes(unreachable, fence_confirmed=True)})
     assert all(record.phase is not Phase.BLOCKED for record in decide(confirmed, NOW).groups.values())

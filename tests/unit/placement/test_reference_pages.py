@@ -13,21 +13,21 @@ from tools import decisions
 ROOT = Path(__file__).parents[3]
 
 
-def test_reference_pages_are_fresh() -> None:
-    made = subprocess.run(
+def test_reference_pages_are_up_to_date() -> None:
+    result = subprocess.run(
         [sys.executable, "tools/reference.py", "--check"], cwd=ROOT, capture_output=True, text=True,
         env={"PYTHONPATH": str(ROOT)}, timeout=300,
     )  # fmt: skip
-    assert made.returncode == 0, made.stderr
+    assert result.returncode == 0, result.stderr
 
 
-def test_the_page_of_decisions_shows_each_situation_of_the_role_table() -> None:
-    assert decisions.shown() == {situation: situation for situation in Situation}
+def test_decisions_page_shows_every_situation_of_role_table() -> None:
+    assert decisions.classify_situations() == {situation: situation for situation in Situation}
 
 
-def test_no_cell_of_the_decisions_tells_of_a_holder_that_keeps_its_grants_while_another_gets_the_group() -> None:
+def test_every_move_on_decisions_page_ends_grants_of_old_holder() -> None:
     """Each move names what becomes of the old node."""
-    page = decisions.page("")
+    page = decisions.render_page("")
     assert len(re.findall(r"\*\*n2\*\*, epoch 4", page)) == len(
         re.findall(r"\*\*n2\*\*, epoch 4; n1 (?:stops it in order first|gets no more grants)", page)
     )

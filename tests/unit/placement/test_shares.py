@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.model.buckets import ALL, BUCKETS
-from hasys.placement.shares import shared
+from hasys.model.buckets import ALL_BUCKETS, BUCKET_COUNT
+from hasys.placement.shares import distribute_buckets
 from tests.proofs import proves
 
 pytestmark = proves("E2")
@@ -12,18 +12,16 @@ WEIGHTS = st.dictionaries(st.sampled_from([f"n{i}" for i in range(16)]), st.inte
 
 
 @given(WEIGHTS, WEIGHTS)
-def test_each_bucket_has_one_node_and_nobody_gives_more_than_he_must(
-    first: dict[str, int], then: dict[str, int]
-) -> None:
-    before = shared({}, first)
-    after = shared(before, then)
-    assert sum(after.values()) == ALL  # no bucket twice, none missing
-    counted = then if any(then.values()) else dict.fromkeys(then, 1)
+def test_each_bucket_has_one_owner_and_moves_are_minimal(first: dict[str, int], then: dict[str, int]) -> None:
+    before = distribute_buckets({}, first)
+    after = distribute_buckets(before, then)
+    assert sum(after.values()) == ALL_BUCKETS  # no bucket twice, none missing
+    effective = then if any(then.values()) else dict.fromkeys(then, 1)
     for node, buckets in after.items():
-        assert abs(buckets.bit_count() - BUCKETS * counted[node] / sum(counted.values())) < 1
-        kept = (buckets & before.get(node, 0)).bit_count()
-        assert kept == min(buckets.bit_count(), before.get(node, 0).bit_count())
+        assert abs(buckets.bit_count() - BUCKET_COUNT * effective[node] / sum(effective.values())) < 1
+        retained = (buckets & before.get(node, 0)).bit_count()
+        assert retained == min(buckets.bit_count(), before.get(node, 0).bit_count())
 
 
-def test_nobody_can_serve_nobody_has_a_share() -> None:
-    assert shared({"n1": ALL}, {}) == {}
+def test_no_buckets_are_assigned_without_serving_nodes() -> None:
+    assert distribute_buckets({"n1": ALL_BUCKETS}, {}) == {}

@@ -4,35 +4,37 @@ from __future__ import annotations
 
 from hasys.model.records import NodeRecord
 from hasys.model.timing import PROFILES
-from hasys.model.view import Node, NodeSeen, View
-from hasys.placement.draft import Draft
-from hasys.placement.members import look
+from hasys.model.view import ClusterView, Node, NodeObservation
+from hasys.placement.draft import DecisionBuilder
+from hasys.placement.members import reconcile
 from tests.proofs import proves
-from tests.unit.placement.build import changed, node
+from tests.unit.placement.build import make_node, with_changes
 
-HEARD = node("n1", 50.0, watchdog=10.0)
+SEEN_NODE = make_node("n1", 50.0, watchdog=10.0)
 ARMED = NodeRecord(watchdog=10.0)
 
 
-def recorded(node: Node, now: float) -> float:
+def recorded_timeout(node: Node, now: float) -> float:
     """Seconds of the watchdog, once this leader has looked."""
-    draft = Draft(View(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=now, nodes={"n1": node}))
-    look(draft, "n1")
-    return draft.nodes["n1"].record.watchdog
+    builder = DecisionBuilder(
+        ClusterView(PROFILES["default"], leader_since=0.0, silent_since=0.0, now=now, nodes={"n1": node})
+    )
+    reconcile(builder, "n1")
+    return builder.nodes["n1"].record.watchdog
 
 
-def test_it_is_recorded_when_it_is_armed_and_when_it_is_no_longer() -> None:
-    assert recorded(HEARD, 50.0) == 10.0
-    assert recorded(changed(HEARD, record=ARMED), 50.0) == 10.0
-    assert recorded(changed(HEARD, watchdog=0.0, record=ARMED), 50.0) == 0.0
+def test_watchdog_is_recorded_when_armed_and_cleared_when_disarmed() -> None:
+    assert recorded_timeout(SEEN_NODE, 50.0) == 10.0
+    assert recorded_timeout(with_changes(SEEN_NODE, record=ARMED), 50.0) == 10.0
+    assert recorded_timeout(with_changes(SEEN_NODE, watchdog=0.0, record=ARMED), 50.0) == 0.0
 
 
-def test_the_silence_of_a_node_takes_nothing_back() -> None:
-    assert recorded(changed(HEARD, watchdog=0.0, record=ARMED), 90.0) == 10.0
+def test_watchdog_record_is_kept_while_node_is_unreachable() -> None:
+    assert recorded_timeout(with_changes(SEEN_NODE, watchdog=0.0, record=ARMED), 90.0) == 10.0
 
 
 @proves("S1b")
-def test_a_store_that_leads_again_takes_nothing_back_before_it_has_heard_the_guard_anew() -> None:
+def test_reelected_leader_keeps_watchdog_record_until_guard_reports_again() -> None:
     """What it heard of the guard in its earlier term is forgotten, but for the time."""
-    unknown = Node("n1", record=ARMED, seen=NodeSeen(heard=50.0, confirmed=50.0))
-    assert recorded(unknown, 50.1) == 10.0
+    unknown = Node("n1", record=ARMED, seen=NodeObservation(heard=50.0, confirmed=50.0))
+    assert recorded_timeout(unknown, 50.1) == 10.0

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.postgresql import archive, disk
-from hasys.postgresql.source import Source
+from hasys.postgresql.source import Upstream
 
 SEGMENT = 1 << 20
 
@@ -19,7 +19,9 @@ def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, exp
     for number, name in names.items():
         address = (number if number in written else 2) * SEGMENT
         (tmp_path / "pg_wal" / name).write_bytes(bytes(8) + address.to_bytes(8, "little"))
-    monkeypatch.setattr(disk, "control", lambda _: disk.Control("system", "in production", 1, 5 * SEGMENT + 40, 0, 0))
-    monkeypatch.setattr(disk, "remark", lambda _: disk.Remark(disk.Note.PRIMARY, 1))
-    source = replace(Source(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment=SEGMENT)
-    assert archive.pending(SimpleNamespace(data=tmp_path), source) == [names[number] for number in expected]
+    monkeypatch.setattr(
+        disk, "read_control", lambda _: disk.ControlData("system", "in production", 1, 5 * SEGMENT + 40, 0, 0)
+    )
+    monkeypatch.setattr(disk, "read_marker", lambda _: disk.ReplicaMarker(disk.MarkerKind.PRIMARY, 1))
+    upstream = replace(Upstream(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
+    assert archive.pending_files(SimpleNamespace(data=tmp_path), upstream) == [names[number] for number in expected]

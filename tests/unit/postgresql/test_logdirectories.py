@@ -11,7 +11,7 @@ from hasys.postgresql import logdirectories
 
 
 @pytest.fixture(params=["one file system", "data directory is a mount point"])
-def data(request, tmp_path, monkeypatch):
+def data_dir(request, tmp_path, monkeypatch):
     rename = Path.rename
 
     def rename_within_a_directory(source, target):
@@ -25,7 +25,7 @@ def data(request, tmp_path, monkeypatch):
     return tmp_path / "data"
 
 
-def clone(data, name):
+def simulate_clone(data, name):
     shutil.rmtree(data)
     (data / name).mkdir(parents=True)
     (data / name / "monday.log").write_text("of the primary")
@@ -33,26 +33,26 @@ def clone(data, name):
 
 @pytest.mark.parametrize("name", ["log", "audit"])
 @pytest.mark.parametrize("attempts", [1, 2])
-def test_own_logs_replace_those_of_the_primary_also_after_an_interrupted_clone(data, name, attempts):
-    (data / name).mkdir()
-    (data / name / "monday.log").write_text("own")
+def test_own_logs_replace_cloned_logs_even_after_interrupted_clone(data_dir, name, attempts):
+    (data_dir / name).mkdir()
+    (data_dir / name / "monday.log").write_text("own")
     for _ in range(attempts):
-        logdirectories.save(data, name)
-        clone(data, name)
-    logdirectories.restore(data)
-    assert (data / name / "monday.log").read_text() == "own"
-    assert list(data.parent.iterdir()) == [data]
+        logdirectories.save(data_dir, name)
+        simulate_clone(data_dir, name)
+    logdirectories.restore(data_dir)
+    assert (data_dir / name / "monday.log").read_text() == "own"
+    assert list(data_dir.parent.iterdir()) == [data_dir]
 
 
 @pytest.mark.parametrize("configured", ["base", "pg_wal/logs", "..", ".", "", "/var/log"])
-def test_no_directory_with_data_is_taken_for_a_log_directory(data, configured):
+def test_directory_with_data_is_never_treated_as_log_directory(data_dir, configured):
     for name in ("base", "pg_wal"):
-        (data / name).mkdir()
-    logdirectories.save(data, configured)
-    assert list(data.parent.iterdir()) == [data]
+        (data_dir / name).mkdir()
+    logdirectories.save(data_dir, configured)
+    assert list(data_dir.parent.iterdir()) == [data_dir]
 
 
-def test_logs_that_do_not_fit_beside_the_data_directory_stay_where_they_are(tmp_path, monkeypatch):
+def test_logs_stay_in_place_when_there_is_no_space_to_save_them(tmp_path, monkeypatch):
     def cross_device(source, target):
         raise OSError(errno.EXDEV, "Invalid cross-device link")
 

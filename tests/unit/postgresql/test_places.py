@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.postgresql import disk, places
-from hasys.postgresql.disk import Note
-from hasys.resources.port import Permanent
+from hasys.postgresql.disk import MarkerKind
+from hasys.resources.port import PermanentError
 
 
 @pytest.fixture
@@ -22,36 +22,36 @@ def cluster(tmp_path: Path) -> SimpleNamespace:
     return SimpleNamespace(data=tmp_path / "main", user=tmp_path.owner())
 
 
-def test_tablespaces_of_the_old_copy_are_emptied_and_empty_places_are_taken(cluster, tmp_path):
+def test_own_empty_and_missing_tablespace_directories_are_accepted(cluster, tmp_path):
     (tmp_path / "new").mkdir()
-    wanted = [str(tmp_path / "new"), str(tmp_path / "old"), str(tmp_path / "to-be-made")]
-    assert sorted(places.free(cluster, wanted, 0)) == sorted(wanted)
-    places.make(cluster, wanted)
+    tablespaces = [str(tmp_path / "new"), str(tmp_path / "old"), str(tmp_path / "to-be-made")]
+    assert sorted(places.check_clone_target(cluster, tablespaces, 0)) == sorted(tablespaces)
+    places.create_tablespace_dirs(cluster, tablespaces)
     assert (tmp_path / "to-be-made").is_dir()
 
 
-def test_what_a_copy_that_was_cut_off_left_in_a_tablespace_is_emptied_by_the_next(cluster, tmp_path):
+def test_tablespace_of_interrupted_clone_is_reused_by_next_clone(cluster, tmp_path):
     """Its links are gone by then: only the note knows."""
-    half = tmp_path / "half"
-    disk.mark(cluster, Note.COPYING, spaces=places.free(cluster, [str(half)], 0))
-    (half / "PG_15_202209061").mkdir(parents=True)
+    partial = tmp_path / "half"
+    disk.set_marker(cluster, MarkerKind.COPYING, tablespaces=places.check_clone_target(cluster, [str(partial)], 0))
+    (partial / "PG_15_202209061").mkdir(parents=True)
     (cluster.data / "pg_tblspc/16400").unlink()
-    assert str(half) in places.free(cluster, [str(half)], 0)
+    assert str(partial) in places.check_clone_target(cluster, [str(partial)], 0)
 
 
-def test_a_place_with_something_else_in_it_is_named_and_kept(cluster, tmp_path):
+def test_clone_is_refused_when_tablespace_directory_has_foreign_files(cluster, tmp_path):
     (tmp_path / "music").mkdir()
     (tmp_path / "music/song").touch()
-    with pytest.raises(Permanent, match="music is not empty"):
-        places.free(cluster, [str(tmp_path / "music")], 0)
+    with pytest.raises(PermanentError, match="music is not empty"):
+        places.check_clone_target(cluster, [str(tmp_path / "music")], 0)
 
 
-def test_a_copy_that_has_no_room_does_not_cost_the_one_that_is_there(cluster):
-    with pytest.raises(Permanent, match="nothing was removed"):
-        places.free(cluster, [], 1 << 60)
+def test_existing_replica_is_kept_when_clone_does_not_fit(cluster):
+    with pytest.raises(PermanentError, match="nothing was removed"):
+        places.check_clone_target(cluster, [], 1 << 60)
 
 
-def test_a_disk_is_full_when_two_more_files_of_the_log_have_no_room(tmp_path, monkeypatch):
+def test_disk_is_full_when_two_more_wal_segments_do_not_fit(tmp_path, monkeypatch):
     """That of the log, or of a tablespace, as well as that of the data."""
     for name in ("main/pg_tblspc", "log", "space"):
         (tmp_path / name).mkdir(parents=True)
@@ -59,8 +59,8 @@ def test_a_disk_is_full_when_two_more_files_of_the_log_have_no_room(tmp_path, mo
     (tmp_path / "main/pg_tblspc/16400").symlink_to(tmp_path / "space")
     cluster = SimpleNamespace(data=tmp_path / "main")
     free = {"main": 1 << 30, "log": 1 << 30, "space": 1 << 30}
-    monkeypatch.setattr(shutil, "disk_usage", lambda place: SimpleNamespace(free=free[place.resolve().name]))
-    assert places.full(cluster) == ""
-    for name, said in (("space", "16400"), ("log", "pg_wal"), ("main", "main")):
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=free[path.resolve().name]))
+    assert places.find_full_directory(cluster) == ""
+    for name, suffix in (("space", "16400"), ("log", "pg_wal"), ("main", "main")):
         free[name] = 1 << 20
-        assert places.full(cluster).endswith(said)
+        assert places.find_full_directory(cluster).endswith(suffix)

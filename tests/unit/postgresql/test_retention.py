@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.postgresql.retention import WalSpace, defaults, measure
+from hasys.postgresql.retention import WalSpace, default_settings, measure
 
 MB, GB = 1 << 20, 1 << 30
 
@@ -22,19 +22,19 @@ MB, GB = 1 << 20, 1 << 30
         (10 * GB, 0, "0MB"),
     ],
 )
-def test_retention_for_replicas_leaves_three_quarters_of_the_usable_space(total, usable, keep):
-    assert defaults(WalSpace(total, usable))["wal_keep_size"] == keep
+def test_wal_keep_size_leaves_three_quarters_of_usable_space(total, usable, keep):
+    assert default_settings(WalSpace(total, usable))["wal_keep_size"] == keep
 
 
-def test_a_slot_is_invalidated_only_when_the_disk_is_nearly_full():
-    assert defaults(WalSpace(100 * GB, 64 * GB))["max_slot_wal_keep_size"] == f"{48 * 1024}MB"
+def test_slot_is_invalidated_only_when_disk_is_nearly_full():
+    assert default_settings(WalSpace(100 * GB, 64 * GB))["max_slot_wal_keep_size"] == f"{48 * 1024}MB"
 
 
-def test_a_small_change_of_the_free_space_changes_no_setting():
-    assert defaults(WalSpace(100 * GB, 21 * GB)) == defaults(WalSpace(100 * GB, 21 * GB + 100 * MB))
+def test_small_change_in_free_space_changes_no_setting():
+    assert default_settings(WalSpace(100 * GB, 21 * GB)) == default_settings(WalSpace(100 * GB, 21 * GB + 100 * MB))
 
 
-def test_the_file_system_behind_a_link_is_measured_and_existing_wal_counts_as_usable(tmp_path, monkeypatch):
+def test_measure_follows_wal_symlink_and_counts_existing_wal_as_usable(tmp_path, monkeypatch):
     data, wal = tmp_path / "data", tmp_path / "wal"
     data.mkdir()
     wal.mkdir()

@@ -7,102 +7,103 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.postgresql.ownfiles import write
-from hasys.postgresql.settings import Settings
+from hasys.postgresql.ownfiles import write_file
+from hasys.postgresql.settings import ManagedConfig
 
-DEBIAN = "port = 5432\ninclude_dir = 'conf.d'\t# as Debian has it\n#include = ''\n"
+DEBIAN_CONFIG = "port = 5432\ninclude_dir = 'conf.d'\t# as Debian has it\n#include = ''\n"
 
 
 @pytest.fixture
-def settings(tmp_path: Path) -> Settings:
+def settings(tmp_path: Path) -> ManagedConfig:
     (tmp_path / "main").mkdir()
-    (tmp_path / "postgresql.conf").write_text(DEBIAN)
+    (tmp_path / "postgresql.conf").write_text(DEBIAN_CONFIG)
     cluster = SimpleNamespace(
         name="15/main", data=tmp_path / "main", config=tmp_path / "postgresql.conf", hba=tmp_path / "pg_hba.conf",
-        ident=tmp_path / "pg_ident.conf", debian=True, user=tmp_path.owner(), port=5432, listen="*", ssl=True,
+        ident=tmp_path / "pg_ident.conf", is_debian_layout=True, user=tmp_path.owner(), port=5432, listen="*", ssl=True,
         level="replica", senders=10, version=15,
     )  # fmt: skip
-    return Settings(cluster, tmp_path / "run/db.conf")
+    return ManagedConfig(cluster, tmp_path / "run/db.conf")
 
 
-def test_debians_own_file_stays_as_it_is(settings):
+def test_default_debian_config_is_not_modified(settings):
     settings.last()
-    assert settings.cluster.config.read_text() == DEBIAN
+    assert settings.cluster.config.read_text() == DEBIAN_CONFIG
 
 
 @pytest.mark.parametrize(
-    "text", [DEBIAN + "synchronous_standby_names = '*'\n", "port = 5432\n", "include_dir = 'conf.d'\nfsync = off"]
+    "text",
+    [DEBIAN_CONFIG + "synchronous_standby_names = '*'\n", "port = 5432\n", "include_dir = 'conf.d'\nfsync = off"],
 )
-def test_a_file_that_would_beat_the_settings_of_hasys_includes_them_at_its_end(settings, text):
+def test_include_is_appended_when_config_would_override_hasys_settings(settings, text):
     settings.cluster.config.write_text(text)
     settings.last()
-    *own, last = settings.cluster.config.read_text().splitlines()
-    assert own == text.splitlines()
+    *user_lines, last = settings.cluster.config.read_text().splitlines()
+    assert user_lines == text.splitlines()
     assert last.startswith("include_if_exists = 'conf.d/zz-hasys.conf'")
-    assert not settings.include(), "once is enough"
-    settings.leave()
+    assert not settings.ensure_included_last(), "once is enough"
+    settings.uninstall()
     assert settings.cluster.config.read_text().splitlines() == text.splitlines()
 
 
 @pytest.mark.parametrize(
-    ("level", "senders", "wanted"),
+    ("level", "senders", "expected"),
     [
         ("minimal", 0, ["max_wal_senders = '10'", "wal_level = 'replica'"]),
         ("logical", 1, ["max_wal_senders = '10'"]),
         ("logical", 5, []),
     ],
 )
-def test_a_server_that_sent_nothing_to_anybody_can_from_now_on(settings, level, senders, wanted):
+def test_wal_level_and_senders_are_raised_to_allow_replication(settings, level, senders, expected):
     """Also at the next start, when PostgreSQL reads what hasys wrote."""
     settings.cluster.level, settings.cluster.senders = level, senders
     for _ in range(2):
         settings.last()
-        lines = settings.lasting.read_text().splitlines()
-        assert sorted(line for line in lines if line.startswith(("wal_level", "max_wal_senders"))) == wanted
-        if wanted:
+        lines = settings.persistent_file.read_text().splitlines()
+        assert sorted(line for line in lines if line.startswith(("wal_level", "max_wal_senders"))) == expected
+        if expected:
             settings.cluster.level, settings.cluster.senders = "replica" if level == "minimal" else level, 10
 
 
-def test_the_password_of_the_copies_is_in_no_setting(settings):
+def test_replication_password_appears_in_no_setting(settings):
     """PostgreSQL writes each changed setting into its log."""
-    settings.hold(primary_conninfo=settings.source("192.0.2.1", "n2", "secret"))
+    settings.write_standby_settings(primary_conninfo=settings.source("192.0.2.1", "n2", "secret"))
     assert "secret" not in settings.held()
-    (kept,) = (file for file in settings.now.parent.iterdir() if "secret" in file.read_text())
-    assert kept.stat().st_mode & 0o777 == 0o600
-    settings.leave()
-    assert not kept.exists()
+    (passfile,) = (file for file in settings.runtime_file.parent.iterdir() if "secret" in file.read_text())
+    assert passfile.stat().st_mode & 0o777 == 0o600
+    settings.uninstall()
+    assert not passfile.exists()
 
 
-def test_comments_in_another_encoding_are_no_obstacle_and_stay_as_they_are(settings):
+def test_comments_in_other_encoding_are_preserved(settings):
     korean = "# 데이터베이스\nfsync = off\n".encode("euc-kr")
     for file in (settings.cluster.config, settings.cluster.hba, settings.cluster.ident):
         file.write_bytes(korean)
     settings.last()
-    settings.admit(["192.0.2.2"])
-    settings.leave()
+    settings.write_access_rules(["192.0.2.2"])
+    settings.uninstall()
     for file in (settings.cluster.config, settings.cluster.hba, settings.cluster.ident):
         assert file.read_bytes() == korean
 
 
-def test_a_file_that_is_read_after_that_of_hasys_does_not_beat_it(settings):
+def test_later_file_in_conf_d_does_not_override_hasys_settings(settings):
     """Debian's folder is read in the order of the names."""
-    settings.lasting.parent.mkdir()
-    (settings.lasting.parent / "zzz-own.conf").write_text("full_page_writes = off\n")
+    settings.persistent_file.parent.mkdir()
+    (settings.persistent_file.parent / "zzz-own.conf").write_text("full_page_writes = off\n")
     settings.last()
     assert "zz-hasys.conf" in settings.cluster.config.read_text().splitlines()[-1]
 
 
-def test_the_lines_of_a_user_stay_who_took_out_the_end_of_what_hasys_wrote(settings):
+def test_user_rules_are_kept_when_end_marker_was_removed(settings):
     settings.cluster.hba.write_text("local all postgres peer\n")
-    settings.admit([])
+    settings.write_access_rules([])
     text = settings.cluster.hba.read_text()
     settings.cluster.hba.write_text(text.replace("# hasys ends\n", ""))
-    settings.admit([])
+    settings.write_access_rules([])
     assert "local all postgres peer" in settings.cluster.hba.read_text()
 
 
 @pytest.mark.parametrize(
-    ("listen", "clients", "wanted"),
+    ("listen", "clients", "expected"),
     [
         ("localhost", [], True),
         ("192.0.2.1", [], False),
@@ -110,26 +111,26 @@ def test_the_lines_of_a_user_stay_who_took_out_the_end_of_what_hasys_wrote(setti
         ("::", ["fd00::/64"], False),
     ],
 )
-def test_clients_find_the_server_at_an_address_that_comes_after_it(settings, listen, clients, wanted):
+def test_server_listens_on_all_addresses_when_one_may_be_added_later(settings, listen, clients, expected):
     settings.cluster.listen = listen
-    Settings(settings.cluster, settings.now, lambda: clients).last()
-    assert ("listen_addresses = '*'" in settings.lasting.read_text()) is wanted
+    ManagedConfig(settings.cluster, settings.runtime_file, lambda: clients).write_persistent()
+    assert ("listen_addresses = '*'" in settings.persistent_file.read_text()) is expected
 
 
-def test_any_folder_may_have_what_holds_now(settings, tmp_path):
+def test_runtime_file_path_is_quoted(settings, tmp_path):
     """A folder of a user: with a space, a quote, a backslash."""
-    odd = Settings(settings.cluster, tmp_path / "it's \\ mine/db.conf")
-    odd.last()
-    assert odd.lasting.read_text().endswith(f"'{tmp_path}/it''s \\\\ mine/db.conf'\n")
-    assert f"passfile='{tmp_path}/it\\'s \\\\ mine/db.pass'" in odd.source("192.0.2.1", "n2", "secret")
+    config = ManagedConfig(settings.cluster, tmp_path / "it's \\ mine/db.conf")
+    config.write_persistent()
+    assert config.persistent_file.read_text().endswith(f"'{tmp_path}/it''s \\\\ mine/db.conf'\n")
+    assert f"passfile='{tmp_path}/it\\'s \\\\ mine/db.pass'" in config.primary_conninfo("192.0.2.1", "n2", "secret")
 
 
-def test_settings_that_are_links_into_another_folder_stay_links(tmp_path):
-    kept, link = tmp_path / "kept/pg_hba.conf", tmp_path / "pg_hba.conf"
-    kept.parent.mkdir()
-    kept.write_text("old")
-    link.symlink_to(kept)
-    write(link, "new", tmp_path.owner())
+def test_symlinked_config_file_stays_symlink_when_owned_by_root(tmp_path):
+    target, link = tmp_path / "kept/pg_hba.conf", tmp_path / "pg_hba.conf"
+    target.parent.mkdir()
+    target.write_text("old")
+    link.symlink_to(target)
+    write_file(link, "new", tmp_path.owner())
     assert link.is_symlink() is (tmp_path.owner() == "root"), "only root's own are followed"
     assert link.read_text() == "new"
 
@@ -139,33 +140,33 @@ def _rules(settings):
 
 
 @pytest.mark.parametrize("newline", ["\n", ""])
-def test_only_rules_for_the_role_of_hasys_precede_the_rules_of_the_user(settings, newline):
-    own = "host all blocked 0.0.0.0/0 reject"
-    settings.cluster.hba.write_text(own + newline)
-    settings = Settings(settings.cluster, settings.now, lambda: ["192.0.2.0/24"])
-    assert settings.admit(["192.0.2.2"])
+def test_only_rules_for_hasys_role_precede_user_rules(settings, newline):
+    user_rule = "host all blocked 0.0.0.0/0 reject"
+    settings.cluster.hba.write_text(user_rule + newline)
+    settings = ManagedConfig(settings.cluster, settings.runtime_file, lambda: ["192.0.2.0/24"])
+    assert settings.write_access_rules(["192.0.2.2"])
     *first, user, clients = _rules(settings)
     assert {rule.split()[2] for rule in first} == {"hasys"}
-    assert (user, clients) == (own, "hostssl all all 192.0.2.0/24 scram-sha-256")
-    assert not settings.admit(["192.0.2.2"])
-    settings.leave()
-    assert settings.cluster.hba.read_text() == own + "\n"
+    assert (user, clients) == (user_rule, "hostssl all all 192.0.2.0/24 scram-sha-256")
+    assert not settings.write_access_rules(["192.0.2.2"])
+    settings.uninstall()
+    assert settings.cluster.hba.read_text() == user_rule + "\n"
 
 
-def test_client_rules_move_below_an_appended_rule_and_out_of_the_block_of_an_earlier_release(settings):
-    clients, own = "hostssl all all 192.0.2.0/24 scram-sha-256", "host all blocked all reject"
+def test_client_rules_move_out_of_legacy_block_and_below_appended_rule(settings):
+    clients, user_rule = "hostssl all all 192.0.2.0/24 scram-sha-256", "host all blocked all reject"
     settings.cluster.hba.write_text(f"# hasys begins: renewed by hasys, write below\n{clients}\n# hasys ends\n")
-    settings = Settings(settings.cluster, settings.now, lambda: ["192.0.2.0/24"])
-    settings.admit([])
+    settings = ManagedConfig(settings.cluster, settings.runtime_file, lambda: ["192.0.2.0/24"])
+    settings.write_access_rules([])
     with settings.cluster.hba.open("a") as file:
-        file.write(own + "\n")
-    settings.admit([])
-    assert _rules(settings)[-2:] == [own, clients]
+        file.write(user_rule + "\n")
+    settings.write_access_rules([])
+    assert _rules(settings)[-2:] == [user_rule, clients]
     assert _rules(settings).count(clients) == 1
 
 
 @pytest.mark.parametrize(
-    ("own", "rejected"),
+    ("user_rule", "rejected"),
     [
         ("host all all 192.0.2.0/24 trust", True),
         ("hostssl all all all ident map=staff", True),
@@ -173,50 +174,50 @@ def test_client_rules_move_below_an_appended_rule_and_out_of_the_block_of_an_ear
         ("local all all trust", False),
     ],
 )
-def test_a_rule_without_a_password_does_not_admit_the_superuser_of_hasys(settings, own, rejected):
-    settings.cluster.hba.write_text(own + "\n")
-    settings.admit(["192.0.2.2"])
+def test_passwordless_rule_does_not_admit_hasys_superuser(settings, user_rule, rejected):
+    settings.cluster.hba.write_text(user_rule + "\n")
+    settings.write_access_rules(["192.0.2.2"])
     assert (_rules(settings)[-3:-1] == ["host all hasys all reject", "host replication hasys all reject"]) is rejected
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o644])
-def test_the_files_of_the_user_keep_their_mode(settings, mode):
+def test_user_files_keep_their_mode(settings, mode):
     """Debian's client wrappers read postgresql.conf as any user, and pg_hba.conf can hold an LDAP password."""
     files = settings.cluster.config, settings.cluster.hba, settings.cluster.ident
     for file in files:
         file.write_text("# empty\n")
         file.chmod(mode)
     settings.last()
-    settings.admit([])
-    settings.leave()
+    settings.write_access_rules([])
+    settings.uninstall()
     assert [file.stat().st_mode & 0o777 for file in files] == [mode] * 3
 
 
 @pytest.mark.parametrize("mode", ["auto", "manual", "disabled"])
-def test_the_start_mode_of_the_user_is_restored(settings, mode):
+def test_user_start_mode_is_restored_on_uninstall(settings, mode):
     file = settings.cluster.config.with_name("start.conf")
     file.write_text(f"# auto, manual or disabled\n{mode}\n")
-    settings.start_alone()
-    settings.start_alone()
+    settings.disable_autostart()
+    settings.disable_autostart()
     assert file.read_text().splitlines()[-1] == "disabled"
-    settings.leave()
+    settings.uninstall()
     assert file.read_text().splitlines()[-1] == mode
 
 
-def test_a_running_server_loses_the_limits_that_an_earlier_release_forced(settings):
+def test_refresh_removes_limits_forced_by_earlier_release(settings):
     settings.last()
-    current = settings.lasting.read_text()
-    settings.lasting.write_text(f"wal_keep_size = '99999MB'\nwal_sender_timeout = '5s'\n{current}")
+    current = settings.persistent_file.read_text()
+    settings.persistent_file.write_text(f"wal_keep_size = '99999MB'\nwal_sender_timeout = '5s'\n{current}")
     assert settings.refresh(has_certificate=False)
-    assert settings.lasting.read_text() == current
+    assert settings.persistent_file.read_text() == current
 
 
-def test_the_certificate_of_hasys_yields_to_one_that_the_user_configures_later(settings):
+def test_hasys_certificate_yields_to_one_that_user_configures_later(settings):
     settings.cluster.ssl = False
     settings.last()
     settings.refresh(has_certificate=False)
-    assert "hasys.crt" in settings.lasting.read_text()
+    assert "hasys.crt" in settings.persistent_file.read_text()
     assert settings.refresh(has_certificate=True)
     settings.cluster.ssl = True
     settings.last()
-    assert not [line for line in settings.lasting.read_text().splitlines() if line.startswith("ssl")]
+    assert not [line for line in settings.persistent_file.read_text().splitlines() if line.startswith("ssl")]

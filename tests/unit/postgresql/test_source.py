@@ -7,11 +7,11 @@ import json
 import pytest
 
 from hasys.postgresql import source
-from hasys.postgresql.decisions import log_is_gone
+from hasys.postgresql.decisions import is_wal_removed
 from hasys.postgresql.port import Peer
-from hasys.postgresql.source import NoAnswer, Source
+from hasys.postgresql.source import Upstream, UpstreamUnavailable
 
-SAID = {
+QUERY_RESULT = {
     "version": 15,
     "system": "7001",
     "recovers": False,
@@ -31,19 +31,19 @@ SAID = {
 }
 
 
-def ask(monkeypatch: pytest.MonkeyPatch, **said: object) -> Source:
-    monkeypatch.setattr(source, "_psql", lambda *words: json.dumps(SAID | said))
-    return source._ask(None, Peer("n2", "192.0.2.2"), "n1", "", 0, leaves=False)
+def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> Upstream:
+    monkeypatch.setattr(source, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
+    return source._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
 
 
-def test_one_that_is_promoted_while_it_answers_is_no_primary_yet(monkeypatch):
+def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
     """It had no line when that was read, and did not recover any more a moment later."""
-    with pytest.raises(NoAnswer, match="no primary yet"):
-        ask(monkeypatch, line=None)
+    with pytest.raises(UpstreamUnavailable, match="no primary yet"):
+        query_upstream(monkeypatch, line=None)
 
 
-def test_the_file_in_which_a_line_was_left_is_looked_for_under_the_next_line(monkeypatch):
+def test_segment_with_timeline_fork_is_looked_up_under_next_timeline(monkeypatch):
     """A standby on line 1 needs it as line 2's, though all is in line 3's too."""
-    assert log_is_gone(0x2000050, ask(monkeypatch))
-    assert not log_is_gone(0x2000050, ask(monkeypatch, kept=[2, 3]))
-    assert not log_is_gone(0x2000150, ask(monkeypatch))
+    assert is_wal_removed(0x2000050, query_upstream(monkeypatch))
+    assert not is_wal_removed(0x2000050, query_upstream(monkeypatch, kept=[2, 3]))
+    assert not is_wal_removed(0x2000150, query_upstream(monkeypatch))

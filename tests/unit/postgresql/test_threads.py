@@ -9,49 +9,49 @@ import anyio
 import pytest
 
 from hasys.postgresql import threads
-from hasys.postgresql.threads import Threads
+from hasys.postgresql.threads import DiskThreadPool
 
 pytestmark = pytest.mark.anyio
 
 
 @pytest.fixture
-def disk(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
+def disk_responds(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Answers when it is set."""
-    monkeypatch.setattr(threads, "GRACE", 0.02)
-    answers = threading.Event()
-    yield answers
-    answers.set()
+    monkeypatch.setattr(threads, "CANCEL_GRACE_SECONDS", 0.02)
+    responds = threading.Event()
+    yield responds
+    responds.set()
 
 
-async def test_who_waits_for_a_disk_that_hangs_can_be_stopped_and_the_next_waits_for_what_was_left(
-    disk: threading.Event,
+async def test_call_on_hung_disk_is_cancellable_and_next_call_waits_for_it(
+    disk_responds: threading.Event,
 ) -> None:
-    own, done = Threads(), list[str]()
+    pool, done = DiskThreadPool(), list[str]()
 
-    def write(what: str) -> None:
-        disk.wait()
-        done.append(what)
+    def write(label: str) -> None:
+        disk_responds.wait()
+        done.append(label)
 
     with anyio.fail_after(5):
-        for _ in range(2 * threads.MOST):
+        for _ in range(2 * threads.MAX_THREADS):
             with anyio.move_on_after(0.01):
-                await own.run(write, "first")
-        await Threads().run(done.append, "another copy")
+                await pool.run(write, "first")
+        await DiskThreadPool().run(done.append, "another copy")
         assert done == ["another copy"]
-        disk.set()
-        await own.run(write, "last")
+        disk_responds.set()
+        await pool.run(write, "last")
     assert done == ["another copy", "first", "last"]
 
 
-async def test_a_call_that_ends_soon_is_not_left_when_nobody_waits_for_it_any_more() -> None:
-    begun, done = anyio.Event(), list[str]()
+async def test_short_call_completes_when_caller_is_cancelled() -> None:
+    started, done = anyio.Event(), list[str]()
 
     def write() -> None:
-        anyio.from_thread.run_sync(begun.set)
+        anyio.from_thread.run_sync(started.set)
         done.append("whole")
 
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(Threads().run, write)
-        await begun.wait()
+        tasks.start_soon(DiskThreadPool().run, write)
+        await started.wait()
         tasks.cancel_scope.cancel()
     assert done == ["whole"]

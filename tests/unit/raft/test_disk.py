@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from hasys.store.raft.disk import Folder, replace
-from tests.unit.fulldisk import full_after
+from hasys.store.raft.disk import LogDirectory, replace_atomically
+from tests.unit.fulldisk import limit_file_size
 
 
-def test_a_part_that_was_written_is_never_taken_for_the_whole(tmp_path: Path) -> None:
-    disk = Folder(tmp_path / "data")
-    replace(disk, "marks", bytes(16))
-    with full_after(10):
+def test_partial_write_raises_and_is_never_taken_as_complete(tmp_path: Path) -> None:
+    disk = LogDirectory(tmp_path / "data")
+    replace_atomically(disk, "marks", bytes(16))
+    with limit_file_size(10):
         with pytest.raises(OSError, match="No space left"):
             disk.overwrite("marks", 4, b"x" * 12)
         with pytest.raises(OSError, match="File too large"):
-            replace(disk, "marks", b"y" * 16)
+            replace_atomically(disk, "marks", b"y" * 16)
     disk.close()
     assert (tmp_path / "data" / "marks").read_bytes() == bytes(4) + b"x" * 6 + bytes(6)

@@ -6,25 +6,25 @@ import subprocess
 import sys
 
 
-def test_a_store_process_does_not_load_cryptography() -> None:
+def test_store_process_does_not_load_cryptography() -> None:
     """PySyncObj would, for passwords that our transport does not use: 9 MB of each store's memory."""
-    loaded = "import hasys.api.server.main, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
-    done = subprocess.run([sys.executable, "-c", loaded], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "[]"
+    script = "import hasys.api.server.main, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert result.stdout.strip() == "[]"
 
 
-def test_what_was_loaded_before_the_engine_stays_usable() -> None:
-    loaded = (
+def test_cryptography_imported_before_engine_stays_usable() -> None:
+    script = (
         "import cryptography.x509, hasys.store.raft.core, sys;"
         "from cryptography.hazmat.primitives import hashes; print(hashes.SHA256().name)"
     )
-    done = subprocess.run([sys.executable, "-c", loaded], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "sha256"
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert result.stdout.strip() == "sha256"
 
 
-def test_the_engine_leaves_cryptography_to_be_loaded_later() -> None:
-    loaded = (
+def test_cryptography_can_be_imported_after_engine() -> None:
+    script = (
         "import hasys.store.raft.core; from cryptography.hazmat.primitives import hashes; print(hashes.SHA256().name)"
     )
-    done = subprocess.run([sys.executable, "-c", loaded], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "sha256"
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    assert result.stdout.strip() == "sha256"

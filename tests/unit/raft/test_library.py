@@ -2,34 +2,36 @@
 
 from __future__ import annotations
 
-from hasys.store.port import Applied
+from hasys.store.port import ApplyResult
 from hasys.store.raft.journal import open_journal
-from hasys.store.raft.library import Library
-from hasys.store.raft.log import Failure
+from hasys.store.raft.library import PySyncObjAdapter
+from hasys.store.raft.log import ProposalFailure
 from tests.sim.raft_disk import SimulatedDisk
 
 
-def test_committed_entries_are_applied_in_order_and_answer_who_waits() -> None:
+def test_committed_entries_are_applied_in_order_and_notify_waiters() -> None:
     journal, applied = open_journal(SimulatedDisk()).journal, list[bytes]()
 
-    def apply(command: bytes) -> Applied:
+    def apply(command: bytes) -> ApplyResult:
         applied.append(command)
-        return Applied(raft.applied + 1, b"")
+        return ApplyResult(raft.applied_index + 1, b"")
 
-    raft = Library("n1", journal, 1, apply)
-    raft.stand()
-    raft.lead()
-    assert (raft.leader, raft.term, journal.last, journal.last_term) == ("n1", 1, 2, 1), "the empty entry of the term"
+    raft = PySyncObjAdapter("n1", journal, 1, apply)
+    raft.become_candidate()
+    raft.become_leader()
+    assert (raft.leader, raft.term, journal.last_index, journal.last_term) == ("n1", 1, 2, 1), (
+        "the empty entry of the term"
+    )
     journal.append(b"\0x", 3, 1)
     journal.append(b"\0y", 4, 1)
-    answers: dict[str, Applied | Failure] = {}
-    raft.wait(3, 1, lambda result: answers.update(ours=result))
-    raft.wait(3, 2, lambda result: answers.update(replaced=result))
-    raft.wait(4, 1, lambda result: answers.update(passed=result))
-    raft.committed = 3
-    raft.apply()
+    results: dict[str, ApplyResult | ProposalFailure] = {}
+    raft.call_when_applied(3, 1, lambda result: results.update(ours=result))
+    raft.call_when_applied(3, 2, lambda result: results.update(replaced=result))
+    raft.call_when_applied(4, 1, lambda result: results.update(passed=result))
+    raft.commit_index = 3
+    raft.apply_committed()
     assert applied == [b"\1", b"\0x"]
-    assert answers == {"ours": Applied(3, b""), "replaced": Failure.NOT_ACCEPTED}
-    raft.restored(9)
-    assert answers["passed"] is Failure.UNKNOWN
-    assert (raft.committed, raft.applied) == (9, 9)
+    assert results == {"ours": ApplyResult(3, b""), "replaced": ProposalFailure.NOT_ACCEPTED}
+    raft.on_snapshot_restored(9)
+    assert results["passed"] is ProposalFailure.UNKNOWN
+    assert (raft.commit_index, raft.applied_index) == (9, 9)

@@ -5,62 +5,62 @@ from __future__ import annotations
 import pytest
 
 from hasys.config import Member
-from hasys.store.raft.log import MEMBERS, REGULAR, Log, SafetyViolated
+from hasys.store.raft.log import ENTRY_COMMAND, ENTRY_MEMBERSHIP, RaftLog, SafetyViolation
 from hasys.v1 import raft_pb2 as pb
 from tests.memory import voters
-from tests.unit.raft.parts import member
+from tests.unit.raft.parts import member_state
 
 
-def log(*terms: int) -> Log:
+def make_log(*terms: int) -> RaftLog:
     """Entries 2, 3, ... of these terms."""
-    filled = member().log
+    filled = member_state().log
     for term in terms:
-        filled.append(REGULAR + b"x", term)
+        filled.append(ENTRY_COMMAND + b"x", term)
     return filled
 
 
-def request(prev: tuple[int, int], *terms: int) -> pb.Append:
+def append_request(prev: tuple[int, int], *terms: int) -> pb.Append:
     """Entries of these terms behind the one with that index and term."""
-    entries = [pb.Entry(term=term, command=REGULAR + b"x") for term in terms]
+    entries = [pb.Entry(term=term, command=ENTRY_COMMAND + b"x") for term in terms]
     return pb.Append(prev_index=prev[0], prev_term=prev[1], entries=entries)
 
 
 @pytest.mark.parametrize(
-    ("ours", "asked", "match", "then"),
+    ("local_terms", "append", "match", "expected_terms"),
     [
-        ((), request((1, 0), 1, 1), 3, [0, 1, 1]),
-        ((1, 1), request((3, 1), 2), 4, [0, 1, 1, 2]),
-        ((1, 1, 2), request((1, 0), 1), 2, [0, 1, 1, 2]),  # late: what follows stays
-        ((1, 1, 1), request((2, 1), 2), 3, [0, 1, 2]),  # another leader's: cut where the terms differ
-        ((1,), request((5, 1), 1), None, [0, 1]),
-        ((1, 1), request((3, 2), 2), None, [0, 1, 1]),
+        ((), append_request((1, 0), 1, 1), 3, [0, 1, 1]),
+        ((1, 1), append_request((3, 1), 2), 4, [0, 1, 1, 2]),
+        ((1, 1, 2), append_request((1, 0), 1), 2, [0, 1, 1, 2]),  # late: what follows stays
+        ((1, 1, 1), append_request((2, 1), 2), 3, [0, 1, 2]),  # another leader's: cut where the terms differ
+        ((1,), append_request((5, 1), 1), None, [0, 1]),
+        ((1, 1), append_request((3, 2), 2), None, [0, 1, 1]),
     ],
 )
-def test_the_log_becomes_the_leaders_as_far_as_it_can_be_compared(
-    ours: tuple[int, ...], asked: pb.Append, match: int | None, then: list[int]
+def test_follower_log_converges_to_leader_log_when_previous_entry_matches(
+    local_terms: tuple[int, ...], append: pb.Append, match: int | None, expected_terms: list[int]
 ) -> None:
-    found = log(*ours)
-    assert found.take(asked, committed=1) == match
-    assert [term for _, _, term in found.journal.items] == then
+    log = make_log(*local_terms)
+    assert log.accept_entries(append, commit_index=1) == match
+    assert [term for _, _, term in log.journal.items] == expected_terms
 
 
-def test_what_is_committed_is_never_cut() -> None:
-    with pytest.raises(SafetyViolated, match="entry 3 differs from the committed one"):
-        log(1, 1).take(request((2, 1), 2), committed=3)
+def test_committed_entries_are_never_truncated() -> None:
+    with pytest.raises(SafetyViolation, match="entry 3 differs from the committed one"):
+        make_log(1, 1).accept_entries(append_request((2, 1), 2), commit_index=3)
 
 
-def test_after_a_refusal_it_goes_on_behind_the_log_or_before_the_whole_term_that_differs() -> None:
-    assert log(1, 1).where_to_go_on(request((9, 3)), committed=1) == 4
-    assert log(1, 2, 2, 2).where_to_go_on(request((5, 3)), committed=1) == 3
-    assert log(1, 2, 2, 2).where_to_go_on(request((5, 3)), committed=3) == 4
+def test_retry_index_is_after_log_end_or_at_start_of_conflicting_term() -> None:
+    assert make_log(1, 1).find_retry_index(append_request((9, 3)), commit_index=1) == 4
+    assert make_log(1, 2, 2, 2).find_retry_index(append_request((5, 3)), commit_index=1) == 3
+    assert make_log(1, 2, 2, 2).find_retry_index(append_request((5, 3)), commit_index=3) == 4
 
 
-def test_members_are_in_force_from_their_entry_on_and_undone_with_it() -> None:
-    state = member()
-    state.log.append(REGULAR, 1)
-    state.log.append(MEMBERS + state.membership.with_new(Member("n4", "Voter", ())).encode(), 1)
+def test_membership_takes_effect_on_append_and_reverts_on_truncation() -> None:
+    state = member_state()
+    state.log.append(ENTRY_COMMAND, 1)
+    state.log.append(ENTRY_MEMBERSHIP + state.membership.with_member(Member("n4", "Voter", ())).encode(), 1)
     assert state.members.peers == ("n2", "n3", "n4")
     assert state.voters == ("n1", "n2", "n3")
-    assert state.members.at(2) is None
-    state.log.take(request((2, 1), 2), committed=1)
+    assert state.members.at_index(2) is None
+    state.log.accept_entries(append_request((2, 1), 2), commit_index=1)
     assert state.membership == voters("n1", "n2", "n3")

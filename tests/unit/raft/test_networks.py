@@ -9,20 +9,20 @@ from typing import Any, cast
 import pytest
 
 from hasys.config import Member, NodeConfig
-from hasys.model.level import FIRST, LEVEL
-from hasys.store.raft.links import PROTOCOL, Receiver
-from hasys.store.raft.state import Outgoing
-from hasys.store.raft.transport import SETTLED, Callbacks, Transport
-from hasys.store.raft.transport import Path as NetworkPath
+from hasys.model.level import BASE_LEVEL, LEVEL
+from hasys.store.raft.links import PROTOCOL_VERSION, Receiver
+from hasys.store.raft.state import OutgoingMessage
+from hasys.store.raft.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
+from hasys.store.raft.transport import PeerPath as NetworkPath
 from hasys.v1 import raft_pb2
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.anyio, proves("row-3")]
 
-LONG = 2 * SETTLED
+STABLE_AGE_SECONDS = 2 * PATH_STABLE_SECONDS
 
 
-class Reach:
+class ManualTransport:
     """A transport of n1 whose connections are set by hand."""
 
     def __init__(self) -> None:
@@ -34,53 +34,59 @@ class Reach:
             data_dir=nowhere, run_dir=nowhere,
         )  # fmt: skip
         ignore = cast(Any, lambda *_: None)
-        callbacks = Callbacks(message=ignore, connected=ignore, disconnected=ignore, closed=ignore, failed=ignore)
+        callbacks = TransportCallbacks(
+            on_message=ignore, on_connected=ignore, on_disconnected=ignore, on_peer_closed=ignore, on_failure=ignore
+        )
         self.transport = Transport(config, cast(Any, None), callbacks)
         self.transport.set_members(members)
         for name in ("n2", "n3"):
             for network in (0, 1):
-                self.set(name, network, True)
+                self.set_path(name, network, True)
 
     def path(self, name: str, network: int) -> NetworkPath:
         return self.transport.peers[name].paths[network]
 
-    def set(self, name: str, network: int, open: bool, ago: float = LONG) -> None:
+    def set_path(self, name: str, network: int, is_open: bool, ago: float = STABLE_AGE_SECONDS) -> None:
         path = self.path(name, network)
-        path.open, path.changed = open, asyncio.get_running_loop().time() - ago
+        path.is_open, path.changed_at = is_open, asyncio.get_running_loop().time() - ago
 
 
-async def test_nothing_is_lost_while_every_network_carries() -> None:
-    assert Reach().transport.cut() == {"n1": (), "n2": (), "n3": ()}
+async def test_no_address_is_unreachable_while_all_paths_are_open() -> None:
+    assert ManualTransport().transport.unreachable_addresses() == {"n1": (), "n2": (), "n3": ()}
 
 
-async def test_one_members_cable_is_that_members_loss() -> None:
-    reach = Reach()
-    reach.set("n2", 1, False)
-    assert reach.transport.cut() == {"n1": (), "n2": ("10.78.0.2",), "n3": ()}
+async def test_failed_path_to_one_member_is_attributed_to_that_member() -> None:
+    manual = ManualTransport()
+    manual.set_path("n2", 1, False)
+    assert manual.transport.unreachable_addresses() == {"n1": (), "n2": ("10.78.0.2",), "n3": ()}
 
 
-async def test_a_network_on_which_nobody_is_reached_may_be_our_own_cable_and_is_said_so() -> None:
-    reach = Reach()
-    reach.set("n2", 1, False)
-    reach.set("n3", 1, False)
-    assert reach.transport.cut() == {"n1": ("10.78.0.1",), "n2": ("10.78.0.2",), "n3": ("10.78.0.3",)}
+async def test_own_address_is_reported_when_no_peer_is_reachable_on_network() -> None:
+    manual = ManualTransport()
+    manual.set_path("n2", 1, False)
+    manual.set_path("n3", 1, False)
+    assert manual.transport.unreachable_addresses() == {
+        "n1": ("10.78.0.1",),
+        "n2": ("10.78.0.2",),
+        "n3": ("10.78.0.3",),
+    }
 
 
-@pytest.mark.parametrize("open", [True, False])
-async def test_of_a_member_whose_connections_have_just_changed_nothing_is_known(open: bool) -> None:
-    reach = Reach()
-    reach.set("n2", 1, open, ago=SETTLED / 2)
-    assert reach.transport.cut() == {"n1": (), "n3": ()}
+@pytest.mark.parametrize("is_open", [True, False])
+async def test_member_is_omitted_while_its_paths_have_recently_changed(is_open: bool) -> None:
+    manual = ManualTransport()
+    manual.set_path("n2", 1, is_open, ago=PATH_STABLE_SECONDS / 2)
+    assert manual.transport.unreachable_addresses() == {"n1": (), "n3": ()}
 
 
-async def test_of_a_member_that_is_lost_no_network_is() -> None:
-    reach = Reach()
-    reach.set("n2", 0, False)
-    reach.set("n2", 1, False)
-    assert reach.transport.cut() == {"n1": (), "n3": ()}
+async def test_member_is_omitted_when_all_its_paths_are_down() -> None:
+    manual = ManualTransport()
+    manual.set_path("n2", 0, False)
+    manual.set_path("n2", 1, False)
+    assert manual.transport.unreachable_addresses() == {"n1": (), "n3": ()}
 
 
-class Taking:
+class AcceptingSender:
     """A sender that takes everything."""
 
     def send(self, data: bytes, *, bulk: bool) -> bool:
@@ -88,25 +94,25 @@ class Taking:
 
 
 @pytest.mark.parametrize("quiet", [True, False])
-async def test_only_a_message_that_asks_for_an_answer_makes_a_silent_path_suspect(quiet: bool) -> None:
+async def test_only_message_that_expects_reply_marks_path_as_unanswered(quiet: bool) -> None:
     """Who answers a heartbeat each second, as an observer does, would be dialled anew again and again."""
-    reach = Reach()
-    path = reach.path("n2", 0)
-    path.sender = cast(Any, Taking())
-    beat = raft_pb2.Message(heartbeat=raft_pb2.Heartbeat(round=7, quiet=quiet))
-    reach.transport.send(Outgoing("n2", beat, network=0))
-    assert bool(path.sent) is not quiet
+    manual = ManualTransport()
+    path = manual.path("n2", 0)
+    path.sender = cast(Any, AcceptingSender())
+    heartbeat = raft_pb2.Message(heartbeat=raft_pb2.Heartbeat(round=7, quiet=quiet))
+    manual.transport.send(OutgoingMessage("n2", heartbeat, network=0))
+    assert bool(path.unanswered_since) is not quiet
 
 
-async def test_without_anybody_nothing_is_said_of_ourselves() -> None:
-    reach = Reach()
+async def test_own_addresses_are_omitted_when_no_peer_is_reachable() -> None:
+    manual = ManualTransport()
     for name in ("n2", "n3"):
         for network in (0, 1):
-            reach.set(name, network, False)
-    assert reach.transport.cut() == {}
+            manual.set_path(name, network, False)
+    assert manual.transport.unreachable_addresses() == {}
 
 
-class Heard:
+class FakeReceiver:
     """A connection from another member."""
 
     network = 0
@@ -115,16 +121,16 @@ class Heard:
         self.name = name
 
 
-async def test_what_a_member_understands_is_known_while_it_is_heard() -> None:
-    transport = Reach().transport
+async def test_feature_level_of_peer_is_known_while_it_is_connected() -> None:
+    transport = ManualTransport().transport
     assert transport.levels() == {"n1": LEVEL}
-    newer, older = (cast(Receiver, Heard(name)) for name in ("n2", "n3"))
-    for receiver, told in ((newer, LEVEL + 1), (older, 0)):
-        transport.greeted(receiver, hello(receiver.name, told))
-    assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1, "n3": FIRST}, "who says none is an older one"
-    transport.gone(older)
+    newer, older = (cast(Receiver, FakeReceiver(name)) for name in ("n2", "n3"))
+    for receiver, level in ((newer, LEVEL + 1), (older, 0)):
+        transport.on_hello(receiver, hello(receiver.name, level))
+    assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1, "n3": BASE_LEVEL}, "who says none is an older one"
+    transport.on_closed(older)
     assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1}
 
 
-def hello(name: str, told: int) -> raft_pb2.Hello:
-    return raft_pb2.Hello(cluster_id="c", name=name, protocol=PROTOCOL, blank=True, level=told)
+def hello(name: str, level: int) -> raft_pb2.Hello:
+    return raft_pb2.Hello(cluster_id="c", name=name, protocol=PROTOCOL_VERSION, blank=True, level=level)

@@ -2,31 +2,31 @@
 
 from __future__ import annotations
 
-from hasys.store.raft.progress import BATCH_BYTES, PIPELINE, Progress
+from hasys.store.raft.progress import BATCH_BYTES, PIPELINE_DEPTH, Progress
 
 
-def streaming() -> Progress:
+def streaming_follower() -> Progress:
     """A follower that is known to have the log up to entry 9."""
-    progress = Progress(next=10, connected=True, probing=False)
-    progress.acknowledged(9)
+    progress = Progress(next_index=10, connected=True, probing=False)
+    progress.on_ack(9)
     return progress
 
 
-def test_small_requests_beyond_the_pipeline_wait_for_an_answer_and_then_go_together() -> None:
-    progress = streaming()
-    for last in range(10, 10 + PIPELINE):
-        assert progress.may_send(last)
-        progress.sending(last, 100, now=0.0)
-    newest = 10 + PIPELINE + 5
-    assert not progress.may_send(newest)
-    progress.acknowledged(10)
-    assert progress.may_send(newest)
-    assert progress.next == 10 + PIPELINE, "the next request begins where the last one ended"
+def test_small_requests_beyond_pipeline_depth_wait_for_ack_and_are_merged() -> None:
+    progress = streaming_follower()
+    for last in range(10, 10 + PIPELINE_DEPTH):
+        assert progress.can_send(last)
+        progress.on_sent(last, 100, now=0.0)
+    newest = 10 + PIPELINE_DEPTH + 5
+    assert not progress.can_send(newest)
+    progress.on_ack(10)
+    assert progress.can_send(newest)
+    assert progress.next_index == 10 + PIPELINE_DEPTH, "the next request begins where the last one ended"
 
 
-def test_full_requests_follow_each_other_without_waiting() -> None:
-    progress = streaming()
-    for last in range(10, 10 + 2 * PIPELINE):
-        assert progress.may_send(last)
-        progress.sending(last, BATCH_BYTES, now=0.0)
-    assert progress.may_send(10 + 2 * PIPELINE)
+def test_full_batches_are_sent_without_waiting_for_ack() -> None:
+    progress = streaming_follower()
+    for last in range(10, 10 + 2 * PIPELINE_DEPTH):
+        assert progress.can_send(last)
+        progress.on_sent(last, BATCH_BYTES, now=0.0)
+    assert progress.can_send(10 + 2 * PIPELINE_DEPTH)

@@ -6,63 +6,65 @@ import asyncio
 
 import pytest
 
-from hasys.store.port import Applied
-from hasys.store.raft.proposals import LONGEST, Proposals
+from hasys.store.port import ApplyResult
+from hasys.store.raft.proposals import MAX_BATCH_DELAY_SECONDS, ProposalQueue
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize(("are_open", "after", "taken"), [(3, 0, True), (4, 0, False), (64, LONGEST, True)])
-async def test_a_proposal_waits_only_while_many_are_open_and_not_for_ever(
-    are_open: int, after: float, taken: bool
+@pytest.mark.parametrize(
+    ("in_flight", "delay", "submitted"), [(3, 0, True), (4, 0, False), (64, MAX_BATCH_DELAY_SECONDS, True)]
+)
+async def test_proposal_waits_only_while_many_are_in_flight_and_at_most_max_delay(
+    in_flight: int, delay: float, submitted: bool
 ) -> None:
-    waiting, core, now = Proposals(lambda: None), Core(), asyncio.get_running_loop().time()
-    calls = [asyncio.ensure_future(waiting.wait(b"", 60)) for _ in range(are_open)]
+    queue, core, now = ProposalQueue(lambda: None), FakeCore(), asyncio.get_running_loop().time()
+    calls = [asyncio.ensure_future(queue.propose(b"", 60)) for _ in range(in_flight)]
     await asyncio.sleep(0)
-    waiting.hand_in(core, now)
-    calls.append(asyncio.ensure_future(waiting.wait(b"", 60)))
+    queue.submit(core, now)
+    calls.append(asyncio.ensure_future(queue.propose(b"", 60)))
     await asyncio.sleep(0)
-    waiting.hand_in(core, now + after)
-    assert len(core.open) == are_open + taken
-    core.answer()
-    waiting.hand_in(core, now + after)
-    core.answer()
+    queue.submit(core, now + delay)
+    assert len(core.in_flight) == in_flight + submitted
+    core.complete_all()
+    queue.submit(core, now + delay)
+    core.complete_all()
     await asyncio.gather(*calls)
 
 
 @pytest.mark.anyio
-async def test_a_gathered_batch_goes_as_soon_as_the_one_before_is_answered() -> None:
+async def test_batch_is_submitted_as_soon_as_previous_batch_completes() -> None:
     """The time that was set while it was open is too late then."""
-    pumps = asyncio.Event()
-    waiting = Proposals(pumps.set)
-    core = Core()
-    first = [asyncio.ensure_future(waiting.wait(b"", 60)) for _ in range(8)]
+    wakeup = asyncio.Event()
+    queue = ProposalQueue(wakeup.set)
+    core = FakeCore()
+    first = [asyncio.ensure_future(queue.propose(b"", 60)) for _ in range(8)]
     await asyncio.sleep(0)
-    waiting.hand_in(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
-    second = [asyncio.ensure_future(waiting.wait(b"", 60)) for _ in range(8)]
+    queue.submit(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
+    second = [asyncio.ensure_future(queue.propose(b"", 60)) for _ in range(8)]
     await asyncio.sleep(0)
-    waiting.hand_in(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
-    assert len(core.open) == 8
-    pumps.clear()
-    core.answer()
-    assert pumps.is_set()
-    waiting.hand_in(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
-    core.answer()
+    queue.submit(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
+    assert len(core.in_flight) == 8
+    wakeup.clear()
+    core.complete_all()
+    assert wakeup.is_set()
+    queue.submit(core, asyncio.get_running_loop().time())  # type: ignore[arg-type]
+    core.complete_all()
     assert len(await asyncio.gather(*first, *second)) == 16
 
 
-class Core:
+class FakeCore:
     """Takes everything, and answers when it is told to."""
 
     def __init__(self) -> None:
-        self.open: list[object] = []
+        self.in_flight: list[object] = []
 
-    def takes_proposals(self) -> bool:
+    def can_propose(self) -> bool:
         return True
 
     def propose(self, now: float, command: bytes, done: object) -> None:
-        self.open.append(done)
+        self.in_flight.append(done)
 
-    def answer(self) -> None:
-        answered, self.open = self.open, []
-        for done in answered:
-            done(Applied(1, b""))  # type: ignore[operator]
+    def complete_all(self) -> None:
+        callbacks, self.in_flight = self.in_flight, []
+        for on_done in callbacks:
+            on_done(ApplyResult(1, b""))  # type: ignore[operator]

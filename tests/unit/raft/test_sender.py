@@ -8,14 +8,14 @@ from typing import cast
 import pytest
 
 from hasys.store.raft.links import (
-    MAX_REFUSAL,
-    MAX_URGENT,
-    MAX_WAITING,
-    WRITE_HIGH,
-    BadPeer,
-    NoMember,
+    MAX_BULK_QUEUE_BYTES,
+    MAX_REFUSAL_BYTES,
+    MAX_URGENT_BACKLOG_BYTES,
+    WRITE_HIGH_BYTES,
+    NotAMember,
+    PeerRejected,
     Sender,
-    frame,
+    encode_frame,
 )
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
@@ -23,7 +23,7 @@ from tests.proofs import proves
 pytestmark = pytest.mark.anyio
 
 
-class Connection:
+class FakeConnection:
     """A TLS connection to n2 that takes everything and sends nothing on."""
 
     def __init__(self) -> None:
@@ -49,31 +49,31 @@ class Connection:
         self.aborted = True
 
 
-def connected() -> tuple[Sender, Connection]:
-    sender, connection = Sender("n2", pb.Hello(name="n1"), lambda: None), Connection()
+def connected_sender() -> tuple[Sender, FakeConnection]:
+    sender, connection = Sender("n2", pb.Hello(name="n1"), lambda: None), FakeConnection()
     sender.connection_made(cast(asyncio.Transport, connection))
     return sender, connection
 
 
 @proves("T24")
-async def test_a_peer_that_does_not_read_costs_no_more_than_the_bounds() -> None:
-    sender, connection = connected()
+async def test_buffers_stay_bounded_when_peer_does_not_read() -> None:
+    sender, connection = connected_sender()
     sender.pause_writing()  # asyncio says so at WRITE_HIGH
-    connection.unsent = WRITE_HIGH
+    connection.unsent = WRITE_HIGH_BYTES
     block = bytes(1024 * 1024)
     assert [sender.send(block, bulk=True) for _ in range(20)] == [True] * 16 + [False] * 4
-    assert sender._waiting_bytes == MAX_WAITING
+    assert sender._queued_bytes == MAX_BULK_QUEUE_BYTES
     urgent = bytes(100 * 1024)
-    taken = [sender.send(urgent, bulk=False) for _ in range(20)]
-    assert connection.unsent <= MAX_URGENT + len(urgent)
-    assert taken[0], "heartbeats do not stand behind bulk"
-    assert not taken[-1]
+    accepted = [sender.send(urgent, bulk=False) for _ in range(20)]
+    assert connection.unsent <= MAX_URGENT_BACKLOG_BYTES + len(urgent)
+    assert accepted[0], "heartbeats do not stand behind bulk"
+    assert not accepted[-1]
 
 
-async def test_a_refusal_is_understood() -> None:
-    sender, connection = connected()
-    sender.data_received(frame(pb.Refusal(no_member=True)))
-    assert isinstance(await sender.closed, NoMember)
+async def test_refusal_frame_closes_connection_with_not_a_member() -> None:
+    sender, connection = connected_sender()
+    sender.data_received(encode_frame(pb.Refusal(no_member=True)))
+    assert isinstance(await sender.closed, NotAMember)
     assert connection.aborted
 
 
@@ -81,18 +81,18 @@ async def test_a_refusal_is_understood() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        frame(pb.Refusal()),
-        frame(pb.Message(term=7)),
+        encode_frame(pb.Refusal()),
+        encode_frame(pb.Message(term=7)),
         b"\x00\x00\x00\x02\xff\xff",
-        (MAX_REFUSAL + 1).to_bytes(4, "big"),
+        (MAX_REFUSAL_BYTES + 1).to_bytes(4, "big"),
         b"\xff\xff\xff\xff",
     ],
     ids=["no reason", "a message", "no protobuf", "too long", "far too long"],
 )
-async def test_anything_else_against_the_direction_ends_the_connection(data: bytes) -> None:
-    sender, connection = connected()
+async def test_any_other_data_from_peer_closes_connection(data: bytes) -> None:
+    sender, connection = connected_sender()
     sender.data_received(data)
-    why = await sender.closed
-    assert isinstance(why, BadPeer)
-    assert not isinstance(why, NoMember)
+    error = await sender.closed
+    assert isinstance(error, PeerRejected)
+    assert not isinstance(error, NotAMember)
     assert connection.aborted

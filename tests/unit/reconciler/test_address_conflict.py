@@ -6,29 +6,29 @@ import anyio
 import pytest
 
 from hasys.resources.port import State
-from hasys.resources.virtual_ip import CLAIM_CURRENT
-from tests.unit.reconciler.test_virtual_ip import Subject, running
+from hasys.resources.virtual_ip import CLAIM_DEGRADED_SECONDS
+from tests.unit.reconciler.test_virtual_ip import VirtualIPHarness, running_ip
 
 pytestmark = pytest.mark.anyio
 
-FOREIGN = "02:00:00:00:00:99"
+FOREIGN_MAC = "02:00:00:00:00:99"
 
 
-async def test_the_resource_is_degraded_from_the_first_claim_until_the_claims_end() -> None:
-    async with running(Subject()) as ip:
+async def test_resource_is_degraded_from_first_claim_until_claims_end() -> None:
+    async with running_ip(VirtualIPHarness()) as ip:
         await anyio.sleep(15)
         for _ in range(10):
-            ip.challenge(FOREIGN)
+            ip.claim_from(FOREIGN_MAC)
             await anyio.sleep(0.01)
             assert (ip.condition.state, ip.condition.degraded) == (State.RUNNING, True)
-            assert FOREIGN in ip.condition.message
-            await anyio.sleep(CLAIM_CURRENT / 2)
-        await anyio.sleep(CLAIM_CURRENT / 2)
+            assert FOREIGN_MAC in ip.condition.message
+            await anyio.sleep(CLAIM_DEGRADED_SECONDS / 2)
+        await anyio.sleep(CLAIM_DEGRADED_SECONDS / 2)
         assert (ip.condition.degraded, ip.condition.message) == (False, "")
 
 
-async def test_a_late_frame_of_the_previous_holder_degrades_nothing() -> None:
-    async with running(Subject()) as ip:
-        ip.challenge(FOREIGN)
+async def test_late_frame_from_previous_holder_does_not_degrade_resource() -> None:
+    async with running_ip(VirtualIPHarness()) as ip:
+        ip.claim_from(FOREIGN_MAC)
         await anyio.sleep(1)
         assert not ip.condition.degraded

@@ -5,42 +5,42 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema import kinds
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Batch
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import deleting, group, vip
 
 
-def taken(cache: Cache, *objects: pb.VirtualIP | pb.Group, synced: bool = False) -> set[str]:
-    return cache.take(Batch([(kinds.wrap(obj), False) for obj in objects], synced=synced))
+def apply_objects(cache: ObjectCache, *objects: pb.VirtualIP | pb.Group, synced: bool = False) -> set[str]:
+    return cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=synced))
 
 
-def changed(**status: object) -> pb.VirtualIP:
+def vip_with_status(**status: object) -> pb.VirtualIP:
     resource = vip()
     resource.status.MergeFrom(pb.ResourceStatus(**status))  # type: ignore[arg-type]
     return resource
 
 
 @pytest.fixture
-def cache() -> Cache:
-    found = Cache()
-    assert taken(found, group(), vip(), synced=True) == {"web"}
-    return found
+def cache() -> ObjectCache:
+    result = ObjectCache()
+    assert apply_objects(result, group(), vip(), synced=True) == {"web"}
+    return result
 
 
-def test_our_own_word_that_comes_back_asks_for_nothing_and_is_kept(cache: Cache) -> None:
-    assert taken(cache, changed(state="Running")) == set()
+def test_status_update_is_cached_without_triggering_reconcile(cache: ObjectCache) -> None:
+    assert apply_objects(cache, vip_with_status(state="Running")) == set()
     assert cache.resources("web")["ip"].status.state == "Running"
 
 
-def test_a_deletion_another_spec_or_another_object_of_the_name_asks_for_a_look(cache: Cache) -> None:
-    respecified, another = vip(), vip()
+def test_deletion_new_spec_or_new_uid_triggers_reconcile(cache: ObjectCache) -> None:
+    respecified, recreated = vip(), vip()
     respecified.metadata.generation = 2
-    another.metadata.uid = "other"
-    for new in (deleting(vip()), vip(), respecified, another):
-        assert taken(cache, new) == {"web"}
+    recreated.metadata.uid = "other"
+    for new in (deleting(vip()), vip(), respecified, recreated):
+        assert apply_objects(cache, new) == {"web"}
 
 
-def test_a_list_that_was_read_anew_asks_for_a_look_at_all(cache: Cache) -> None:
+def test_relist_triggers_reconcile_of_all_groups(cache: ObjectCache) -> None:
     """What was reported may be missing in it."""
-    assert taken(cache, changed(state="Starting"), synced=True) == {"web"}
+    assert apply_objects(cache, vip_with_status(state="Starting"), synced=True) == {"web"}

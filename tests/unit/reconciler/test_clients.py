@@ -8,15 +8,15 @@ from typing import cast
 import pytest
 
 from hasys.placement.flow import Progress
-from hasys.reconciler.clients import Clients
-from hasys.reconciler.unit import Unit
+from hasys.reconciler.clients import FarmReadiness
+from hasys.reconciler.unit import ResourceRunner
 from tests.proofs import proves
 
 pytestmark = [proves("E1"), pytest.mark.anyio]
 
 
 @dataclass
-class Part:
+class FakeRunner:
     """As far as clients depend on a unit."""
 
     progress: Progress = Progress.UP
@@ -24,37 +24,44 @@ class Part:
     stopping: bool = False
 
     @property
-    def up(self) -> bool:
+    def is_up(self) -> bool:
         return self.progress is Progress.UP
 
 
-class Guard:
+class RecordingGuard:
     def __init__(self) -> None:
-        self.heard: list[tuple[int, bool]] = []
+        self.updates: list[tuple[int, bool]] = []
 
-    async def serving(self, group: str, epoch: int, ready: bool) -> None:
+    async def set_serving(self, group: str, epoch: int, ready: bool) -> None:
         assert group == "web@n1"
-        self.heard.append((epoch, ready))
+        self.updates.append((epoch, ready))
 
 
-async def play(*looks: Part, group: str = "web@n1") -> list[tuple[int, bool]]:
+async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[tuple[int, bool]]:
     """The seat has one part, and is looked at each time that this is different."""
-    guard = Guard()
-    clients = Clients(group, guard)
-    for part in looks:
-        await clients.welcome(3, [cast("Unit", part)])
-    return guard.heard
+    guard = RecordingGuard()
+    readiness = FarmReadiness(group, guard)
+    for runner in states:
+        await readiness.update(3, [cast("Unit", runner)])
+    return guard.updates
 
 
-async def test_clients_come_while_everything_is_up_and_each_change_is_told_once() -> None:
-    up, failed = Part(), Part(Progress.FAILED)
-    assert await play(Part(Progress.BUSY), up, up, failed, failed, up) == [(3, False), (3, True), (3, False), (3, True)]
-    assert await play(up, Part(stopping=True)) == [(3, True), (3, False)]
-    assert await play(up, group="web") == []
+async def test_instance_is_ready_while_all_is_up_and_each_change_is_sent_once() -> None:
+    up, failed = FakeRunner(), FakeRunner(Progress.FAILED)
+    assert await readiness_updates(FakeRunner(Progress.BUSY), up, up, failed, failed, up) == [
+        (3, False),
+        (3, True),
+        (3, False),
+        (3, True),
+    ]
+    assert await readiness_updates(up, FakeRunner(stopping=True)) == [(3, True), (3, False)]
+    assert await readiness_updates(up, group="web") == []
 
 
-async def test_a_new_agent_turns_nobody_away_before_it_knows_how_things_are() -> None:
-    found = Part(Progress.WAITING, adopted=True)
-    assert await play(found, Part(Progress.BUSY, adopted=True), Part(adopted=True)) == [(3, True)]
-    assert await play(found, Part(Progress.FAILED, adopted=True)) == [(3, False)]
-    assert await play(Part(Progress.WAITING)) == [(3, False)], "it was not there"
+async def test_new_agent_reports_nothing_until_adopted_resources_settle() -> None:
+    adopted = FakeRunner(Progress.WAITING, adopted=True)
+    assert await readiness_updates(adopted, FakeRunner(Progress.BUSY, adopted=True), FakeRunner(adopted=True)) == [
+        (3, True)
+    ]
+    assert await readiness_updates(adopted, FakeRunner(Progress.FAILED, adopted=True)) == [(3, False)]
+    assert await readiness_updates(FakeRunner(Progress.WAITING)) == [(3, False)], "it was not there"

@@ -13,7 +13,7 @@ import pytest
 from hasys.api.client.auth import Authenticator
 from hasys.api.schema.errors import Denied
 from hasys.model.errors import HasysError
-from hasys.reconciler.cluster import Cluster
+from hasys.reconciler.cluster import StoreClient
 from hasys.v1 import api_pb2
 
 pytestmark = pytest.mark.anyio
@@ -24,60 +24,60 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-class Client:
+class FakeApiClient:
     """Answers watches as told, then with one object, and hangs."""
 
-    def __init__(self, *answers: HasysError) -> None:
-        self.answers = list(answers)
-        self.asked = 0
+    def __init__(self, *errors: HasysError) -> None:
+        self.errors = list(errors)
+        self.watch_count = 0
 
     async def watch(self, kinds: Sequence[str] = (), *, node: str) -> AsyncIterator[api_pb2.WatchResponse]:
-        self.asked += 1
-        if self.answers:
-            raise self.answers.pop(0)
-        answer = api_pb2.WatchResponse()
-        answer.changes.add(type=api_pb2.WatchResponse.SYNCED).object.operation.metadata.name = "x"
-        yield answer
+        self.watch_count += 1
+        if self.errors:
+            raise self.errors.pop(0)
+        response = api_pb2.WatchResponse()
+        response.changes.add(type=api_pb2.WatchResponse.SYNCED).object.operation.metadata.name = "x"
+        yield response
         await anyio.sleep_forever()
 
 
-def no_member() -> HasysError:
+def not_a_member_error() -> HasysError:
     """What a server says to a node that was removed."""
     try:
-        Authenticator("c", {"n1": True}).caller(b"CN=n3,OU=node,O=hasys:c")
+        Authenticator("c", {"n1": True}).authenticate(b"CN=n3,OU=node,O=hasys:c")
     except Denied as e:
         return e
     raise AssertionError("n3 is no member")
 
 
-async def first(stream: Any) -> None:
+async def read_first(stream: Any) -> None:
     """asyncio closes what is left of it."""
     async with aclosing(stream):
         await anext(stream)
 
 
-def cluster(client: Client) -> Cluster:
-    told: Any = client
-    return Cluster(told, "n3")
+def store_client(client: FakeApiClient) -> StoreClient:
+    untyped: Any = client
+    return StoreClient(untyped, "n3")
 
 
-async def test_the_agent_of_a_removed_node_says_so_once_waits_and_goes_on_when_the_node_is_added_again(
+async def test_removed_node_logs_once_retries_and_resumes_when_added_again(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.reconciler.cluster.REMOVED", 0.001)
-    client = Client(*(no_member() for _ in range(6)))
-    store = cluster(client)
+    monkeypatch.setattr("hasys.reconciler.cluster.REMOVED_RETRY_SECONDS", 0.001)
+    client = FakeApiClient(*(not_a_member_error() for _ in range(6)))
+    store = store_client(client)
     with caplog.at_level(logging.INFO):
         async with anyio.create_task_group() as tasks:
-            for stream in (store.watch(), store.operations()):
-                tasks.start_soon(first, stream)
-    assert client.asked == 8
+            for stream in (store.watch(), store.watch_operations()):
+                tasks.start_soon(read_first, stream)
+    assert client.watch_count == 8
     assert [r.getMessage() for r in caplog.records] == [
         "n3 is no member of the cluster any more: stop hasys here and remove its folder, or add it again",
         "n3 is a member of the cluster again",
     ]
 
 
-async def test_another_refusal_still_ends_the_agent() -> None:
+async def test_other_denial_is_raised() -> None:
     with pytest.raises(Denied, match="another cluster"):
-        await first(cluster(Client(Denied("the client certificate is of another cluster"))).watch())
+        await read_first(store_client(FakeApiClient(Denied("the client certificate is of another cluster"))).watch())

@@ -11,63 +11,65 @@ from hasys.config import CommonStart
 from hasys.reconciler import commonstart
 from hasys.resources import scripts
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
-from hasys.resources.process import Command
-from hasys.resources.records import Records
-from hasys.resources.scripts import Ended
+from hasys.resources.output import OutputFiles
+from hasys.resources.process import CommandSpec
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.scripts import ScriptResult
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.anyio, proves("A22")]
 
 
-class Stage:
+class CommonStartHarness:
     """Commands that end as told, without processes."""
 
-    def __init__(self, directory: Path, codes: list[int | None]) -> None:
+    def __init__(self, directory: Path, exit_codes: list[int | None]) -> None:
         self.directory = directory
-        self.codes = codes
-        self.ran: list[Command] = []
+        self.exit_codes = exit_codes
+        self.commands: list[CommandSpec] = []
         self.causes: list[str] = []
 
-    async def run(self, command: Command, cgroup: Cgroup, pipe: Path, timeout: float, *, keep: bool = False) -> Ended:
+    async def run(
+        self, command: CommandSpec, cgroup: Cgroup, pipe: Path, timeout: float, *, keep: bool = False
+    ) -> ScriptResult:
         assert keep
-        self.ran.append(command)
-        return Ended(self.codes.pop(0), timeout)
+        self.commands.append(command)
+        return ScriptResult(self.exit_codes.pop(0), timeout)
 
     async def start(self, **changes: object) -> float:
         """The virtual seconds until roles may begin."""
-        outputs = Outputs(self.directory / "o")
+        outputs = OutputFiles(self.directory / "o")
         before = anyio.current_time()
-        wanted = CommonStart(("prepare",), **changes)  # type: ignore[arg-type]
-        records = Records(self.directory / "r")
-        await commonstart.common_start(wanted, Cgroup(self.directory), records, outputs, self.causes.append)
-        outputs.forget_group(commonstart.PLACE)
+        config = CommonStart(("prepare",), **changes)  # type: ignore[arg-type]
+        records = RuntimeRecords(self.directory / "r")
+        await commonstart.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
+        outputs.remove_group(commonstart.RECORD_GROUP)
         return anyio.current_time() - before
 
 
 @pytest.fixture
-def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Stage:
-    made = Stage(tmp_path, [])
-    monkeypatch.setattr(scripts, "run", made.run)
-    return made
+def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> CommonStartHarness:
+    result = CommonStartHarness(tmp_path, [])
+    monkeypatch.setattr(scripts, "run", result.run)
+    return result
 
 
 @proves("B12")
-async def test_it_runs_once_per_boot_and_roles_begin_after_the_wait(stage: Stage) -> None:
-    stage.codes = [0]
-    assert await stage.start(wait=7.0) == pytest.approx(7.0)
-    assert await stage.start(wait=7.0) == 0.0  # a new agent of the same boot
-    assert [command.argv for command in stage.ran] == [("prepare",)]
-    assert stage.causes == []
+async def test_command_runs_once_per_boot_and_roles_begin_after_wait(harness: CommonStartHarness) -> None:
+    harness.exit_codes = [0]
+    assert await harness.start(wait=7.0) == pytest.approx(7.0)
+    assert await harness.start(wait=7.0) == 0.0  # a new agent of the same boot
+    assert [command.argv for command in harness.commands] == [("prepare",)]
+    assert harness.causes == []
 
 
-async def test_a_failed_one_is_tried_again_and_holds_every_role_back(stage: Stage) -> None:
-    stage.codes = [1, None, 0]
-    assert await stage.start(timeout=3.0) == pytest.approx(2 * commonstart.AGAIN)
-    assert stage.causes == ["exit status 1", "did not end within 3 s"]
+async def test_failed_command_is_retried_and_blocks_all_roles(harness: CommonStartHarness) -> None:
+    harness.exit_codes = [1, None, 0]
+    assert await harness.start(timeout=3.0) == pytest.approx(2 * commonstart.RETRY_SECONDS)
+    assert harness.causes == ["exit status 1", "did not end within 3 s"]
 
 
-async def test_with_continue_roles_begin_though_it_failed(stage: Stage) -> None:
-    stage.codes = [1]
-    assert await stage.start(go_on=True) == 0.0
-    assert stage.causes == ["exit status 1"]
+async def test_roles_begin_after_failure_when_continue_is_set(harness: CommonStartHarness) -> None:
+    harness.exit_codes = [1]
+    assert await harness.start(continue_on_failure=True) == 0.0
+    assert harness.causes == ["exit status 1"]

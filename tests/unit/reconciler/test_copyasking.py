@@ -7,123 +7,125 @@ import pytest
 
 from hasys.directories import talk
 from hasys.directories.talk import Role, State
-from hasys.model.copyset import LEFT_BEHIND, Begin, CopySet, Drop, Notes
+from hasys.model.copyset import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, Notes
 from hasys.model.errors import Refused
-from hasys.reconciler.copyasking import SAYS, Asking
-from hasys.store.records import copyset_to
+from hasys.reconciler.copyasking import PEER_REPORT_SECONDS, StoreRequestHandler
+from hasys.store.records import in_sync_set_message
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
-KEPT = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
+DELEGATED_SET = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
 
 
-class Here:
+class HandlerHarness:
     """n1, with the store's record of the group."""
 
-    def __init__(self, folder, tasks=None):
-        self.led, self.node, self.record, self.asked = True, "n2", KEPT, []
-        self.disk, self.said = True, []
-        here = SimpleNamespace(node="n1", keeps=True, takes_over=False, data_dir=folder)
+    def __init__(self, data_dir, tasks=None):
+        self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []
+        self.arbiter_result, self.arbiter_writes = True, []
+        local = SimpleNamespace(node="n1", keeps=True, takes_over=False, data_dir=data_dir)
         cache = SimpleNamespace(groups=self)
-        self.around = SimpleNamespace(
-            here=here,
+        self.context = SimpleNamespace(
+            here=local,
             cache=cache,
             cluster=self,
             tasks=tasks,
             sworn=lambda group: False,
-            led=lambda: self.led,
-            led_for=lambda: 60.0 * self.led,
-            goes_alone=self.goes_alone,
-            refit=lambda: None,
+            has_leader=lambda: self.has_leader,
+            leader_uptime=lambda: 60.0 * self.has_leader,
+            declare_alone=self.declare_alone,
+            on_sync_change=lambda: None,
         )
-        self.asking = Asking(self.around, "shop", list, lambda state: True)
+        self.handler = StoreRequestHandler(self.context, "shop", list, lambda state: True)
 
     def get(self, name):
-        status = pb.GroupStatus(assignment=pb.Assignment(node=self.node), directories=copyset_to(self.record))
+        status = pb.GroupStatus(
+            assignment=pb.Assignment(node=self.assigned_node), directories=in_sync_set_message(self.record)
+        )
         return pb.Group(status=status)
 
-    async def goes_alone(self, group, alone):
-        self.said.append(alone)
-        if isinstance(self.disk, Exception):
-            raise self.disk
-        return self.disk
+    async def declare_alone(self, group, alone):
+        self.arbiter_writes.append(alone)
+        if isinstance(self.arbiter_result, Exception):
+            raise self.arbiter_result
+        return self.arbiter_result
 
     async def change_copy_set(self, request, timeout):
-        self.asked.append(request)
+        self.requests.append(request)
         if request.HasField("give_back"):
-            self.record = CopySet(KEPT.members, "n1", generation=10)
-        return api_pb2.ChangeCopySetResponse(copies=copyset_to(self.record))
+            self.record = CopySet(DELEGATED_SET.members, "n1", generation=10)
+        return api_pb2.ChangeCopySetResponse(copies=in_sync_set_message(self.record))
 
 
-async def test_without_a_leader_the_node_decides_itself(tmp_path):
-    here = Here(tmp_path)
-    question = talk.Ask(1, Drop(("n2",)), 9)
-    assert not (await here.asking.answer(question, None, 4)).alone
-    here.led = False
-    assert (await here.asking.answer(question, None, 4)).alone
+async def test_node_decides_locally_only_without_leader(tmp_path):
+    harness = HandlerHarness(tmp_path)
+    request = talk.Ask(1, Drop(("n2",)), 9)
+    assert not (await harness.handler.handle(request, None, 4)).alone
+    harness.has_leader = False
+    assert (await harness.handler.handle(request, None, 4)).alone
 
 
-async def test_who_was_taken_over_by_a_leader_changes_the_set_at_the_epoch_at_which_it_began(tmp_path):
-    here = Here(tmp_path)
-    state = State(Role.WRITING, "a", copies=KEPT)
+async def test_primary_adopted_by_leader_changes_set_with_its_original_epoch(tmp_path):
+    harness = HandlerHarness(tmp_path)
+    state = State(Role.WRITING, "a", copies=DELEGATED_SET)
     for change in (Drop(("n2",)), Begin("a", "new")):
-        await here.asking.answer(talk.Ask(1, change, 9), state, 5)
-    assert [request.epoch for request in here.asked] == [KEPT.epoch, 5]
+        await harness.handler.handle(talk.Ask(1, change, 9), state, 5)
+    assert [request.epoch for request in harness.requests] == [DELEGATED_SET.epoch, 5]
 
 
-async def test_the_set_is_given_back_when_the_group_is_elsewhere_and_is_not_taken_again_alone(tmp_path):
+async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leader(tmp_path):
     async with anyio.create_task_group() as tasks:
-        here = Here(tmp_path, tasks)
-        here.asking.look(None)
-        assert not here.asked, "what an earlier agent decided is not known before the copy says it"
-        here.asking.look(State(Role.RECEIVING, "a", Notes("d", KEPT)))
-    assert [request.WhichOneof("change") for request in here.asked] == ["give_back"]
-    here.led = False
+        harness = HandlerHarness(tmp_path, tasks)
+        harness.handler.reconcile(None)
+        assert not harness.requests, "what an earlier agent decided is not known before the copy says it"
+        harness.handler.reconcile(State(Role.RECEIVING, "a", Notes("d", DELEGATED_SET)))
+    assert [request.WhichOneof("change") for request in harness.requests] == ["give_back"]
+    harness.has_leader = False
     begin = talk.Ask(2, Begin("a", "new", keeps=True), 9)
-    assert "on its way to the other node" in (await here.asking.answer(begin, None, 4)).refused
-    here.led = True
-    await here.asking.answer(begin, None, 4)
-    here.led = False
-    assert (await here.asking.answer(begin, None, 4)).alone
+    assert "on its way to the other node" in (await harness.handler.handle(begin, None, 4)).refused
+    harness.has_leader = True
+    await harness.handler.handle(begin, None, 4)
+    harness.has_leader = False
+    assert (await harness.handler.handle(begin, None, 4)).alone
 
 
-def takes_over(folder):
-    here = Here(folder)
-    here.around.here.takes_over = True
-    here.node = "n1"
-    here.record = CopySet({"n1": "a"}, "n1", 4, 7, 10, "line", kept=True)
-    return here
+def takeover_harness(data_dir):
+    harness = HandlerHarness(data_dir)
+    harness.context.here.takes_over = True
+    harness.assigned_node = "n1"
+    harness.record = CopySet({"n1": "a"}, "n1", 4, 7, 10, "line", kept=True)
+    return harness
 
 
-async def test_who_goes_on_without_the_other_copy_says_so_on_the_disk_that_decides_first(tmp_path):
-    here, drop = takes_over(tmp_path), talk.Ask(1, Drop(("n2",)), 9)
-    here.led = False
-    assert (await here.asking.answer(drop, State(Role.WRITING, "a", copies=KEPT), 4)).alone
-    assert here.said == [True]
-    here.disk = Refused("arbiter: the disk does not answer")
-    assert not (await here.asking.answer(drop, State(Role.WRITING, "a", copies=KEPT), 4)).alone
+async def test_dropping_peer_without_leader_is_recorded_on_arbiter_first(tmp_path):
+    harness, drop = takeover_harness(tmp_path), talk.Ask(1, Drop(("n2",)), 9)
+    harness.has_leader = False
+    assert (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
+    assert harness.arbiter_writes == [True]
+    harness.disk = Refused("arbiter: the disk does not answer")
+    assert not (await harness.handler.answer(drop, State(Role.WRITING, "a", copies=DELEGATED_SET), 4)).alone
 
 
-async def test_without_that_disk_the_store_tells_the_other_node_by_a_second_write(tmp_path):
-    here = takes_over(tmp_path)
-    here.disk = Refused("arbiter: the disk does not answer")
-    await here.asking.answer(talk.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=KEPT), 4)
-    assert [request.WhichOneof("change") for request in here.asked] == ["drop", "settle"]
-    assert here.asked[1].settle.above == 10 + LEFT_BEHIND
+async def test_store_gets_second_write_to_inform_peer_when_arbiter_fails(tmp_path):
+    harness = takeover_harness(tmp_path)
+    harness.disk = Refused("arbiter: the disk does not answer")
+    await harness.handler.answer(talk.Ask(1, Drop(("n2",)), 9), State(Role.WRITING, "a", copies=DELEGATED_SET), 4)
+    assert [request.WhichOneof("change") for request in harness.requests] == ["drop", "settle"]
+    assert harness.requests[1].settle.above == 10 + SUPERSEDE_GENERATION_STEP
 
 
 @pytest.mark.parametrize(("permitted", "waits"), [("", True), ("n2", False)])
-async def test_a_rebooted_replica_waits_briefly_until_the_leader_has_chosen_one(tmp_path, permitted, waits):
-    here = Here(tmp_path)
-    here.record = CopySet(KEPT.members, "n1", 4, 7, 9, "line", permitted=permitted)
+async def test_rebooted_replica_waits_briefly_for_leader_to_choose_one(tmp_path, permitted, waits):
+    harness = HandlerHarness(tmp_path)
+    harness.record = CopySet(DELEGATED_SET.members, "n1", 4, 7, 9, "line", permitted=permitted)
 
     async def refuse(request, timeout):
-        return api_pb2.ChangeCopySetResponse(copies=copyset_to(here.record), refused="it may lack changes")
+        return api_pb2.ChangeCopySetResponse(copies=in_sync_set_message(harness.record), refused="it may lack changes")
 
-    here.change_copy_set = refuse
-    began, begin = anyio.current_time(), talk.Ask(1, Begin("rebooted", "new"), 9)
+    harness.change_copy_set = refuse
+    started_at, begin = anyio.current_time(), talk.Ask(1, Begin("rebooted", "new"), 9)
     with anyio.fail_after(60):
-        while not (await here.asking.answer(begin, None, 4)).refused:
+        while not (await harness.handler.handle(begin, None, 4)).refused:
             pass
-    assert (anyio.current_time() - began >= SAYS) == waits
+    assert (anyio.current_time() - started_at >= PEER_REPORT_SECONDS) == waits

@@ -14,18 +14,18 @@ import pytest
 from hasys.api.schema.kinds import Resource
 from hasys.directories import talk
 from hasys.model.copyset import Notes
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.copyworker import Kept
-from hasys.reconciler.directories import DirectoriesHere
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.copyworker import WorkerSupervisor
+from hasys.reconciler.directories import DirectoryReplicaManager
 from hasys.resources import served
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.elsewhere import Elsewhere
-from hasys.resources.output import Outputs
-from hasys.resources.port import Driver, Surroundings
-from hasys.resources.replicated_directory import ReplicatedDirectory
-from hasys.resources.service import Home
+from hasys.resources.elsewhere import NoopDriver
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import Driver, DriverContext
+from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import NODE, World, app, deleting, group, world
+from tests.unit.reconciler.fakes import NODE, AgentHarness, app, deleting, group, running_agent
 
 pytestmark = pytest.mark.anyio
 
@@ -35,36 +35,38 @@ class FakeWorker:
 
     cgroup = Path("/cg/worker")
 
-    def __init__(self, w: World) -> None:
+    def __init__(self, agent: AgentHarness) -> None:
         self.mounted = False
         self.refusal = ""
         self.died = anyio.Event()
-        self._world = w
-        w.machine = replace(w.machine, driver=self._driver)
+        self._agent = agent
+        agent.context = replace(agent.context, create_driver=self._create_driver)
 
-    def _driver(self, resource: Resource, around: Surroundings) -> Driver:
+    def _create_driver(self, resource: Resource, context: DriverContext) -> Driver:
         if resource.metadata.name == "remote":
-            return Elsewhere(around, ["dr1"])
+            return NoopDriver(context, ["dr1"])
         if not isinstance(resource, pb.ReplicatedDirectory):
-            return self._world.driver(resource, around)
-        home = Home(around.place, Cgroup(Path("/cg")), Cgroup(Path("/cg")), self._world.records, Outputs(Path("/o")))
-        return ReplicatedDirectory(around, resource.spec, home, self)
+            return self._agent.create_driver(resource, context)
+        paths = ServicePaths(
+            context.instance, Cgroup(Path("/cg")), Cgroup(Path("/cg")), self._agent.records, OutputFiles(Path("/o"))
+        )
+        return ReplicatedDirectoryDriver(context, resource.spec, paths, self)
 
-    def serves(self, path: str) -> bool:
+    def is_serving(self, path: str) -> bool:
         return self.mounted
 
-    async def serve(self, name: str, epoch: int, show: Callable[[talk.State | None, str], None]) -> str:
+    async def serve(self, name: str, epoch: int, on_status: Callable[[talk.State | None, str], None]) -> str:
         if self.refusal:
             return self.refusal
         self.mounted, self.died = True, anyio.Event()
-        self._world.log.append("mount")
-        show(talk.State(talk.Role.WRITING), "")
+        self._agent.log.append("mount")
+        on_status(talk.State(talk.Role.WRITING), "")
         await self.died.wait()
         return "the worker has ended"
 
     async def close(self, name: str, *, force: bool) -> None:
         self.mounted = False
-        self._world.log.append("unmount")
+        self._agent.log.append("unmount")
 
 
 def directory() -> pb.ReplicatedDirectory:
@@ -76,116 +78,122 @@ def resources() -> list[Resource]:
     return [directory(), app("db", after=["data"]), app("site", after=["db"])]
 
 
-async def actions(w: World) -> list[str]:
+async def settled_actions(agent: AgentHarness) -> list[str]:
     await anyio.sleep(10)
-    return [line for line in w.take_log() if line.split()[0] in ("start", "stop", "kill", "mount", "unmount")]
+    return [line for line in agent.take_log() if line.split()[0] in ("start", "stop", "kill", "mount", "unmount")]
 
 
-async def start(w: World, *more: Resource) -> list[str]:
-    w.put(group(), *resources(), *more)
-    w.permit("web", 1)
-    return await actions(w)
+async def start_group(agent: AgentHarness, *extra: Resource) -> list[str]:
+    agent.put(group(), *resources(), *extra)
+    agent.permit("web", 1)
+    return await settled_actions(agent)
 
 
 @pytest.mark.parametrize("whole_group", [True, False])
 async def test_deleted_resources_stop_in_reverse_order(tmp_path: Path, whole_group: bool) -> None:
-    async with world(tmp_path) as w:
-        FakeWorker(w)
-        await start(w)
+    async with running_agent(tmp_path) as agent:
+        FakeWorker(agent)
+        await start_group(agent)
         changed = group(version=2)
         if whole_group:
             changed.metadata.deleting.GetCurrentTime()
-        w.put(changed, *map(deleting, resources()))
-        assert await actions(w) == ["stop site", "stop db", "unmount"]
+        agent.put(changed, *map(deleting, resources()))
+        assert await settled_actions(agent) == ["stop site", "stop db", "unmount"]
 
 
-async def test_a_retry_after_the_worker_died_restarts_the_programs_with_the_directory(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        worker = FakeWorker(w)
-        await start(w)
+async def test_retry_after_worker_died_restarts_applications_with_directory(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        worker = FakeWorker(agent)
+        await start_group(agent)
         worker.died.set()
-        assert await actions(w) == []
-        w.cluster.reports.clear()
-        w.put(group(attempt=1))
-        assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
-        assert not [said for said in w.cluster.said("data") if said.startswith("Failed")], "it would count again"
+        assert await settled_actions(agent) == []
+        agent.store.reports.clear()
+        agent.put(group(attempt=1))
+        assert await settled_actions(agent) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
+        assert not [state for state in agent.store.reported_states("data") if state.startswith("Failed")], (
+            "it would count again"
+        )
 
 
-async def test_a_resource_of_another_node_does_not_hold_up_the_restart(tmp_path: Path) -> None:
+async def test_resource_of_another_node_does_not_block_restart(tmp_path: Path) -> None:
     """Such a resource is always found running, like the virtual IP of a DR site."""
-    async with world(tmp_path) as w:
-        worker = FakeWorker(w)
-        await start(w, app("remote", after=["site"]))
+    async with running_agent(tmp_path) as agent:
+        worker = FakeWorker(agent)
+        await start_group(agent, app("remote", after=["site"]))
         worker.died.set()
-        await actions(w)
-        w.put(group(attempt=1))
-        assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
+        await settled_actions(agent)
+        agent.put(group(attempt=1))
+        assert await settled_actions(agent) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
 
 
-async def test_a_retry_of_a_directory_that_was_never_mounted_leaves_other_programs_running(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        worker = FakeWorker(w)
+async def test_retry_of_never_mounted_directory_leaves_other_applications_running(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        worker = FakeWorker(agent)
         worker.refusal = "the replica may lack changes"
-        assert await start(w, app("other")) == ["start other"]
+        assert await start_group(agent, app("other")) == ["start other"]
         worker.refusal = ""
-        w.put(group(attempt=1))
-        assert await actions(w) == ["mount", "start db", "start site"]
+        agent.put(group(attempt=1))
+        assert await settled_actions(agent) == ["mount", "start db", "start site"]
 
 
-def agent_side(monkeypatch: pytest.MonkeyPatch, state: talk.State) -> Kept:
-    here = SimpleNamespace(takes_over=False, keeps=False, node=NODE)
-    around: Any = SimpleNamespace(here=here, cache=Cache(), won=lambda _: False, sworn=lambda _: False)
-    kept = Kept(around, "web")
-    monkeypatch.setattr(kept, "follow", lambda: None)
-    monkeypatch.setattr(kept, "_settings", lambda: SimpleNamespace(directories=()))
-    monkeypatch.setattr(served, "cut", lambda _: None)
-    monkeypatch.setattr(kept, "_talk", SimpleNamespace())
-    kept.state, kept._paths = state, {"/srv"}
-    return kept
+def make_supervisor(monkeypatch: pytest.MonkeyPatch, state: talk.State) -> WorkerSupervisor:
+    local = SimpleNamespace(takes_over=False, keeps=False, node=NODE)
+    context: Any = SimpleNamespace(here=local, cache=ObjectCache(), won=lambda _: False, sworn=lambda _: False)
+    supervisor = WorkerSupervisor(context, "web")
+    monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
+    monkeypatch.setattr(supervisor, "_build_settings", lambda: SimpleNamespace(directories=()))
+    monkeypatch.setattr(served, "disconnect", lambda _: None)
+    monkeypatch.setattr(supervisor, "_connection", SimpleNamespace())
+    supervisor.state, supervisor._paths = state, {"/srv"}
+    return supervisor
 
 
 @pytest.mark.parametrize("dead_mount", [True, False])
-async def test_a_new_agent_fails_the_directory_if_programs_hold_the_mount_of_a_dead_worker(
+async def test_new_agent_fails_directory_when_dead_worker_mount_is_in_use(
     monkeypatch: pytest.MonkeyPatch, dead_mount: bool
 ) -> None:
-    kept, why = agent_side(monkeypatch, talk.State(talk.Role.IDLE, trouble="in use")), ""
-    monkeypatch.setattr(kept, "serves", lambda _: dead_mount)
+    supervisor, reason = make_supervisor(monkeypatch, talk.State(talk.Role.IDLE, trouble="in use")), ""
+    monkeypatch.setattr(supervisor, "is_serving", lambda _: dead_mount)
     with anyio.move_on_after(60):
-        why = await kept.serve("data", 1, lambda *_: None)
-    assert why == ("in use" if dead_mount else "")
+        reason = await supervisor.serve("data", 1, lambda *_: None)
+    assert reason == ("in use" if dead_mount else "")
 
 
-async def test_a_modified_replica_fails_the_start_so_that_the_group_moves(monkeypatch: pytest.MonkeyPatch) -> None:
-    kept = agent_side(monkeypatch, talk.State(talk.Role.RECEIVING, "life", Notes(modified=True), "a file changed"))
+async def test_modified_replica_fails_start_so_that_group_moves(monkeypatch: pytest.MonkeyPatch) -> None:
+    supervisor = make_supervisor(
+        monkeypatch, talk.State(talk.Role.RECEIVING, "life", Notes(modified=True), "a file changed")
+    )
     with anyio.fail_after(1):
-        assert await kept.serve("data", 1, lambda *_: None) == "a file changed"
+        assert await supervisor.serve("data", 1, lambda *_: None) == "a file changed"
 
 
-def test_a_standby_receives_until_the_deleted_group_has_stopped() -> None:
-    started, cache = list[Any](), Cache()
-    around: Any = SimpleNamespace(
+def test_standby_receives_until_deleted_group_has_stopped() -> None:
+    started, cache = list[Any](), ObjectCache()
+    context: Any = SimpleNamespace(
         here=SimpleNamespace(takes_over=False, node=NODE),
         cache=cache,
         tasks=SimpleNamespace(start_soon=lambda function, *_: started.append(function)),
     )
-    here = DirectoriesHere(around)
-    here._kept["web"] = SimpleNamespace()  # type: ignore[assignment]
+    manager = DirectoryReplicaManager(context)
+    manager._workers["web"] = SimpleNamespace()  # type: ignore[assignment]
     cache.groups["web"] = group("n2")
     cache.groups["web"].metadata.deleting.GetCurrentTime()
-    here.stand_by("web")
+    manager.reconcile_standby("web")
     assert not started
     del cache.groups["web"]
-    here.stand_by("web")
-    assert started == [here._end]
+    manager.reconcile_standby("web")
+    assert started == [manager._remove]
 
 
-async def test_without_a_leader_the_agent_itself_restarts_a_group_whose_worker_died(tmp_path: Path) -> None:
+async def test_agent_restarts_group_itself_when_worker_dies_without_leader(tmp_path: Path) -> None:
     """Of two nodes one is down. Nobody else can order a new attempt, or learn that the group has failed."""
     states: list[str] = []
-    async with world(tmp_path) as w:
-        w.machine = replace(w.machine, has_leader=lambda: False, record_state=lambda _, state: not states.append(state))
-        worker = FakeWorker(w)
-        await start(w)
+    async with running_agent(tmp_path) as agent:
+        agent.context = replace(
+            agent.context, has_leader=lambda: False, record_state=lambda _, state: not states.append(state)
+        )
+        worker = FakeWorker(agent)
+        await start_group(agent)
         worker.died.set()
-        assert await actions(w) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
+        assert await settled_actions(agent) == ["stop site", "stop db", "unmount", "mount", "start db", "start site"]
     assert states[states.index("serving") :] == ["serving", "failed", "serving"]

@@ -4,16 +4,16 @@ import anyio
 import pytest
 
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import group, world
+from tests.unit.reconciler.fakes import group, running_agent
 
 pytestmark = pytest.mark.anyio
 
 
-@pytest.mark.parametrize(("first_copy", "leads"), [("n1", True), ("", True), ("n2", False)])
-async def test_only_the_first_copy_is_opened_at_the_first_start(tmp_path, first_copy, leads):
+@pytest.mark.parametrize(("first_copy", "is_primary"), [("n1", True), ("", True), ("n2", False)])
+async def test_only_first_copy_node_becomes_primary_at_first_start(tmp_path, first_copy, is_primary):
     spec = pb.PostgreSQLSpec(cluster="15/main", first_copy=first_copy)
-    async with world(tmp_path) as w:
-        w.put(group("n1", 1), pb.PostgreSQL(metadata=pb.Metadata(name="db", group="web", uid="7"), spec=spec))
-        w.permit("web", 1)
+    async with running_agent(tmp_path) as agent:
+        agent.put(group("n1", 1), pb.PostgreSQL(metadata=pb.Metadata(name="db", group="web", uid="7"), spec=spec))
+        agent.permit("web", 1)
         await anyio.sleep(1)
-        assert ("db leads" in w.take_log()) is leads
+        assert ("db leads" in agent.take_log()) is is_primary

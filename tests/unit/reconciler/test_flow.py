@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.placement.flow import Progress, Step, layers, startable, stoppable, waits_for
+from hasys.placement.flow import Progress, Step, explain_wait, startable, stoppable, topological_layers
 from tests.proofs import proves
 
 pytestmark = proves("B7")
@@ -16,37 +16,37 @@ def step(name: str, progress: Progress = Progress.WAITING, after: str = "", tole
     return Step(name, progress, frozenset(after.split()), tolerated)
 
 
-def test_only_what_has_everything_before_it_up_starts() -> None:
+def test_step_starts_only_when_all_dependencies_are_up() -> None:
     steps = [step("a", Progress.UP), step("b", Progress.BUSY), step("c", after="a"), step("d", after="a b"), step("e")]
     assert startable(steps) == ("c", "e")
 
 
 @proves("B8")
-def test_a_failure_holds_up_what_comes_after_unless_tolerated() -> None:
+def test_failed_step_blocks_dependents_unless_tolerated() -> None:
     assert startable([step("a", Progress.FAILED), step("b", after="a")]) == ()
     assert startable([step("a", Progress.FAILED, tolerated=True), step("b", after="a")]) == ("b",)
 
 
-def test_a_name_that_is_no_step_holds_nobody_up() -> None:
+def test_unknown_dependency_blocks_nothing() -> None:
     assert startable([step("b", after="deleted")]) == ("b",)
 
 
-def test_a_step_stops_when_nothing_that_needs_it_is_left() -> None:
+def test_step_stops_when_no_dependent_is_left() -> None:
     steps = [step("a", Progress.UP), step("b", Progress.UP, after="a"), step("c", Progress.FAILED)]
     assert stoppable(steps) == ("b", "c")
     assert stoppable([steps[0], step("b", after="a")]) == ("a",)
 
 
-def test_the_reason_of_a_wait_is_named_a_failure_first() -> None:
+def test_wait_reason_names_failed_dependency_first() -> None:
     steps = [step("a", Progress.FAILED), step("b", Progress.BUSY), step("c", after="a b"), step("d", after="b")]
-    assert waits_for("c", steps) == "not started: a failed"
-    assert waits_for("d", steps) == "waiting for b"
-    assert waits_for("b", steps) == ""
+    assert explain_wait("c", steps) == "not started: a failed"
+    assert explain_wait("d", steps) == "waiting for b"
+    assert explain_wait("b", steps) == ""
 
 
-def test_a_cycle_is_named() -> None:
+def test_cycle_error_names_its_steps() -> None:
     with pytest.raises(ValueError, match="cycle among a, b"):
-        layers([step("a", after="b"), step("b", after="a"), step("c")])
+        topological_layers([step("a", after="b"), step("b", after="a"), step("c")])
 
 
 NAMES = "abcdefgh"
@@ -57,11 +57,11 @@ GRAPHS = st.builds(
 
 
 @given(GRAPHS)
-def test_running_the_flow_visits_every_step_after_its_predecessors(steps: list[Step]) -> None:
+def test_flow_starts_every_step_after_its_dependencies(steps: list[Step]) -> None:
     up: list[str] = []
     while len(up) < len(steps):
-        now = startable([step(s.name, Progress.UP if s.name in up else s.progress, " ".join(s.after)) for s in steps])
-        assert now
-        assert all(s.after <= set(up) for s in steps if s.name in now)
-        up += now
-    assert {name for layer in layers(steps) for name in layer} == set(up)
+        ready = startable([step(s.name, Progress.UP if s.name in up else s.progress, " ".join(s.after)) for s in steps])
+        assert ready
+        assert all(s.after <= set(up) for s in steps if s.name in ready)
+        up += ready
+    assert {name for layer in topological_layers(steps) for name in layer} == set(up)

@@ -9,47 +9,55 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.guard.client import GuardEvent, GuardGone, Known, LeaseChanged, NoteTaken, Permitted, Revoked
+from hasys.guard.client import (
+    GuardEvent,
+    GuardSnapshot,
+    GuardUnavailable,
+    LeaseChanged,
+    Permitted,
+    ReportAvailable,
+    Revoked,
+)
 from hasys.guard.protocol import Networks, Plan, Serving, Told
 from hasys.model.errors import TimedOut
-from hasys.reconciler.link import RECONNECT, GuardLink
+from hasys.reconciler.link import RECONNECT_SECONDS, GuardConnection
 
 pytestmark = pytest.mark.anyio
 
 PLAN = Plan("web", 3, 7, ())
 
 
-class FakeClient:
+class FakeGuardClient:
     """One connection: answers as told, ends when told."""
 
-    def __init__(self, known: Known) -> None:
-        self.known = known
+    def __init__(self, snapshot: GuardSnapshot) -> None:
+        self.snapshot = snapshot
         self.permits = True
-        self.answer = anyio.Event()
-        self.answer.set()
-        self.networks_heard: list[object] = []
-        self.deaf = 0
-        self.serving_heard: list[Serving] = []
-        self.say, self.events = anyio.create_memory_object_stream[GuardEvent](10)
+        self.hello_allowed = anyio.Event()
+        self.hello_allowed.set()
+        self.received_networks: list[object] = []
+        self.timeouts_left = 0
+        self.received_serving: list[Serving] = []
+        self.event_sender, self.events = anyio.create_memory_object_stream[GuardEvent](10)
 
-    async def hello(self, pid: int, cgroup: str, networks: object = None) -> Known:
-        self.networks_heard.append(networks)
-        await self.answer.wait()
-        return self.known
+    async def hello(self, pid: int, cgroup: str, networks: object = None) -> GuardSnapshot:
+        self.received_networks.append(networks)
+        await self.hello_allowed.wait()
+        return self.snapshot
 
-    async def tell(self, request: object) -> None:
+    async def submit(self, request: object) -> None:
         if isinstance(request, Told):
-            await self.say.send(NoteTaken())  # something new, just before the answer
+            await self.event_sender.send(ReportAvailable())  # something new, just before the answer
             await anyio.sleep(0.001)
             return
         if isinstance(request, Serving):
-            self.serving_heard.append(request)
+            self.received_serving.append(request)
             return
         assert isinstance(request, Networks)
-        if self.deaf:
-            self.deaf -= 1
+        if self.timeouts_left:
+            self.timeouts_left -= 1
             raise TimedOut("guard: no answer")
-        self.networks_heard.append(request.networks)
+        self.received_networks.append(request.networks)
 
     async def status(self) -> dict[str, Any]:
         return {"reports": [], "notes": []}
@@ -57,17 +65,17 @@ class FakeClient:
     async def plan(self, plan: Plan) -> bool:
         return self.permits
 
-    async def permit(self, group: str, epoch: int) -> bool:
+    async def is_permitted(self, group: str, epoch: int) -> bool:
         return self.permits
 
     async def release(self, group: str, epoch: int) -> None:
         return
 
 
-class Socket:
+class FakeConnector:
     """Where connections come from; each attempt takes the next one, None is a refusal."""
 
-    def __init__(self, *clients: FakeClient | None) -> None:
+    def __init__(self, *clients: FakeGuardClient | None) -> None:
         self.clients = list(clients)
         self.attempts = 0
 
@@ -76,140 +84,143 @@ class Socket:
         self.attempts += 1
         client = self.clients.pop(0) if self.clients else None
         if client is None:
-            raise GuardGone("guard: nobody listens")
-        with client.say, client.events:
+            raise GuardUnavailable("guard: nobody listens")
+        with client.event_sender, client.events:
             yield client
 
 
-def known(**more: Any) -> Known:
-    facts: dict[str, Any] = {"plans": (), "permitted": (), "released": ()} | more
-    return Known("demo-n1", True, 1, 900, **facts)
+def guard_snapshot(**overrides: Any) -> GuardSnapshot:
+    fields: dict[str, Any] = {"plans": (), "permitted": (), "released": ()} | overrides
+    return GuardSnapshot("demo-n1", True, 1, 900, **fields)
 
 
 @asynccontextmanager
-async def linked(socket: Socket) -> AsyncIterator[tuple[GuardLink, list[str | None]]]:
+async def running_connection(connector: FakeConnector) -> AsyncIterator[tuple[GuardConnection, list[str | None]]]:
     woken: list[str | None] = []
-    link = GuardLink(socket.connect, 1, "/cg", woken.append)
+    connection = GuardConnection(connector.connect, 1, "/cg", woken.append)
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(link.run)
+        tasks.start_soon(connection.run)
         await anyio.sleep(0.001)
-        yield link, woken
+        yield connection, woken
         tasks.cancel_scope.cancel()
 
 
-async def test_what_the_guard_knew_is_known_after_the_hello() -> None:
-    client = FakeClient(known(plans=(PLAN,), permitted=(("web", 3),), released=(("db", 2),)))
-    async with linked(Socket(client)) as (link, woken):
-        assert link.connected
-        assert link.session == 1
-        assert link.planned("web") == PLAN
-        assert link.permits("web", 3)
-        assert not link.permits("web", 4)
-        assert link.released("db") == 2
+async def test_guard_state_is_available_after_hello() -> None:
+    client = FakeGuardClient(guard_snapshot(plans=(PLAN,), permitted=(("web", 3),), released=(("db", 2),)))
+    async with running_connection(FakeConnector(client)) as (connection, woken):
+        assert connection.is_connected
+        assert connection.session == 1
+        assert connection.plan_of("web") == PLAN
+        assert connection.is_permitted("web", 3)
+        assert not connection.is_permitted("web", 4)
+        assert connection.released_epoch("db") == 2
         assert woken == [None]
 
 
-async def test_without_a_guard_it_tries_again_for_ever_and_every_request_says_so() -> None:
-    socket = Socket()
-    async with linked(socket) as (link, _):
-        await anyio.sleep(10 * RECONNECT)
-        assert socket.attempts >= 10
-        assert not link.connected
-        with pytest.raises(GuardGone, match="is 'hasys guard run' running"):
-            await link.plan(PLAN)
+async def test_connection_is_retried_forever_and_requests_fail_without_guard() -> None:
+    connector = FakeConnector()
+    async with running_connection(connector) as (connection, _):
+        await anyio.sleep(10 * RECONNECT_SECONDS)
+        assert connector.attempts >= 10
+        assert not connection.is_connected
+        with pytest.raises(GuardUnavailable, match="is 'hasys guard run' running"):
+            await connection.send_plan(PLAN)
 
 
-async def test_a_lost_connection_takes_every_permit_with_it_until_the_next_hello() -> None:
-    first = FakeClient(known(permitted=(("web", 3),)))
-    second = FakeClient(known(permitted=(("web", 3),)))
-    async with linked(Socket(first, None, second)) as (link, _):
-        first.say.close()
+async def test_lost_connection_drops_all_permits_until_next_hello() -> None:
+    first = FakeGuardClient(guard_snapshot(permitted=(("web", 3),)))
+    second = FakeGuardClient(guard_snapshot(permitted=(("web", 3),)))
+    async with running_connection(FakeConnector(first, None, second)) as (connection, _):
+        first.event_sender.close()
         await anyio.sleep(0.001)
-        assert not link.permits("web", 3)
-        await anyio.sleep(3 * RECONNECT)
-        assert link.session == 2
-        assert link.permits("web", 3)
+        assert not connection.is_permitted("web", 3)
+        await anyio.sleep(3 * RECONNECT_SECONDS)
+        assert connection.session == 2
+        assert connection.is_permitted("web", 3)
 
 
-async def test_a_permit_wakes_its_group_and_a_lost_lease_takes_all_permits() -> None:
-    client = FakeClient(known())
-    async with linked(Socket(client)) as (link, woken):
-        await client.say.send(Permitted("web", 3))
+async def test_permit_wakes_its_group_and_lost_lease_drops_all_permits() -> None:
+    client = FakeGuardClient(guard_snapshot())
+    async with running_connection(FakeConnector(client)) as (connection, woken):
+        await client.event_sender.send(Permitted("web", 3))
         await anyio.sleep(0.001)
-        assert link.permits("web", 3)
-        await client.say.send(LeaseChanged(False))
+        assert connection.is_permitted("web", 3)
+        await client.event_sender.send(LeaseChanged(False))
         await anyio.sleep(0.001)
-        assert not link.permits("web", 3)
+        assert not connection.is_permitted("web", 3)
         assert woken == [None, "web", None]
 
 
-async def test_a_revoked_epoch_counts_as_released() -> None:
-    client = FakeClient(known(permitted=(("web", 3),)))
-    async with linked(Socket(client)) as (link, woken):
-        await client.say.send(Revoked("web", 3, "moved"))
+async def test_revoked_epoch_counts_as_released() -> None:
+    client = FakeGuardClient(guard_snapshot(permitted=(("web", 3),)))
+    async with running_connection(FakeConnector(client)) as (connection, woken):
+        await client.event_sender.send(Revoked("web", 3, "moved"))
         await anyio.sleep(0.001)
-        assert not link.permits("web", 3)
-        assert link.released("web") == 3
+        assert not connection.is_permitted("web", 3)
+        assert connection.released_epoch("web") == 3
         assert woken == [None, "web"]
 
 
-async def test_a_release_forgets_plan_and_permit() -> None:
-    async with linked(Socket(FakeClient(known()))) as (link, _):
-        assert await link.plan(PLAN)
-        assert link.groups() == {"web"}
-        await link.release("web", 3)
-        assert link.released("web") == 3
-        assert link.groups() == frozenset()
-        assert not link.permits("web", 3)
+async def test_release_drops_plan_and_permit() -> None:
+    async with running_connection(FakeConnector(FakeGuardClient(guard_snapshot()))) as (connection, _):
+        assert await connection.send_plan(PLAN)
+        assert connection.planned_groups() == {"web"}
+        await connection.release("web", 3)
+        assert connection.released_epoch("web") == 3
+        assert connection.planned_groups() == frozenset()
+        assert not connection.is_permitted("web", 3)
 
 
-async def test_a_pending_answer_takes_an_older_permit_away() -> None:
-    client = FakeClient(known(permitted=(("web", 3),)))
-    async with linked(Socket(client)) as (link, _):
+async def test_pending_response_drops_earlier_permit() -> None:
+    client = FakeGuardClient(guard_snapshot(permitted=(("web", 3),)))
+    async with running_connection(FakeConnector(client)) as (connection, _):
         client.permits = False
-        assert not await link.permit("web", 3)
-        assert not link.permits("web", 3)
+        assert not await connection.request_permit("web", 3)
+        assert not connection.is_permitted("web", 3)
 
 
-async def test_networks_that_are_found_while_the_guard_answers_the_greeting_are_told() -> None:
-    client = FakeClient(known())
-    client.answer = anyio.Event()
-    async with linked(Socket(client)) as (link, _):
-        await link.networks(())
-        client.answer.set()
+async def test_network_faults_found_during_hello_are_sent_afterwards() -> None:
+    client = FakeGuardClient(guard_snapshot())
+    client.hello_allowed = anyio.Event()
+    async with running_connection(FakeConnector(client)) as (connection, _):
+        await connection.set_network_faults(())
+        client.hello_allowed.set()
         await anyio.sleep(0.001)
-        assert client.networks_heard == [None, ()]
+        assert client.received_networks == [None, ()]
 
 
-async def test_networks_are_told_again_to_a_guard_that_did_not_answer_and_to_the_next_one() -> None:
-    first, second = FakeClient(known()), FakeClient(known())
-    first.deaf = 2
-    async with linked(Socket(first, second)) as (link, _):
-        await link.networks(())
-        assert first.networks_heard == [None, ()]
-        first.say.close()
-        await anyio.sleep(2 * RECONNECT)
-        assert second.networks_heard == [()]
+async def test_network_faults_are_resent_after_timeout_and_to_next_guard() -> None:
+    first, second = FakeGuardClient(guard_snapshot()), FakeGuardClient(guard_snapshot())
+    first.timeouts_left = 2
+    async with running_connection(FakeConnector(first, second)) as (connection, _):
+        await connection.set_network_faults(())
+        assert first.received_networks == [None, ()]
+        first.event_sender.close()
+        await anyio.sleep(2 * RECONNECT_SECONDS)
+        assert second.received_networks == [()]
 
 
-async def test_what_the_guard_notes_while_the_store_is_told_of_earlier_notes_is_not_forgotten() -> None:
-    async with linked(Socket(FakeClient(known(notes=("one",))))) as (link, _):
-        assert link.untold
-        await link.reports()
-        await link.told(0)
-        assert link.untold
+async def test_report_that_arrives_during_acknowledgement_is_not_lost() -> None:
+    async with running_connection(FakeConnector(FakeGuardClient(guard_snapshot(fence_reports=("one",))))) as (
+        connection,
+        _,
+    ):
+        assert connection.has_unreported
+        await connection.fetch_override_reports()
+        await connection.ack_override_reports(0)
+        assert connection.has_unreported
 
 
-async def test_each_new_guard_hears_the_last_word_about_every_seat_that_is_still_here() -> None:
-    first, second = FakeClient(known()), FakeClient(known())
-    async with linked(Socket(first, second)) as (link, _):
-        await link.serving("web@n1", 3, True)
-        await link.serving("mail@n1", 1, True)
-        await link.serving("web@n1", 3, False)
-        await link.release("mail@n1", 1)
-        assert [word.ready for word in first.serving_heard] == [True, True, False]
-        first.say.close()
+async def test_new_guard_receives_latest_readiness_of_each_unreleased_instance() -> None:
+    first, second = FakeGuardClient(guard_snapshot()), FakeGuardClient(guard_snapshot())
+    async with running_connection(FakeConnector(first, second)) as (connection, _):
+        await connection.set_serving("web@n1", 3, True)
+        await connection.set_serving("mail@n1", 1, True)
+        await connection.set_serving("web@n1", 3, False)
+        await connection.release("mail@n1", 1)
+        assert [update.ready for update in first.received_serving] == [True, True, False]
+        first.event_sender.close()
         await anyio.sleep(0.001)
-        await link.serving("db@n1", 2, True)  # nobody is there
-        await anyio.sleep(2 * RECONNECT)
-        assert second.serving_heard == [Serving("web@n1", 3, False), Serving("db@n1", 2, True)]
+        await connection.set_serving("db@n1", 2, True)  # nobody is there
+        await anyio.sleep(2 * RECONNECT_SECONDS)
+        assert second.received_serving == [Serving("web@n1", 3, False), Serving("db@n1", 2, True)]

@@ -8,47 +8,47 @@ from typing import Any, cast
 import anyio
 import pytest
 
-from hasys.reconciler.clients import Clients
-from hasys.reconciler.unit import Unit
+from hasys.reconciler.clients import FarmReadiness
+from hasys.reconciler.unit import ResourceRunner
 from hasys.resources.port import State
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.test_clients import Guard
-from tests.unit.resources.test_farm_ip import ON_LO, Subject, running
+from tests.unit.reconciler.test_clients import RecordingGuard
+from tests.unit.resources.test_farm_ip import ON_LO, InstanceHarness, running
 
 pytestmark = pytest.mark.anyio
 
 
 @dataclass
-class FakeUnit:
+class FakeRunner:
     driver: Any = None
-    up: bool = False
-    given_up: bool = False
+    is_up: bool = False
+    has_given_up: bool = False
     started: bool = True
     stopping: bool = False
 
 
-FAILED, STARTING, TOLERATED = FakeUnit(given_up=True), FakeUnit(), FakeUnit(up=True, given_up=True)
+FAILED, STARTING, TOLERATED = FakeRunner(has_given_up=True), FakeRunner(), FakeRunner(is_up=True, has_given_up=True)
 
 
-async def route(seat: Subject, *programs: FakeUnit, retrying: bool = False) -> None:
-    units = cast("list[Unit]", [FakeUnit(seat.driver, up=True), *programs])
-    await Clients("web@n1", Guard()).route_local(units, retrying=retrying)
+async def update_routing(instance: InstanceHarness, *applications: FakeRunner, retrying: bool = False) -> None:
+    runners = cast("list[Unit]", [FakeRunner(instance.driver, is_up=True), *applications])
+    await FarmReadiness("web@n1", RecordingGuard()).update_local_routing(runners, retrying=retrying)
 
 
-async def test_the_address_is_withdrawn_after_a_failure_and_is_back_before_the_next_attempt() -> None:
-    async with running(Subject(pb.Balancer)) as seat:
-        await route(seat, FAILED)
+async def test_address_is_withdrawn_after_failure_and_restored_before_retry() -> None:
+    async with running(InstanceHarness(pb.Balancer)) as instance:
+        await update_routing(instance, FAILED)
         await anyio.sleep(30)
-        assert seat.addresses.held == set()
-        assert seat.condition.state is State.RUNNING
-        await route(seat, FAILED, retrying=True)
-        assert seat.addresses.held == {ON_LO}
+        assert instance.addresses.assigned == set()
+        assert instance.condition.state is State.RUNNING
+        await update_routing(instance, FAILED, retrying=True)
+        assert instance.addresses.assigned == {ON_LO}
         await anyio.sleep(30)
-        assert seat.events == []
+        assert instance.events == []
 
 
-@pytest.mark.parametrize("programs", [[FAILED, STARTING], [TOLERATED]], ids=["another starts", "failure tolerated"])
-async def test_the_address_stays_while_a_program_may_need_it(programs: list[FakeUnit]) -> None:
-    async with running(Subject(pb.Balancer)) as seat:
-        await route(seat, *programs)
-        assert seat.addresses.held == {ON_LO}
+@pytest.mark.parametrize("applications", [[FAILED, STARTING], [TOLERATED]], ids=["another starts", "failure tolerated"])
+async def test_address_stays_while_an_application_may_need_it(applications: list[FakeRunner]) -> None:
+    async with running(InstanceHarness(pb.Balancer)) as instance:
+        await update_routing(instance, *applications)
+        assert instance.addresses.assigned == {ON_LO}

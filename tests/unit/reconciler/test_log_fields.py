@@ -9,62 +9,62 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from hasys.model.lines import JsonLine, Speaker, about, json_line
-from hasys.reconciler.runtime import Runtime
+from hasys.model.lines import JsonFormatter, LogSource, format_json_line, set_log_context
+from hasys.reconciler.runtime import WorkQueue
 
 pytestmark = pytest.mark.anyio
 
 log = logging.getLogger("hasys.test")
 
 
-class Lines(logging.Handler):
+class RecordingHandler(logging.Handler):
     """Keeps what would be written."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.setFormatter(JsonLine(Speaker("agent", "n1")))
-        self.said: list[dict[str, object]] = []
+        self.setFormatter(JsonFormatter(LogSource("agent", "n1")))
+        self.records: list[dict[str, object]] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        self.said.append(json.loads(self.format(record)))
+        self.records.append(json.loads(self.format(record)))
 
 
 @pytest.fixture
-def lines() -> Iterator[Lines]:
-    handler = Lines()
+def log_handler() -> Iterator[RecordingHandler]:
+    handler = RecordingHandler()
     log.addHandler(handler)
     log.setLevel(logging.INFO)
     yield handler
     log.removeHandler(handler)
 
 
-def told(line: dict[str, object]) -> tuple[object, ...]:
-    return tuple(line.get(key) for key in ("role", "node", "group", "epoch", "message"))
+def context_fields(record: dict[str, object]) -> tuple[object, ...]:
+    return tuple(record.get(key) for key in ("role", "node", "group", "epoch", "message"))
 
 
-async def test_each_group_speaks_for_itself_and_so_do_its_tasks(lines: Lines) -> None:
+async def test_records_of_group_and_its_tasks_carry_group_and_epoch(log_handler: RecordingHandler) -> None:
     async def step(name: str) -> None:
         log.info("step of %s", name)
 
     async def reconcile(name: str) -> float | None:
-        about(name, {"web": 2, "db": 7}[name])
+        set_log_context(name, {"web": 2, "db": 7}[name])
         tasks.start_soon(step, name)
         return None
 
     async with anyio.create_task_group() as tasks:
-        runtime = Runtime(reconcile)
-        tasks.start_soon(runtime.run)
-        runtime.wake("web")
-        runtime.wake("db")
+        queue = WorkQueue(reconcile)
+        tasks.start_soon(queue.run)
+        queue.wake("web")
+        queue.wake("db")
         await anyio.sleep(1)
         log.info("of nobody")
         tasks.cancel_scope.cancel()
-    assert sorted(map(told, lines.said), key=str) == [
+    assert sorted(map(context_fields, log_handler.records), key=str) == [
         ("agent", "n1", "db", 7, "step of db"),
         ("agent", "n1", "web", 2, "step of web"),
         ("agent", "n1", None, None, "of nobody"),
     ]
 
 
-def test_what_is_not_known_is_left_out() -> None:
-    assert list(json.loads(json_line(0.0, "INFO", "guard", "x"))) == ["time", "level", "part", "message"]
+def test_unknown_fields_are_omitted() -> None:
+    assert list(json.loads(format_json_line(0.0, "INFO", "guard", "x"))) == ["time", "level", "part", "message"]

@@ -7,25 +7,25 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.addresses import Held
-from tests.unit.reconciler.fakes import group, vip, world
+from hasys.resources.addresses import AssignedAddress
+from tests.unit.reconciler.fakes import group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 
 
 @pytest.mark.parametrize("permitted", [False, True])
-async def test_addresses_are_put_up_side_by_side(tmp_path: Path, permitted: bool) -> None:
+async def test_addresses_are_added_in_parallel(tmp_path: Path, permitted: bool) -> None:
     """Before the permit, and with it."""
-    async with world(tmp_path) as w:
-        add = w.addresses.add
+    async with running_agent(tmp_path) as agent:
+        add = agent.addresses.add
 
-        async def slow(held: Held) -> None:
+        async def add_slowly(assigned: AssignedAddress) -> None:
             await anyio.sleep(0.1)
-            await add(held)
+            await add(assigned)
 
-        w.addresses.add = slow  # type: ignore[method-assign]
+        agent.addresses.add = add_slowly  # type: ignore[method-assign]
         if permitted:
-            w.permit("web", 1)
-        w.put(group(), *(vip(f"ip-{i}", f"10.0.1.{i}/32") for i in range(1, 201)))
+            agent.permit("web", 1)
+        agent.put(group(), *(vip(f"ip-{i}", f"10.0.1.{i}/32") for i in range(1, 201)))
         await anyio.sleep(0.25)
-        assert len(w.addresses.held) == 200
+        assert len(agent.addresses.assigned) == 200

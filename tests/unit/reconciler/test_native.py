@@ -9,74 +9,74 @@ import pytest
 
 from hasys.guard.entries import AddressEntry
 from hasys.guard.protocol import Plan
-from hasys.resources.addresses import Held
+from hasys.resources.addresses import AssignedAddress
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import World, deleting, group, vip, world
+from tests.unit.reconciler.fakes import AgentHarness, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 
-CREATED = 1_000
+CREATED_AT = 1_000
 """When the virtual IP was made."""
-OWN = Held("eth1", "10.0.0.9", 24)
+NATIVE = AssignedAddress("eth1", "10.0.0.9", 24)
 
 
-def created() -> pb.VirtualIP:
+def created_vip() -> pb.VirtualIP:
     resource = vip()
     resource.metadata.uid = "u1"
-    resource.metadata.created.FromSeconds(CREATED)
+    resource.metadata.created.FromSeconds(CREATED_AT)
     return resource
 
 
-def has_own(w: World, since: float) -> None:
-    w.addresses.held.add(OWN)
-    w.native[OWN.address] = OWN.interface, since
+def add_native_address(agent: AgentHarness, since: float) -> None:
+    agent.addresses.assigned.add(NATIVE)
+    agent.native_addresses[NATIVE.address] = NATIVE.interface, since
 
 
 @pytest.mark.parametrize("active", ["n1", "n2"])
-async def test_an_own_address_is_neither_muted_nor_taken_away(tmp_path: Path, active: str) -> None:
-    async with world(tmp_path) as w:
-        has_own(w, CREATED - 1)
-        w.put(group(active), created())
-        w.permit("web", 1)
+async def test_native_address_is_neither_filtered_nor_removed(tmp_path: Path, active: str) -> None:
+    async with running_agent(tmp_path) as agent:
+        add_native_address(agent, CREATED_AT - 1)
+        agent.put(group(active), created_vip())
+        agent.permit("web", 1)
         await anyio.sleep(10)
-        assert not w.guard.gated
-        assert active != "n1" or w.entry("web") == []
-        w.put(deleting(created()))
+        assert not agent.guard.filtered
+        assert active != "n1" or agent.planned_addresses("web") == []
+        agent.put(deleting(created_vip()))
         await anyio.sleep(1)
-        assert w.addresses.held == {OWN}
-        assert "ForeignAddressRemoved" not in w.cluster.events()
+        assert agent.addresses.assigned == {NATIVE}
+        assert "ForeignAddressRemoved" not in agent.store.events()
         refused = "Failed: 10.0.0.9 is this server's own address on eth1: give ip a free one"
-        assert (refused in w.cluster.said("ip")) == (active == "n1")
+        assert (refused in agent.store.reported_states("ip")) == (active == "n1")
 
 
-async def test_when_the_server_gave_it_up_a_retry_puts_it_up(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        has_own(w, CREATED - 1)
-        w.put(group(), created())
-        w.permit("web", 1)
+async def test_retry_adds_virtual_ip_after_native_address_is_removed(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        add_native_address(agent, CREATED_AT - 1)
+        agent.put(group(), created_vip())
+        agent.permit("web", 1)
         await anyio.sleep(1)
-        w.addresses.held.clear()
-        w.native.clear()
-        w.put(group(attempt=1))
+        agent.addresses.assigned.clear()
+        agent.native_addresses.clear()
+        agent.put(group(attempt=1))
         await anyio.sleep(1)
-        assert w.cluster.said("ip")[-1] == "Running"
-        assert w.entry("web") == ["10.0.0.9"]
+        assert agent.store.reported_states("ip")[-1] == "Running"
+        assert agent.planned_addresses("web") == ["10.0.0.9"]
 
 
-async def test_a_copy_that_came_later_is_foreign(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        has_own(w, CREATED + 1)
-        w.put(group("n2"), created())
+async def test_address_added_after_creation_of_virtual_ip_is_foreign(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        add_native_address(agent, CREATED_AT + 1)
+        agent.put(group("n2"), created_vip())
         await anyio.sleep(1)
-        assert w.addresses.held == set()
-        assert w.cluster.events() == ["ForeignAddressRemoved"]
+        assert agent.addresses.assigned == set()
+        assert agent.store.events() == ["ForeignAddressRemoved"]
 
 
-async def test_what_the_guard_has_a_plan_for_is_hasyss_own_work_whatever_the_clocks_say(tmp_path: Path) -> None:
+async def test_address_in_guard_plan_is_not_native_regardless_of_timestamps(tmp_path: Path) -> None:
     """Put there by an agent before this one, perhaps of an older version."""
-    async with world(tmp_path) as w:
-        has_own(w, CREATED - 1)
-        w.guard.plans["web"] = Plan("web", 1, 1, (AddressEntry("eth1", "10.0.0.9", "ip"),))
-        w.put(group("n2", 2, previous_node="n1", previous_epoch=1), created())
+    async with running_agent(tmp_path) as agent:
+        add_native_address(agent, CREATED_AT - 1)
+        agent.guard.plans["web"] = Plan("web", 1, 1, (AddressEntry("eth1", "10.0.0.9", "ip"),))
+        agent.put(group("n2", 2, previous_node="n1", previous_epoch=1), created_vip())
         await anyio.sleep(1)
-        assert w.addresses.held == set()
+        assert agent.addresses.assigned == set()

@@ -10,9 +10,9 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Batch
-from hasys.reconciler.readiness import SELDOM, SOON, Readiness
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import WatchBatch
+from hasys.reconciler.readiness import FULL_CHECK_SECONDS, RECHECK_SECONDS, StandbyReadiness
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import NODE, app, group
@@ -20,60 +20,60 @@ from tests.unit.reconciler.fakes import NODE, app, group
 pytestmark = [pytest.mark.anyio, proves("A30")]
 
 
-class Here:
-    """A node that stands by for group web, and lacks what ``lacks`` says."""
+class ReadinessHarness:
+    """A node that stands by for group web, and lacks what ``problem`` says."""
 
-    def __init__(self, lacks: str, holder: str = "n2") -> None:
-        self.lacks = lacks
-        self.looks: list[float] = []
-        self.told: list[Mapping[str, str]] = []
-        self.cache = Cache()
-        self.take(group(holder), app())
-        self.readiness = Readiness(NODE, self.cache, self._look, self._tell)
+    def __init__(self, problem: str, holder: str = "n2") -> None:
+        self.problem = problem
+        self.check_times: list[float] = []
+        self.reports: list[Mapping[str, str]] = []
+        self.cache = ObjectCache()
+        self.apply(group(holder), app())
+        self.readiness = StandbyReadiness(NODE, self.cache, self._check, self._report)
 
-    def take(self, *stored: pb.Group | Resource) -> None:
-        self.cache.take(Batch([(kinds.wrap(one), False) for one in stored], synced=True))
+    def apply(self, *stored: pb.Group | Resource) -> None:
+        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in stored], synced=True))
 
-    async def _look(self, resources: Mapping[str, Resource], points: Collection[str]) -> str:
-        self.looks.append(anyio.current_time())
-        if self.lacks == "a bug":
-            raise ValueError(self.lacks)
+    async def _check(self, resources: Mapping[str, Resource], points: Collection[str]) -> str:
+        self.check_times.append(anyio.current_time())
+        if self.problem == "a bug":
+            raise ValueError(self.problem)
         await anyio.lowlevel.checkpoint()
-        return self.lacks
+        return self.problem
 
-    async def _tell(self) -> None:
+    async def _report(self) -> None:
         await anyio.lowlevel.checkpoint()
-        self.told.append(self.readiness.unable)
+        self.reports.append(self.readiness.problems)
 
     async def run(self, seconds: float) -> None:
-        self.readiness.look()
+        self.readiness.notify()
         with anyio.move_on_after(seconds):
             await self.readiness.run()
 
 
-async def test_a30_what_is_lacking_is_told_once_and_looked_for_often_until_it_is_there() -> None:
-    here = Here("app: it is not installed")
+async def test_a30_problem_is_reported_once_and_rechecked_until_fixed() -> None:
+    harness = ReadinessHarness("app: it is not installed")
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(here.run, 4 * SOON)
-        await anyio.sleep(2.5 * SOON)
-        assert here.told == [{"web": "app: it is not installed"}]
-        assert len(here.looks) == 3
-        here.lacks = ""
-    assert here.told[1:] == [{}]
-    assert len(here.looks) == 4
+        tasks.start_soon(harness.run, 4 * RECHECK_SECONDS)
+        await anyio.sleep(2.5 * RECHECK_SECONDS)
+        assert harness.reports == [{"web": "app: it is not installed"}]
+        assert len(harness.check_times) == 3
+        harness.problem = ""
+    assert harness.reports[1:] == [{}]
+    assert len(harness.check_times) == 4
 
 
-async def test_a30_a_change_of_the_manifest_is_looked_at_soon() -> None:
-    here = Here("")
+async def test_a30_manifest_change_triggers_prompt_check() -> None:
+    harness = ReadinessHarness("")
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(here.run, SELDOM / 2)
+        tasks.start_soon(harness.run, FULL_CHECK_SECONDS / 2)
         await anyio.sleep(1)
-        here.take(app("other"))
-        here.readiness.look()
-    assert [round(at - here.looks[0]) for at in here.looks] == [0, 1]
+        harness.apply(app("other"))
+        harness.readiness.notify()
+    assert [round(at - harness.check_times[0]) for at in harness.check_times] == [0, 1]
 
 
-async def test_a30_the_node_that_has_the_group_says_nothing_of_it_and_a_bug_ends_no_agent() -> None:
-    for here in (Here("app: it is not installed", holder=NODE), Here("a bug")):
-        await here.run(3 * SOON)
-        assert here.told == []
+async def test_a30_active_node_reports_nothing_and_check_bug_does_not_crash_agent() -> None:
+    for harness in (ReadinessHarness("app: it is not installed", holder=NODE), ReadinessHarness("a bug")):
+        await harness.run(3 * RECHECK_SECONDS)
+        assert harness.reports == []

@@ -7,78 +7,78 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.config import OwnCommand
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Batch
-from hasys.reconciler.rebooting import Rebooting
-from hasys.resources.records import Records
+from hasys.config import NodeCommand
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import WatchBatch
+from hasys.reconciler.rebooting import RebootHandler
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.anyio, proves("A18")]
-COMMAND = OwnCommand(("systemctl", "reboot"))
+COMMAND = NodeCommand(("systemctl", "reboot"))
 
 
-class Stage:
-    """A node whose Node object says what the test wants; ``ran`` and ``failed`` are what followed."""
+class RebootHarness:
+    """A node whose Node object says what the test wants; ``commands`` and ``failures`` are what followed."""
 
-    def __init__(self, directory: Path, wanted: OwnCommand | None = COMMAND, outcome: str = "") -> None:
-        self.cache = Cache()
-        self.records = Records(directory)
-        self.ran: list[OwnCommand] = []
-        self.failed: list[str] = []
+    def __init__(self, directory: Path, command: NodeCommand | None = COMMAND, outcome: str = "") -> None:
+        self.cache = ObjectCache()
+        self.records = RuntimeRecords(directory)
+        self.commands: list[NodeCommand] = []
+        self.failures: list[str] = []
         self._outcome = outcome
-        self.rebooting = Rebooting("n1", wanted, self.cache, self.records, (self._run, self.failed.append))
+        self.handler = RebootHandler("n1", command, self.cache, self.records, (self._run, self.failures.append))
 
-    async def _run(self, command: OwnCommand) -> str:
-        self.ran.append(command)
+    async def _run(self, command: NodeCommand) -> str:
+        self.commands.append(command)
         return self._outcome
 
-    async def hear(self, boot: str, *, due: bool = True, epoch: int = 3) -> None:
+    async def request_reboot(self, boot: str, *, due: bool = True, epoch: int = 3) -> None:
         node = pb.Object()
         node.node.metadata.name = "n1"
         node.node.status.reboot.CopyFrom(pb.NodeReboot(boot_id=boot, group="web", epoch=epoch, due=due))
-        self.cache.take(Batch(changes=[(node, False)], synced=True))
+        self.cache.apply(WatchBatch(changes=[(node, False)], synced=True))
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self.rebooting.run)
-            self.rebooting.look()
+            tasks.start_soon(self.handler.run)
+            self.handler.notify()
             await anyio.sleep(1)
             tasks.cancel_scope.cancel()
 
 
-async def test_a_due_request_of_this_boot_is_obeyed_once(tmp_path: Path) -> None:
-    stage = Stage(tmp_path)
-    boot = f"{stage.records.boot}.17"
-    await stage.hear(boot, due=False)
-    assert stage.ran == []
-    await stage.hear(boot)
-    await stage.hear(boot)
-    assert stage.ran == [COMMAND]
-    await stage.hear(boot, epoch=5)  # the next failover
-    assert (stage.ran, stage.failed) == ([COMMAND, COMMAND], [])
+async def test_due_request_for_current_boot_is_executed_once(tmp_path: Path) -> None:
+    harness = RebootHarness(tmp_path)
+    boot = f"{harness.records.boot_id}.17"
+    await harness.request_reboot(boot, due=False)
+    assert harness.commands == []
+    await harness.request_reboot(boot)
+    await harness.request_reboot(boot)
+    assert harness.commands == [COMMAND]
+    await harness.request_reboot(boot, epoch=5)  # the next failover
+    assert (harness.commands, harness.failures) == ([COMMAND, COMMAND], [])
 
 
-async def test_a_machine_that_came_back_leaves_its_old_request_alone(tmp_path: Path) -> None:
-    stage = Stage(tmp_path)
-    await stage.hear("another-boot.17")
-    assert stage.ran == []
+async def test_request_for_earlier_boot_is_ignored(tmp_path: Path) -> None:
+    harness = RebootHarness(tmp_path)
+    await harness.request_reboot("another-boot.17")
+    assert harness.commands == []
 
 
-async def test_a_new_agent_of_the_same_boot_does_not_obey_again(tmp_path: Path) -> None:
-    first, second = Stage(tmp_path), Stage(tmp_path)
-    boot = f"{first.records.boot}.17"
-    await first.hear(boot)
-    await second.hear(boot)
-    assert (first.ran, second.ran) == ([COMMAND], [])
+async def test_new_agent_in_same_boot_does_not_repeat_reboot(tmp_path: Path) -> None:
+    first, second = RebootHarness(tmp_path), RebootHarness(tmp_path)
+    boot = f"{first.records.boot_id}.17"
+    await first.request_reboot(boot)
+    await second.request_reboot(boot)
+    assert (first.commands, second.commands) == ([COMMAND], [])
 
 
 @pytest.mark.parametrize(
-    ("wanted", "outcome", "said"),
+    ("command", "outcome", "expected_error"),
     [(None, "", "node.yaml names no reboot command"), (COMMAND, "exit status 1", "exit status 1")],
 )
-async def test_what_keeps_a_node_from_rebooting_is_told(
-    tmp_path: Path, wanted: OwnCommand | None, outcome: str, said: str
+async def test_reboot_failure_is_reported(
+    tmp_path: Path, command: NodeCommand | None, outcome: str, expected_error: str
 ) -> None:
-    stage = Stage(tmp_path, wanted, outcome)
-    await stage.hear(f"{stage.records.boot}.17")
-    assert stage.failed == [said]
+    harness = RebootHarness(tmp_path, command, outcome)
+    await harness.request_reboot(f"{harness.records.boot_id}.17")
+    assert harness.failures == [expected_error]

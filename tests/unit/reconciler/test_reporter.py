@@ -9,14 +9,14 @@ import anyio
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.reconciler.cluster import Report
-from hasys.reconciler.reporter import LINGER, MAX_EVENTS, MOST_REPAIRS, RETRY_FIRST, Reporter
+from hasys.reconciler.cluster import AgentReport
+from hasys.reconciler.reporter import DEBOUNCE_SECONDS, MAX_EVENTS, MIN_RETRY_SECONDS, RATE_LIMIT_EVENTS, Reporter
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import NODE, REF, FakeCluster
+from tests.unit.reconciler.fakes import NODE, VIP_REF, FakeStoreClient
 
 pytestmark = pytest.mark.anyio
 
-NOTHING = pb.ResourceStatus()
+EMPTY_STATUS = pb.ResourceStatus()
 
 
 def status(state: str, epoch: int = 1, message: str = "") -> pb.ResourceStatus:
@@ -24,108 +24,108 @@ def status(state: str, epoch: int = 1, message: str = "") -> pb.ResourceStatus:
 
 
 @asynccontextmanager
-async def running(cluster: FakeCluster) -> AsyncIterator[Reporter]:
+async def running_reporter(store: FakeStoreClient) -> AsyncIterator[Reporter]:
     async with anyio.create_task_group() as tasks:
-        reporter = Reporter(cluster, NODE, wall=anyio.current_time)
+        reporter = Reporter(store, NODE, wall_clock=anyio.current_time)
         tasks.start_soon(reporter.run)
         yield reporter
         await anyio.sleep(60)
         tasks.cancel_scope.cancel()
 
 
-async def test_a_burst_of_changes_is_one_report_of_the_last() -> None:
-    cluster = FakeCluster()
-    async with running(cluster) as reporter:
+async def test_burst_of_changes_is_one_report_of_last_status() -> None:
+    store = FakeStoreClient()
+    async with running_reporter(store) as reporter:
         for state in ("Stopped", "Starting", "Running"):
-            reporter.status(REF, status(state), NOTHING)
-    assert cluster.said("ip") == ["Running"]
+            reporter.set_status(VIP_REF, status(state), EMPTY_STATUS)
+    assert store.reported_states("ip") == ["Running"]
 
 
-async def test_what_the_store_has_already_is_not_sent() -> None:
-    cluster = FakeCluster()
-    async with running(cluster) as reporter:
-        reporter.status(REF, status("Running"), status("Running"))
-    assert cluster.reports == []
+async def test_status_already_in_store_is_not_sent() -> None:
+    store = FakeStoreClient()
+    async with running_reporter(store) as reporter:
+        reporter.set_status(VIP_REF, status("Running"), status("Running"))
+    assert store.reports == []
 
 
-async def test_a_new_attempt_is_answered_though_nothing_differs() -> None:
-    cluster = FakeCluster()
-    async with running(cluster) as reporter:
-        reporter.again(REF)
-        reporter.status(REF, status("Running"), status("Running"))
-    assert cluster.said("ip") == ["Running"]
+async def test_forced_resend_reports_unchanged_status() -> None:
+    store = FakeStoreClient()
+    async with running_reporter(store) as reporter:
+        reporter.force_resend(VIP_REF)
+        reporter.set_status(VIP_REF, status("Running"), status("Running"))
+    assert store.reported_states("ip") == ["Running"]
 
 
-async def test_a_report_is_repeated_until_a_server_takes_it() -> None:
-    cluster = FakeCluster()
-    cluster.failing = 5
-    async with running(cluster) as reporter:
-        reporter.status(REF, status("Running"), NOTHING)
-        reporter.event("ResourceStarted", REF, 1, "")
-    assert cluster.said("ip") == ["Running"]
-    assert cluster.events() == ["ResourceStarted"]
+async def test_report_is_retried_until_accepted() -> None:
+    store = FakeStoreClient()
+    store.failures_left = 5
+    async with running_reporter(store) as reporter:
+        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+        reporter.record_event("ResourceStarted", VIP_REF, 1, "")
+    assert store.reported_states("ip") == ["Running"]
+    assert store.events() == ["ResourceStarted"]
 
 
-async def test_what_changes_while_a_report_is_on_its_way_is_sent_too() -> None:
-    cluster = FakeCluster()
-    cluster.failing = 1
-    async with running(cluster) as reporter:
-        reporter.status(REF, status("Starting"), NOTHING)
+async def test_change_during_pending_report_is_sent() -> None:
+    store = FakeStoreClient()
+    store.failures_left = 1
+    async with running_reporter(store) as reporter:
+        reporter.set_status(VIP_REF, status("Starting"), EMPTY_STATUS)
         await anyio.sleep(0.05)
-        reporter.status(REF, status("Running"), NOTHING)
-    assert cluster.said("ip") == ["Running"]
+        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+    assert store.reported_states("ip") == ["Running"]
 
 
-async def test_a_refused_report_is_not_repeated() -> None:
-    class Refusing(FakeCluster):
-        async def report(self, report: Report) -> tuple[str, ...]:
+async def test_refused_report_is_not_retried() -> None:
+    class RefusingStoreClient(FakeStoreClient):
+        async def report(self, report: AgentReport) -> tuple[str, ...]:
             self.reports.append(report)
             raise Refused("no")
 
-    cluster = Refusing()
-    async with running(cluster) as reporter:
-        reporter.status(REF, status("Running"), NOTHING)
-    assert len(cluster.reports) == 1
+    store = RefusingStoreClient()
+    async with running_reporter(store) as reporter:
+        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+    assert len(store.reports) == 1
 
 
-async def test_the_time_of_a_state_is_kept_while_only_its_message_changes() -> None:
-    cluster = FakeCluster()
-    async with running(cluster) as reporter:
-        reporter.status(REF, status("Starting"), NOTHING)
+async def test_state_timestamp_is_kept_when_only_message_changes() -> None:
+    store = FakeStoreClient()
+    async with running_reporter(store) as reporter:
+        reporter.set_status(VIP_REF, status("Starting"), EMPTY_STATUS)
         await anyio.sleep(5)
-        reporter.status(REF, status("Starting", message="waiting"), NOTHING)
-    first, second = (r.statuses[REF] for r in cluster.reports)
+        reporter.set_status(VIP_REF, status("Starting", message="waiting"), EMPTY_STATUS)
+    first, second = (r.statuses[VIP_REF] for r in store.reports)
     assert first.since == second.since
 
 
-async def test_events_are_bounded_while_no_server_is_reached() -> None:
-    cluster = FakeCluster()
-    cluster.failing = 3
-    async with running(cluster) as reporter:
+async def test_event_queue_is_bounded_while_store_is_unreachable() -> None:
+    store = FakeStoreClient()
+    store.failures_left = 3
+    async with running_reporter(store) as reporter:
         for n in range(MAX_EVENTS + 10):
-            reporter.event("ResourceRestarted", REF, n, "gone")
-    epochs = [e.epoch for r in cluster.reports for e in r.events]
+            reporter.record_event("ResourceRestarted", VIP_REF, n, "gone")
+    epochs = [e.epoch for r in store.reports for e in r.events]
     assert epochs == list(range(10, MAX_EVENTS + 10))
 
 
-async def test_a_program_that_undoes_each_repair_does_not_fill_the_history() -> None:
-    cluster = FakeCluster()
-    async with running(cluster) as reporter:
+async def test_repeated_drift_repairs_are_rate_limited() -> None:
+    store = FakeStoreClient()
+    async with running_reporter(store) as reporter:
         for _ in range(240):
-            reporter.event("DriftRepaired", REF, 1, "somebody had changed its rules of IPVS")
+            reporter.record_event("DriftRepaired", VIP_REF, 1, "somebody had changed its rules of IPVS")
             await anyio.sleep(5)
-        reporter.event("ResourceStarted", REF, 1, "")
-    assert cluster.events() == ["DriftRepaired"] * 2 * MOST_REPAIRS + ["ResourceStarted"]
+        reporter.record_event("ResourceStarted", VIP_REF, 1, "")
+    assert store.events() == ["DriftRepaired"] * 2 * RATE_LIMIT_EVENTS + ["ResourceStarted"]
 
 
-async def test_an_event_says_at_each_attempt_how_long_ago_it_happened() -> None:
-    cluster = FakeCluster()
-    cluster.failing = 3
-    async with running(cluster) as reporter:
-        begun = anyio.current_time()
-        reporter.event("ResourceStarted", REF, 1, "", took=0.25)
-    ((event,),) = [report.events for report in cluster.reports]
-    waited = LINGER + RETRY_FIRST * (1 + 2 + 4)
-    assert anyio.current_time() - begun == pytest.approx(60), "the clock is virtual"
+async def test_event_age_is_updated_at_each_attempt() -> None:
+    store = FakeStoreClient()
+    store.failures_left = 3
+    async with running_reporter(store) as reporter:
+        started_at = anyio.current_time()
+        reporter.record_event("ResourceStarted", VIP_REF, 1, "", took=0.25)
+    ((event,),) = [report.events for report in store.reports]
+    waited = DEBOUNCE_SECONDS + MIN_RETRY_SECONDS * (1 + 2 + 4)
+    assert anyio.current_time() - started_at == pytest.approx(60), "the clock is virtual"
     assert event.age.ToTimedelta().total_seconds() == pytest.approx(waited, abs=1e-3)
     assert event.duration.ToTimedelta().total_seconds() == 0.25

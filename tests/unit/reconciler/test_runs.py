@@ -10,31 +10,37 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.reconciler.cluster import Report
-from hasys.reconciler.runs import PLACE, Runs
+from hasys.reconciler.cluster import AgentReport
+from hasys.reconciler.runs import RECORD_GROUP, CommandExecutor
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
-from hasys.resources.records import Records
+from hasys.resources.output import OutputFiles
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
 
 
 @pytest.mark.parametrize("kind", [pb.OperationSpec.Run, pb.OperationSpec.Fence])
-async def test_an_agent_without_a_place_for_its_notes_says_so_and_goes_on(kind: Any, tmp_path: Path) -> None:
-    (tmp_path / PLACE).write_text("")  # a file where the folder of the notes should be, as little use as a full disk
+async def test_operation_fails_and_agent_continues_when_records_cannot_be_written(kind: Any, tmp_path: Path) -> None:
+    (tmp_path / RECORD_GROUP).write_text(
+        ""
+    )  # a file where the folder of the notes should be, as little use as a full disk
     results: list[pb.RunResult] = []
 
-    async def report(told: Report) -> Sequence[str]:
+    async def report(agent_report: AgentReport) -> Sequence[str]:
         await anyio.lowlevel.checkpoint()
-        results.extend(run.result for run in told.runs)
+        results.extend(run.result for run in agent_report.runs)
         return ()
 
     async def operations() -> AsyncIterator[pb.Operation]:
         spec = pb.OperationSpec(type=kind, node="n1", by="n1", command=["true"])
         yield pb.Operation(metadata=pb.Metadata(name="it"), spec=spec, status=pb.OperationStatus(state="Running"))
 
-    own: Any = SimpleNamespace(pid=lambda role: 0, other=None)
-    runs = Runs("n1", Cgroup(tmp_path), Records(tmp_path), Outputs(tmp_path), report, own, own.other, own.other)
-    await runs.follow(operations())
-    assert [(result.outcome, result.exited) for result in results] == [(f"{tmp_path / PLACE}: File exists", False)]
+    stub: Any = SimpleNamespace(pid=lambda role: 0, other=None)
+    executor = CommandExecutor(
+        "n1", Cgroup(tmp_path), RuntimeRecords(tmp_path), OutputFiles(tmp_path), report, stub, stub.other, stub.other
+    )
+    await executor.run(operations())
+    assert [(result.outcome, result.exited) for result in results] == [
+        (f"{tmp_path / RECORD_GROUP}: File exists", False)
+    ]

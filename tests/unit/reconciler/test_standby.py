@@ -12,15 +12,15 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
-from hasys.guard.client import GuardGone, Note, OathReport
-from hasys.guard.protocol import ADOPTED, StoodBy
-from hasys.reconciler.aside import Aside
-from hasys.reconciler.cache import Cache
-from hasys.reconciler.cluster import Batch, Report
-from hasys.reconciler.lastknown import LastKnown
-from hasys.reconciler.standby import Standbys, epoch
-from hasys.reconciler.telling import AGAIN
-from hasys.reconciler.witnessing import Witnessing
+from hasys.guard.client import FenceReport, GuardUnavailable, OverrideReport
+from hasys.guard.protocol import ADOPTED_CAUSE, StandbyGroup
+from hasys.reconciler.aside import SplitBrainRecorder
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.cluster import AgentReport, WatchBatch
+from hasys.reconciler.lastknown import DiskCache
+from hasys.reconciler.standby import StandbySender, takeover_epoch
+from hasys.reconciler.telling import RETRY_SECONDS
+from hasys.reconciler.witnessing import GuardReporter
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.reconciler.fakes import NODE, app, group, vip
@@ -28,124 +28,136 @@ from tests.unit.reconciler.fakes import NODE, app, group, vip
 pytestmark = pytest.mark.anyio
 
 
-class Guard:
+class RecordingGuard:
     """Remembers what it was told."""
 
     def __init__(self) -> None:
-        self.session, self.connected = 1, True
-        self.told: list[Mapping[str, StoodBy]] = []
-        self.fails = 0
+        self.session, self.is_connected = 1, True
+        self.ack_override_reports: list[Mapping[str, StandbyGroup]] = []
+        self.failures_left = 0
 
-    async def standby(self, groups: Mapping[str, StoodBy]) -> None:
-        if self.fails:
-            self.fails -= 1
-            raise GuardGone("guard: connection lost")
-        self.told.append(groups)
-
-
-def of_n2() -> pb.Group:
-    made = group("n2", 4)
-    assert isinstance(made, pb.Group)
-    return made
+    async def set_standby(self, groups: Mapping[str, StandbyGroup]) -> None:
+        if self.failures_left:
+            self.failures_left -= 1
+            raise GuardUnavailable("guard: connection lost")
+        self.ack_override_reports.append(groups)
 
 
-def manual(g: pb.Group) -> None:
-    g.spec.failover.mode = pb.Failover.Manual
+def group_on_n2() -> pb.Group:
+    result = group("n2", 4)
+    assert isinstance(result, pb.Group)
+    return result
 
 
-def paused(g: pb.Group) -> None:
-    g.status.paused = True
+def set_manual_failover(web: pb.Group) -> None:
+    web.spec.failover.mode = pb.Failover.Manual
 
 
-def stopped(g: pb.Group) -> None:
-    g.status.assignment.stopped = True
+def set_paused(web: pb.Group) -> None:
+    web.status.paused = True
 
 
-def deleting(g: pb.Group) -> None:
-    g.metadata.deleting.CopyFrom(Timestamp(seconds=1))
+def set_stopped(web: pb.Group) -> None:
+    web.status.assignment.stopped = True
 
 
-def failed_here(g: pb.Group) -> None:
-    g.status.failures[NODE].epoch = 3
+def set_deleting(web: pb.Group) -> None:
+    web.metadata.deleting.CopyFrom(Timestamp(seconds=1))
 
 
-def nobodys(g: pb.Group) -> None:
-    g.status.assignment.node = ""
+def set_failed_here(web: pb.Group) -> None:
+    web.status.failures[NODE].epoch = 3
 
 
-def its_own(g: pb.Group) -> None:
-    g.status.assignment.node = NODE
+def unassign(web: pb.Group) -> None:
+    web.status.assignment.node = ""
 
 
-def of_others(g: pb.Group) -> None:
-    del g.spec.nodes[:]
-    g.spec.nodes.add(name="n2")
+def assign_here(web: pb.Group) -> None:
+    web.status.assignment.node = NODE
 
 
-def test_a_group_of_the_other_node_is_stood_by_for_above_every_known_epoch() -> None:
-    g = of_n2()
-    assert epoch(g, NODE) == 5
-    g.status.assignment.previous_epoch = 9
-    assert epoch(g, NODE) == 10
+def exclude_this_node(web: pb.Group) -> None:
+    del web.spec.nodes[:]
+    web.spec.nodes.add(name="n2")
 
 
-@pytest.mark.parametrize("spoil", [manual, paused, stopped, deleting, failed_here, nobodys, its_own, of_others])
-def test_what_an_operator_decides_or_cannot_run_here_is_not_stood_by_for(
-    spoil: Callable[[pb.Group], None],
+def test_takeover_epoch_exceeds_every_known_epoch() -> None:
+    web = group_on_n2()
+    assert takeover_epoch(web, NODE) == 5
+    web.status.assignment.previous_epoch = 9
+    assert takeover_epoch(web, NODE) == 10
+
+
+@pytest.mark.parametrize(
+    "modify",
+    [
+        set_manual_failover,
+        set_paused,
+        set_stopped,
+        set_deleting,
+        set_failed_here,
+        unassign,
+        assign_here,
+        exclude_this_node,
+    ],
+)
+def test_no_takeover_when_operator_decides_or_group_cannot_run_here(
+    modify: Callable[[pb.Group], None],
 ) -> None:
-    g = of_n2()
-    spoil(g)
-    assert epoch(g, NODE) == 0
+    web = group_on_n2()
+    modify(web)
+    assert takeover_epoch(web, NODE) == 0
 
 
-async def test_the_guard_hears_it_when_it_changes_and_when_it_comes_anew() -> None:
-    cache, guard = Cache(), Guard()
-    told = Standbys(cache, guard, NODE)
-    guard.fails = 1
+async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
+    cache, guard = ObjectCache(), RecordingGuard()
+    sender = StandbySender(cache, guard, NODE)
+    guard.failures_left = 1
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(told.run)
-        told.look()
+        tasks.start_soon(sender.run)
+        sender.notify()
         await anyio.sleep(0.1)
-        assert not guard.told, "nothing is known yet"
-        cache.take(Batch([(kinds.wrap(of_n2()), False)], synced=True))
-        told.look()
-        await anyio.sleep(AGAIN * 1.5)
-        assert guard.told == [{"web": StoodBy(5)}]
-        told.look()
+        assert not guard.ack_override_reports, "nothing is known yet"
+        cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False)], synced=True))
+        sender.notify()
+        await anyio.sleep(RETRY_SECONDS * 1.5)
+        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}]
+        sender.notify()
         await anyio.sleep(0.1)
-        assert guard.told == [{"web": StoodBy(5)}]
+        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}]
         guard.session = 2
-        told.look()
+        sender.notify()
         await anyio.sleep(0.1)
-        assert guard.told == [{"web": StoodBy(5)}, {"web": StoodBy(5)}]
+        assert guard.ack_override_reports == [{"web": StandbyGroup(5)}, {"web": StandbyGroup(5)}]
         tasks.cancel_scope.cancel()
 
 
-async def test_a_drained_node_stands_by_for_nothing() -> None:
-    cache, guard = Cache(), Guard()
-    me = pb.Node(metadata=pb.Metadata(name=NODE))
-    me.spec.drained = True
-    cache.take(Batch([(kinds.wrap(of_n2()), False), (kinds.wrap(me), False)], synced=True))
-    told = Standbys(cache, guard, NODE)
+async def test_drained_node_is_standby_for_no_group() -> None:
+    cache, guard = ObjectCache(), RecordingGuard()
+    node = pb.Node(metadata=pb.Metadata(name=NODE))
+    node.spec.drained = True
+    cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False), (kinds.wrap(node), False)], synced=True))
+    sender = StandbySender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(told.run)
-        told.look()
+        tasks.start_soon(sender.run)
+        sender.notify()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
-    assert guard.told == [{}]
+    assert guard.ack_override_reports == [{}]
 
 
 def disk(unmount: float | None = None) -> pb.SharedDisk:
-    made = pb.SharedDisk(metadata=pb.Metadata(name="disk", group="web"))
+    result = pb.SharedDisk(metadata=pb.Metadata(name="disk", group="web"))
     if unmount is not None:
-        made.spec.unmount_timeout.FromMilliseconds(int(unmount * 1000))
-    return made
+        result.spec.unmount_timeout.FromMilliseconds(int(unmount * 1000))
+    return result
 
 
-def restarting() -> pb.Monitor:
-    made = pb.Monitor(metadata=pb.Metadata(name="page", group="web"))
-    made.spec.restart.command.append("restart")
-    return made
+def restarting_monitor() -> pb.Monitor:
+    result = pb.Monitor(metadata=pb.Metadata(name="page", group="web"))
+    result.spec.restart.command.append("restart")
+    return result
 
 
 @pytest.mark.parametrize(
@@ -160,7 +172,7 @@ def restarting() -> pb.Monitor:
         ([disk(7.0)], 0, 0, 8.0),
         ([disk(0.0)], 0, 0, 1.0),
         ([disk(7.0)], 10, 0, 10.5),
-        ([vip(), restarting()], 10, 0, 10.5),
+        ([vip(), restarting_monitor()], 10, 0, 10.5),
     ],
     ids=[
         "addresses",
@@ -175,97 +187,107 @@ def restarting() -> pb.Monitor:
         "monitor",
     ],
 )
-async def test_the_guard_hears_how_long_the_group_may_live_on_at_its_lost_active(
+async def test_guard_receives_how_long_group_can_outlive_lease_of_lost_active(
     members: list[Resource | pb.Monitor], watchdog: int, wait: int, outlives: float
 ) -> None:
-    cache, guard = Cache(), Guard()
+    cache, guard = ObjectCache(), RecordingGuard()
     n2 = pb.Node(metadata=pb.Metadata(name="n2"))
     n2.status.watchdog.FromSeconds(watchdog)
     fencing = pb.Fencing(metadata=pb.Metadata(name="n2"))
     fencing.spec.wait.FromSeconds(wait)
-    cache.take(Batch([(kinds.wrap(obj), False) for obj in (of_n2(), n2, fencing, *members)], synced=True))
-    told = Standbys(cache, guard, NODE)
+    cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (group_on_n2(), n2, fencing, *members)], synced=True))
+    sender = StandbySender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(told.run)
-        told.look()
+        tasks.start_soon(sender.run)
+        sender.notify()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
-    assert guard.told == [{"web": StoodBy(5, outlives)}]
+    assert guard.ack_override_reports == [{"web": StandbyGroup(5, outlives)}]
 
 
-BEGUN = OathReport(7, 1_700_000_000.0, "web", 5, True, "policy alone-allowed: nothing was heard")
-LOST = OathReport(8, 1_700_000_060.0, "web", 5, False, "revoked by n1 in term 3", BEGUN.time, BEGUN.cause)
+OVERRIDE_STARTED = OverrideReport(7, 1_700_000_000.0, "web", 5, True, "policy alone-allowed: nothing was heard")
+OVERRIDE_REVOKED = OverrideReport(
+    8, 1_700_000_060.0, "web", 5, False, "revoked by n1 in term 3", OVERRIDE_STARTED.time, OVERRIDE_STARTED.cause
+)
 
 
-class Reports:
+class FakeReportSource:
     """A guard with reports of one oath."""
 
-    untold = True
+    has_unreported = True
 
-    def __init__(self, *reports: OathReport) -> None:
+    def __init__(self, *reports: OverrideReport) -> None:
         self._reports = reports
 
-    async def reports(self) -> tuple[OathReport, ...]:
+    async def fetch_override_reports(self) -> tuple[OverrideReport, ...]:
         return self._reports
 
-    async def told(self, serial: int) -> None:
-        self.untold = False
+    async def ack_override_reports(self, serial: int) -> None:
+        self.has_unreported = False
 
-    async def notes(self) -> tuple[Note, ...]:
+    async def fetch_notes(self) -> tuple[FenceReport, ...]:
         return ()
 
-    async def noted(self, serial: int) -> None:
+    async def ack_notes(self, serial: int) -> None:
         raise AssertionError("there was no note")
 
 
-async def texts(tmp_path: Path, *reports: OathReport) -> list[str]:
+async def reported_messages(tmp_path: Path, *reports: OverrideReport) -> list[str]:
     """What the store is told."""
-    known = tmp_path / "last-known"
-    cache = Cache()
-    cache.take(
-        Batch([(obj, False) for obj in (kinds.wrap(of_n2()), kinds.wrap(vip()), kinds.wrap(app()))], synced=True)
+    cache_file = tmp_path / "last-known"
+    cache = ObjectCache()
+    cache.apply(
+        WatchBatch(
+            [(obj, False) for obj in (kinds.wrap(group_on_n2()), kinds.wrap(vip()), kinds.wrap(app()))], synced=True
+        )
     )
-    known.write_bytes(LastKnown(known, cache)._content())
-    said: list[str] = []
+    cache_file.write_bytes(DiskCache(cache_file, cache)._serialize())
+    messages: list[str] = []
     done = anyio.Event()
 
-    async def report(r: Report) -> list[str]:
-        said.extend(event.message for event in r.events)
+    async def report(r: AgentReport) -> list[str]:
+        messages.extend(event.message for event in r.events)
         done.set()
         return []
 
     async with anyio.create_task_group() as tasks:
-        told = Witnessing(Reports(*reports), report, NODE, Aside(tmp_path / "aside", known, NODE))
-        tasks.start_soon(told.run)
-        told.look()
+        reporter = GuardReporter(
+            FakeReportSource(*reports), report, NODE, SplitBrainRecorder(tmp_path / "aside", cache_file, NODE)
+        )
+        tasks.start_soon(reporter.run)
+        reporter.notify()
         await done.wait()
         tasks.cancel_scope.cancel()
-    return said
+    return messages
 
 
 @proves("alone-1")
-@pytest.mark.parametrize("reports", [(BEGUN, LOST), (LOST,)], ids=["in-one", "after-a-fence-killed-the-agent"])
-async def test_what_lost_is_kept_aside_and_the_event_says_where(
-    tmp_path: Path, reports: tuple[OathReport, ...]
+@pytest.mark.parametrize(
+    "reports",
+    [(OVERRIDE_STARTED, OVERRIDE_REVOKED), (OVERRIDE_REVOKED,)],
+    ids=["in-one", "after-a-fence-killed-the-agent"],
+)
+async def test_revoked_override_is_saved_as_record_and_event_names_file(
+    tmp_path: Path, reports: tuple[OverrideReport, ...]
 ) -> None:
-    *_, ended = await texts(tmp_path, *reports)
+    *_, ended = await reported_messages(tmp_path, *reports)
     (file,) = (tmp_path / "aside").iterdir()
     assert str(file) in ended
-    kept = yaml.safe_load(file.read_text())
-    assert (kept["from"], kept["to"]) == ("2023-11-14T22:13:20Z", "2023-11-14T22:14:20Z")
-    assert kept["cause"] == BEGUN.cause
-    assert {obj["kind"] for obj in kept["objects"]} == {"Group", "VirtualIP", "Application"}
+    record = yaml.safe_load(file.read_text())
+    assert (record["from"], record["to"]) == ("2023-11-14T22:13:20Z", "2023-11-14T22:14:20Z")
+    assert record["cause"] == OVERRIDE_STARTED.cause
+    assert {obj["kind"] for obj in record["objects"]} == {"Group", "VirtualIP", "Application"}
 
 
-async def test_what_went_on_is_the_clusters_history_and_nothing_is_kept_aside(tmp_path: Path) -> None:
-    adopted = OathReport(8, 1_700_000_060.0, "web", 5, False, f"{ADOPTED} as epoch 6")
-    _, ended = await texts(tmp_path, BEGUN, adopted)
+async def test_adopted_override_saves_no_split_brain_record(tmp_path: Path) -> None:
+    adopted = OverrideReport(8, 1_700_000_060.0, "web", 5, False, f"{ADOPTED_CAUSE} as epoch 6")
+    _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, adopted)
     assert "aside" not in ended
     assert not (tmp_path / "aside").exists()
 
 
-async def test_a_disk_that_keeps_nothing_aside_does_not_keep_the_store_from_hearing_of_it(tmp_path: Path) -> None:
+async def test_override_is_reported_when_split_brain_record_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "aside").write_text("a file where the folder should be")
-    _, ended = await texts(tmp_path, BEGUN, LOST)
+    _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, OVERRIDE_REVOKED)
     assert "revoked by n1" in ended
     assert "aside" not in ended

@@ -11,221 +11,225 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Refused
-from hasys.monitors.machine import Machine
-from hasys.reconciler.cluster import Cluster
-from hasys.reconciler.watching import Neighbours, Watching
-from hasys.resources.addresses import Held
+from hasys.monitors.machine import AgentState
+from hasys.reconciler.cluster import StoreClient
+from hasys.reconciler.watching import MonitorDependencies, MonitorManager
+from hasys.resources.addresses import AssignedAddress
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.port import Temporary
+from hasys.resources.port import TemporaryError
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import NODE, World, app, group, world
+from tests.unit.reconciler.fakes import NODE, AgentHarness, app, group, running_agent
 
 pytestmark = pytest.mark.anyio
 
-LOOKED = 7.0
+FIRST_CHECK_SECONDS = 7.0
 """Seconds after which a monitor with the default interval has looked."""
 
 
 def monitor(name: str = "m", **spec: object) -> pb.Monitor:
     """Is 10.0.0.9 on this node?"""
-    whole = mpb.MonitorSpec(ip=mpb.IpMonitor(addresses=["10.0.0.9"]), failures=1, **spec)  # type: ignore[arg-type]
-    return pb.Monitor(metadata=pb.Metadata(name=name, group="web", uid=name), spec=whole)
+    full_spec = mpb.MonitorSpec(ip=mpb.IpMonitor(addresses=["10.0.0.9"]), failures=1, **spec)  # type: ignore[arg-type]
+    return pb.Monitor(metadata=pb.Metadata(name=name, group="web", uid=name), spec=full_spec)
 
 
-class Desk:
+class MonitorHarness:
     """The monitors of a world."""
 
-    def __init__(self, world: World, watching: Watching) -> None:
-        self.world = world
-        self.watching = watching
+    def __init__(self, agent: AgentHarness, manager: MonitorManager) -> None:
+        self.agent = agent
+        self.manager = manager
         self.restarts: list[str] = []
 
-    async def look(self, serving: int, seconds: float = LOOKED) -> None:
-        self.watching.look("web", serving)
+    async def reconcile(self, serving_epoch: int, seconds: float = FIRST_CHECK_SECONDS) -> None:
+        self.manager.reconcile("web", serving_epoch)
         await anyio.sleep(seconds)
 
-    def said(self, name: str = "m") -> list[str]:
+    def reported_results(self, name: str = "m") -> list[str]:
         """State and epoch of each result that was reported."""
         ref = Ref("Monitor", "web", name)
         return [
-            f"{r.results[ref].state}@{r.results[ref].epoch}" for r in self.world.cluster.reports if ref in r.results
+            f"{r.monitor_results[ref].state}@{r.monitor_results[ref].epoch}"
+            for r in self.agent.store.reports
+            if ref in r.monitor_results
         ]
 
 
 @asynccontextmanager
-async def desk(directory: Path) -> AsyncIterator[Desk]:
-    async with world(directory) as w, anyio.create_task_group() as tasks:
-        made: list[Desk] = []
+async def running_monitors(directory: Path) -> AsyncIterator[MonitorHarness]:
+    async with running_agent(directory) as agent, anyio.create_task_group() as tasks:
+        harnesses: list[MonitorHarness] = []
 
         def restart(group: str, resource: str) -> str:
-            made[0].restarts.append(resource)
+            harnesses[0].restarts.append(resource)
             return "begun"
 
         base = Cgroup(directory / "cg")
-        neighbours = Neighbours(NODE, w.cache, w.reporter, w.cluster, base, restart, w.guard.permit)
-        known = w.cache.groups, w.cache.resources, w.addresses
-        machine = Machine(*known, lambda: True, ("127.0.0.1", 1), w.kept.standing)
-        made.append(Desk(w, Watching(neighbours, machine, tasks)))
-        w.put(group())
-        yield made[0]
+        dependencies = MonitorDependencies(
+            NODE, agent.cache, agent.reporter, agent.store, base, restart, agent.guard.request_permit
+        )
+        sources = agent.cache.groups, agent.cache.resources, agent.addresses
+        state = AgentState(*sources, lambda: True, ("127.0.0.1", 1), agent.replicas.status_of)
+        harnesses.append(MonitorHarness(agent, MonitorManager(dependencies, state, tasks)))
+        agent.put(group())
+        yield harnesses[0]
         tasks.cancel_scope.cancel()
 
 
-async def test_a_monitor_of_the_active_looks_while_the_group_is_up_here(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
-        d.world.addresses.held.add(Held("eth0", "10.0.0.9", 24))
-        d.world.put(monitor())
-        await d.look(serving=0)
-        assert d.said() == []
-        await d.look(serving=3)
-        assert d.said() == ["Waiting@3", "Ok@3"]
-        await d.look(serving=5)
-        assert d.said()[2:] == ["Waiting@5", "Ok@5"]
+async def test_active_monitor_runs_while_group_is_serving_here(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
+        harness.agent.put(monitor())
+        await harness.reconcile(serving_epoch=0)
+        assert harness.reported_results() == []
+        await harness.reconcile(serving_epoch=3)
+        assert harness.reported_results() == ["Waiting@3", "Ok@3"]
+        await harness.reconcile(serving_epoch=5)
+        assert harness.reported_results()[2:] == ["Waiting@5", "Ok@5"]
 
 
-async def test_a_monitor_of_all_nodes_looks_without_the_group_and_says_what_follows(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
-        d.world.put(monitor(on=mpb.MonitorSpec.All, action=mpb.MonitorSpec.Failover))
-        await d.look(serving=0)
-        assert d.said() == ["Waiting@0", "Failed@0"]
-        last = d.world.cluster.reports[-1]
-        assert last.results[Ref("Monitor", "web", "m")].action == "Failover"
-        assert "MonitorFailed" in d.world.cluster.events()
-        await d.look(serving=3)
-        assert len(d.said()) == 2  # that the group came here changes nothing for it
+async def test_all_nodes_monitor_runs_without_group_and_reports_its_action(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor(on=mpb.MonitorSpec.All, action=mpb.MonitorSpec.Failover))
+        await harness.reconcile(serving_epoch=0)
+        assert harness.reported_results() == ["Waiting@0", "Failed@0"]
+        last = harness.agent.store.reports[-1]
+        assert last.monitor_results[Ref("Monitor", "web", "m")].action == "Failover"
+        assert "MonitorFailed" in harness.agent.store.events()
+        await harness.reconcile(serving_epoch=3)
+        assert len(harness.reported_results()) == 2  # that the group came here changes nothing for it
 
 
 @proves("A15")
-async def test_a15_a_monitor_of_the_standby_looks_wherever_the_group_is_not(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
-        d.world.put(monitor(on=mpb.MonitorSpec.Standby))
-        there = group()
-        there.status.assignment.node = "n2"
-        d.world.put(there)
-        await d.look(serving=0)
-        assert d.said() == ["Waiting@0", "Failed@0"]
-        here = group()
-        here.status.assignment.node = NODE
-        d.world.put(here)
-        count = len(d.world.cluster.reports)
-        await d.look(serving=3, seconds=60)
-        assert len(d.world.cluster.reports) == count  # nothing is looked at any more
+async def test_a15_standby_monitor_runs_only_where_group_is_not_assigned(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor(on=mpb.MonitorSpec.Standby))
+        on_n2 = group()
+        on_n2.status.assignment.node = "n2"
+        harness.agent.put(on_n2)
+        await harness.reconcile(serving_epoch=0)
+        assert harness.reported_results() == ["Waiting@0", "Failed@0"]
+        on_this_node = group()
+        on_this_node.status.assignment.node = NODE
+        harness.agent.put(on_this_node)
+        count = len(harness.agent.store.reports)
+        await harness.reconcile(serving_epoch=3, seconds=60)
+        assert len(harness.agent.store.reports) == count  # nothing is looked at any more
 
 
-async def test_a_node_that_is_none_of_the_groups_does_not_look(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
+async def test_monitor_does_not_run_on_node_outside_group(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
         foreign = group()
         del foreign.spec.nodes[:]
         foreign.spec.nodes.add(name="n2")
-        d.world.put(foreign, monitor(on=mpb.MonitorSpec.All))
-        await d.look(serving=0)
-        assert d.said() == []
+        harness.agent.put(foreign, monitor(on=mpb.MonitorSpec.All))
+        await harness.reconcile(serving_epoch=0)
+        assert harness.reported_results() == []
 
 
-async def test_what_the_store_believes_of_a_monitor_that_does_not_look_here_any_more_is_corrected(
+async def test_stale_stored_result_is_reset_when_monitor_does_not_run_here(
     tmp_path: Path,
 ) -> None:
-    async with desk(tmp_path) as d:
-        known = monitor()
-        known.status.nodes[NODE].state = "Failed"
-        d.world.put(known)
-        await d.look(serving=0)
-        assert d.said() == ["Idle@0"]
+    async with running_monitors(tmp_path) as harness:
+        stale = monitor()
+        stale.status.nodes[NODE].state = "Failed"
+        harness.agent.put(stale)
+        await harness.reconcile(serving_epoch=0)
+        assert harness.reported_results() == ["Idle@0"]
 
 
-async def test_another_spec_and_a_deletion_end_the_watcher(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
-        d.world.put(monitor())
-        await d.look(serving=3)
-        d.world.put(monitor(action=mpb.MonitorSpec.Stop))
-        await d.look(serving=3)
-        assert d.said() == ["Waiting@3", "Failed@3", "Waiting@3", "Failed@3"]
-        count = len(d.world.cluster.reports)
-        d.world.drop(monitor())
-        await d.look(serving=3, seconds=60)
-        assert len(d.world.cluster.reports) == count
+async def test_spec_change_and_deletion_stop_monitor_task(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.put(monitor())
+        await harness.reconcile(serving_epoch=3)
+        harness.agent.put(monitor(action=mpb.MonitorSpec.Stop))
+        await harness.reconcile(serving_epoch=3)
+        assert harness.reported_results() == ["Waiting@3", "Failed@3", "Waiting@3", "Failed@3"]
+        count = len(harness.agent.store.reports)
+        harness.agent.delete(monitor())
+        await harness.reconcile(serving_epoch=3, seconds=60)
+        assert len(harness.agent.store.reports) == count
 
 
-async def test_a_restart_asks_the_guard_first(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
+async def test_monitor_restart_requires_guard_permit(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
         restart = mpb.MonitorRestart(resource="app", retries=1, start_time={"seconds": 1})  # type: ignore[arg-type]
-        d.world.put(monitor(action=mpb.MonitorSpec.Restart, restart=restart))
-        await d.look(serving=3)
-        assert d.restarts == []
-        assert "MonitorRestart" in d.world.cluster.events()  # an attempt, which failed for want of a permit
-        d.world.put(app(), group(epoch=4))
+        harness.agent.put(monitor(action=mpb.MonitorSpec.Restart, restart=restart))
+        await harness.reconcile(serving_epoch=3)
+        assert harness.restarts == []
+        assert "MonitorRestart" in harness.agent.store.events()  # an attempt, which failed for want of a permit
+        harness.agent.put(app(), group(epoch=4))
         await anyio.sleep(1)
-        d.world.permit("web", 4)
+        harness.agent.permit("web", 4)
         await anyio.sleep(1)
-        await d.look(serving=4)
-        assert d.restarts == ["app"]
+        await harness.reconcile(serving_epoch=4)
+        assert harness.restarts == ["app"]
 
 
-async def test_a_resource_that_is_starting_again_is_left_to_its_own_limit(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
+async def test_monitor_does_not_restart_resource_that_is_already_starting(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
         restart = mpb.MonitorRestart(resource="app", start_time={"seconds": 1})  # type: ignore[arg-type]
-        d.world.put(monitor(action=mpb.MonitorSpec.Restart, restart=restart), app(), group(epoch=4))
+        harness.agent.put(monitor(action=mpb.MonitorSpec.Restart, restart=restart), app(), group(epoch=4))
         await anyio.sleep(1)
-        d.world.permit("web", 4)
+        harness.agent.permit("web", 4)
         await anyio.sleep(5)
-        status = d.world.cache.resources("web")["app"].status
+        status = harness.agent.cache.resources("web")["app"].status
         status.CopyFrom(pb.ResourceStatus(node=NODE, epoch=4, state="Starting"))
-        await d.look(serving=4, seconds=300)
-        assert d.restarts == []
+        await harness.reconcile(serving_epoch=4, seconds=300)
+        assert harness.restarts == []
         status.state = "Running"
-        await anyio.sleep(LOOKED)
-        assert d.restarts[:1] == ["app"]
+        await anyio.sleep(FIRST_CHECK_SECONDS)
+        assert harness.restarts[:1] == ["app"]
 
 
-async def test_a_group_restarts_one_resource_in_place(tmp_path: Path) -> None:
-    async with world(tmp_path) as w:
-        w.put(group(), app("app"), app("other"))
+async def test_group_restarts_one_resource_in_place(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        agent.put(group(), app("app"), app("other"))
         await anyio.sleep(1)
-        w.permit("web", 1)
+        agent.permit("web", 1)
         await anyio.sleep(5)
-        assert w.groups["web"].serving == 1
-        w.take_log()
-        assert w.groups["web"].restart("app") == "app is stopped and started again"
-        with pytest.raises(Temporary, match="app does not run here now"):
-            w.groups["web"].restart("app")
+        assert agent.groups["web"].serving_epoch == 1
+        agent.take_log()
+        assert agent.groups["web"].restart("app") == "app is stopped and started again"
+        with pytest.raises(TemporaryError, match="app does not run here now"):
+            agent.groups["web"].restart("app")
         await anyio.sleep(5)
-        assert [line for line in w.take_log() if "plan" not in line] == ["stop app", "start app"]
-        assert w.groups["web"].serving == 1  # it came up once: what fails afterwards is what monitors are for
-        w.put(group("n2", 2, previous_node=NODE, previous_epoch=1))
+        assert [line for line in agent.take_log() if "plan" not in line] == ["stop app", "start app"]
+        assert agent.groups["web"].serving_epoch == 1  # it came up once: what fails afterwards is what monitors are for
+        agent.put(group("n2", 2, previous_node=NODE, previous_epoch=1))
         await anyio.sleep(0.5)
-        assert w.groups["web"].serving == 0
+        assert agent.groups["web"].serving_epoch == 0
 
 
-class OldClient:
+class OlderServerClient:
     """A server of an earlier version."""
 
     def __init__(self, unknown: str) -> None:
-        self.asked: list[list[str]] = []
-        self._unknown = unknown
+        self.requested_kinds: list[list[str]] = []
+        self._unknown_kind = unknown
 
     async def watch(self, kinds: list[str], *, node: str) -> AsyncIterator[api.WatchResponse]:
-        self.asked.append(list(kinds))
-        if self._unknown in kinds:
-            raise Refused(f"kind '{self._unknown}' is unknown: use one of Group")
+        self.requested_kinds.append(list(kinds))
+        if self._unknown_kind in kinds:
+            raise Refused(f"kind '{self._unknown_kind}' is unknown: use one of Group")
         yield api.WatchResponse()
 
 
-async def test_an_agent_does_without_a_kind_that_an_older_leader_does_not_know() -> None:
-    client = OldClient("Monitor")
-    batches = [batch async for batch in Cluster(client, NODE).watch()]  # type: ignore[arg-type]
+async def test_agent_omits_kind_that_older_leader_does_not_know() -> None:
+    client = OlderServerClient("Monitor")
+    batches = [batch async for batch in StoreClient(client, NODE).watch()]  # type: ignore[arg-type]
     assert len(batches) == 1
-    assert "Monitor" not in client.asked[-1]
+    assert "Monitor" not in client.requested_kinds[-1]
 
 
-async def test_what_the_store_says_of_this_node_is_confirmed_at_once_and_once(tmp_path: Path) -> None:
-    async with desk(tmp_path) as d:
+async def test_node_object_version_is_acknowledged_immediately_and_once(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
         for _ in range(2):
-            d.world.put(pb.Node(metadata=pb.Metadata(name=NODE)))  # type: ignore[arg-type]
+            harness.agent.put(pb.Node(metadata=pb.Metadata(name=NODE)))  # type: ignore[arg-type]
             for _ in range(2):
-                d.watching.follow()
+                harness.manager.on_nodes_changed()
                 await anyio.sleep(0.01)
-        told = [r.figures.seen for r in d.world.cluster.reports if r.figures is not None]
-        assert told == [d.world.version - 1, d.world.version]
+        versions = [r.metrics.seen for r in harness.agent.store.reports if r.metrics is not None]
+        assert versions == [harness.agent.version - 1, harness.agent.version]

@@ -2,23 +2,25 @@
 
 from types import SimpleNamespace
 
-from hasys.model.copyset import Begin, CopySet, Drop, Notes, Report, alone, told
-from hasys.replication.agreement import Agreement
-from hasys.replication.outside import Answer
+from hasys.model.copyset import Begin, CopySet, Drop, Notes, Report, apply_offline, merge_offline_changes
+from hasys.replication.agreement import InSyncSet
+from hasys.replication.outside import StoreResponse
 
 
-def test_a_report_that_the_leader_has_already_read_from_the_status_does_not_fail_the_start():
+def test_start_succeeds_when_leader_already_adopted_the_report_from_status():
     """Both of two nodes lost power after this one had gone on alone. The agent's record is a moment out of date."""
-    known = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
-    notes = Notes("d", alone(known, Drop(("n2",)), "n1", 4), since=known.generation)
-    adopted, asked, ended = told(known, [notes]), [], []
+    stored = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
+    metadata = Notes("d", apply_offline(stored, Drop(("n2",)), "n1", 4), since=stored.generation)
+    adopted, requests, failures = merge_offline_changes(stored, [metadata]), [], []
 
-    def ask(change, generation, then):
-        asked.append((type(change), generation))
+    def request(change, generation, on_done):
+        requests.append((type(change), generation))
         if isinstance(change, Report):
-            then(Answer(adopted, "the set of copies is newer"))
+            on_done(StoreResponse(adopted, "the set of copies is newer"))
 
-    keeper = SimpleNamespace(notes=notes, write=lambda _, then: then())
-    agreement = Agreement(SimpleNamespace(node="n1", keeper=keeper), SimpleNamespace(ask=ask), list, ended.append)
-    agreement.begin(known, 4, Begin("rebooted", "new", keeps=True), list)
-    assert (asked, ended) == ([(Report, known.generation), (Begin, adopted.generation)], [])
+    metadata_store = SimpleNamespace(notes=metadata, write=lambda _, on_done: on_done())
+    in_sync_set = InSyncSet(
+        SimpleNamespace(node="n1", metadata_store=metadata_store), SimpleNamespace(ask=request), list, failures.append
+    )
+    in_sync_set.begin(stored, 4, Begin("rebooted", "new", keeps=True), list)
+    assert (requests, failures) == ([(Report, stored.generation), (Begin, adopted.generation)], [])

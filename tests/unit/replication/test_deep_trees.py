@@ -4,45 +4,45 @@ from __future__ import annotations
 
 from typing import cast
 
-from hasys.replication.changes import ROOT, Id
-from hasys.replication.messages import listed
-from hasys.replication.mixture import Found
-from hasys.replication.outside import Record
-from hasys.replication.port import Objects, Place
-from hasys.replication.stream import Stream
+from hasys.replication.changes import ROOT, ObjectId
+from hasys.replication.messages import chunk_records
+from hasys.replication.mixture import LocatedObjects
+from hasys.replication.outside import IntentRecord
+from hasys.replication.port import Location, ObjectStore
+from hasys.replication.stream import ChangeStream
 from hasys.replication.wire import LARGEST, pack
 
 IDS = tuple(level.to_bytes(16, "big") for level in range(2, 3002))
 
 
-class Chain:
+class DirectoryChain:
     """Directories that are nested 3,000 levels deep."""
 
     def __init__(self) -> None:
         self._parents = dict(zip(IDS, (ROOT, *IDS), strict=False))
-        self.located: list[Id] = []
+        self.located: list[ObjectId] = []
 
-    def place(self, id: Id) -> Place | None:
-        return Place(self._parents[id], b"d") if id != ROOT else None
+    def location(self, id: ObjectId) -> Location | None:
+        return Location(self._parents[id], b"d") if id != ROOT else None
 
-    def locate(self, id: Id, parent: Id, name: bytes) -> None:
+    def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         self.located.append(id)
 
 
-def test_records_of_a_deep_tree_are_split_into_frames_that_the_peer_accepts() -> None:
-    records = [Record(id, IDS[:level]) for level, id in enumerate(IDS[:800])]
-    frames = list(listed(records))
+def test_records_of_deep_tree_are_split_into_frames_that_the_peer_accepts() -> None:
+    records = [IntentRecord(id, IDS[:level]) for level, id in enumerate(IDS[:800])]
+    frames = list(chunk_records(records))
     assert [record for frame in frames for record in frame.records] == records
     assert max(len(pack(frame)[0]) for frame in frames) < LARGEST
 
 
-def test_writer_announces_every_ancestor_of_a_deep_object() -> None:
-    stream = Stream(cast("Objects", Chain()))
+def test_primary_announces_every_ancestor_of_a_deep_object() -> None:
+    stream = ChangeStream(cast("Objects", DirectoryChain()))
     assert stream.locate(IDS[-1])
     assert stream.located == set(IDS)
 
 
 def test_replica_locates_the_ancestors_of_a_deep_object_from_the_top() -> None:
-    chain = Chain()
-    Found(cast("Objects", chain)).reach(IDS[-1])
+    chain = DirectoryChain()
+    LocatedObjects(cast("Objects", chain)).locate_ancestor(IDS[-1])
     assert chain.located == list(IDS)

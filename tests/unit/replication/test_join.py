@@ -10,224 +10,249 @@ from typing import Any
 import pytest
 
 from hasys.replication import listing
-from hasys.replication.changes import ROOT, Attributes, Change, Changed, Linked, Made, Removed, Renamed, Written
-from hasys.replication.join import Join
-from hasys.replication.messages import Listing, Ping, Step, ToReceiver, Wanted, Whole
-from hasys.replication.mixture import Found, Many, Mixture
-from hasys.replication.outside import Mark, Record
-from hasys.replication.port import EXTENT, Cannot, Depth, Entry
+from hasys.replication.changes import (
+    ROOT,
+    Attributes,
+    AttributesChanged,
+    Change,
+    Created,
+    Linked,
+    Removed,
+    Renamed,
+    Written,
+)
+from hasys.replication.join import ResyncSender
+from hasys.replication.messages import Listing, ListingReply, ListingStep, Ping, PutObject, ToReceiver
+from hasys.replication.mixture import CompactIdSet, LocatedObjects, ResyncReceiver
+from hasys.replication.outside import Checkpoint, IntentRecord
+from hasys.replication.port import EXTENT_BYTES, ApplyError, DigestDepth, DirEntry
 from hasys.replication.states import digest
-from hasys.replication.work import ALL, size_of
+from hasys.replication.work import ALL_EXTENTS, extent_bytes
 from tests.proofs import proves
-from tests.sim.directories.files import Disk, Objects
+from tests.sim.directories.files import Disk, FakeObjectStore
 
-ONE, OTHER = b"1" * 16, b"2" * 16
-NEWEST = b"9" * 16
+FIRST_ID, SECOND_ID = b"1" * 16, b"2" * 16
+NEWEST_ID = b"9" * 16
 
 
-def _objects(*names: bytes) -> Objects:
-    objects = Objects(Disk(random.Random(1)), lambda seconds, then: then())
+def _store_with(*names: bytes) -> FakeObjectStore:
+    objects = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback())
     for name in names:
-        objects.apply(Made(ROOT, name, ONE, S_IFREG | 0o644, 0, 0, 1))
+        objects.apply(Created(ROOT, name, FIRST_ID, S_IFREG | 0o644, 0, 0, 1))
     return objects
 
 
 @pytest.mark.parametrize(
     "change",
-    [Removed(ROOT, b"a", OTHER), Renamed(ROOT, b"a", ROOT, b"b", OTHER), Renamed(ROOT, b"a", ROOT, b"b", ONE, OTHER)],
+    [
+        Removed(ROOT, b"a", SECOND_ID),
+        Renamed(ROOT, b"a", ROOT, b"b", SECOND_ID),
+        Renamed(ROOT, b"a", ROOT, b"b", FIRST_ID, SECOND_ID),
+    ],
 )
-def test_a_change_of_another_object_with_the_same_name_is_not_made(change: Change) -> None:
-    objects = _objects(b"a")
-    with pytest.raises(Cannot, match="belongs to something else"):
-        Mixture(objects, Found(objects), keep=False).apply(change)
+def test_change_to_another_object_with_the_same_name_is_rejected(change: Change) -> None:
+    objects = _store_with(b"a")
+    with pytest.raises(ApplyError, match="belongs to something else"):
+        ResyncReceiver(objects, LocatedObjects(objects), preserve_all=False).apply(change)
     assert [entry.name for entry in objects.entries(ROOT)] == [b"a"]
 
 
-def test_what_moves_before_the_answer_about_its_directory_is_compared_where_it_is_then() -> None:
-    objects, sent = _objects(b"a"), list[ToReceiver]()
-    objects.apply(Changed(ONE, Attributes(mode=0o600)))
-    join = Join(objects, sent.append, set(), Mark(b"list", NEWEST), [Record(ROOT)], NEWEST)
-    moved = Renamed(ROOT, b"a", ROOT, b"b", ONE)
+def test_object_renamed_before_listing_reply_is_compared_under_its_new_name() -> None:
+    objects, sent = _store_with(b"a"), list[ToReceiver]()
+    objects.apply(AttributesChanged(FIRST_ID, Attributes(mode=0o600)))
+    sender = ResyncSender(objects, sent.append, set(), Checkpoint(b"list", NEWEST_ID), [IntentRecord(ROOT)], NEWEST_ID)
+    moved = Renamed(ROOT, b"a", ROOT, b"b", FIRST_ID)
     for _ in range(100):
-        asked = [message for message in sent if isinstance(message, Listing)]
-        if asked and asked[-1].step == Step.FILL and moved:
+        listings = [message for message in sent if isinstance(message, Listing)]
+        if listings and listings[-1].step == ListingStep.FILL and moved:
             objects.apply(moved)
-            join.passing(moved)
+            sender.on_rename(moved)
             moved = None  # type: ignore[assignment]
-        if asked:
-            sent.remove(asked[-1])
-            names = tuple(name for name, _, _ in asked[-1].entries)
-            join.answered(Wanted(ROOT, (), names))
-        if join.step() is None:
+        if listings:
+            sent.remove(listings[-1])
+            names = tuple(name for name, _, _ in listings[-1].entries)
+            sender.on_reply(ListingReply(ROOT, (), names))
+        if sender.step() is None:
             break
-    assert b"b" in [message.name for message in sent if isinstance(message, Whole)]
+    assert b"b" in [message.name for message in sent if isinstance(message, PutObject)]
 
 
-def test_a_file_that_loses_its_first_name_meanwhile_is_compared_under_the_other_one() -> None:
-    objects, sent = _objects(b"a"), list[ToReceiver]()
-    objects.apply(Written(ONE, 0, b"text", 1))
-    objects.apply(Linked(ONE, ROOT, b"b"))
-    records = [Record(ROOT), Record(ONE, (), 0, 1, linked=True)]
-    join = Join(objects, sent.append, set(), Mark(b"list", NEWEST), records, NEWEST)
+def test_file_that_loses_its_first_name_is_compared_under_the_other() -> None:
+    objects, sent = _store_with(b"a"), list[ToReceiver]()
+    objects.apply(Written(FIRST_ID, 0, b"text", 1))
+    objects.apply(Linked(FIRST_ID, ROOT, b"b"))
+    records = [IntentRecord(ROOT), IntentRecord(FIRST_ID, (), 0, 1, hard_linked=True)]
+    sender = ResyncSender(objects, sent.append, set(), Checkpoint(b"list", NEWEST_ID), records, NEWEST_ID)
     for _ in range(100):
-        asked = [message for message in sent if isinstance(message, Listing)]
-        if asked:
-            sent.remove(asked[-1])
-            if len(asked[-1].entries) == 2 and asked[-1].step == Step.FILL:
-                objects.apply(Removed(ROOT, b"a", ONE))
-            join.answered(Wanted(ROOT, (), ()))
-        if join.step() is None:
+        listings = [message for message in sent if isinstance(message, Listing)]
+        if listings:
+            sent.remove(listings[-1])
+            if len(listings[-1].entries) == 2 and listings[-1].step == ListingStep.FILL:
+                objects.apply(Removed(ROOT, b"a", FIRST_ID))
+            sender.on_reply(ListingReply(ROOT, (), ()))
+        if sender.step() is None:
             break
-    assert b"b" in [message.name for message in sent if isinstance(message, Whole)]
+    assert b"b" in [message.name for message in sent if isinstance(message, PutObject)]
 
 
-class Counting(Objects):
+class CountingStore(FakeObjectStore):
     """Knows how many names were looked at."""
 
-    looked = 0
+    examined = 0
 
-    def entries(self, *args: Any) -> Sequence[Entry]:
-        found = super().entries(*args)
-        self.looked += len(found)
-        return found
+    def entries(self, *args: Any) -> Sequence[DirEntry]:
+        result = super().entries(*args)
+        self.examined += len(result)
+        return result
 
 
 @proves("D5")
-def test_a_join_looks_at_what_changed_and_not_at_all_that_there_is() -> None:
-    objects, sent = Counting(Disk(random.Random(1)), lambda seconds, then: then()), list[ToReceiver]()
+def test_resync_examines_only_changed_objects() -> None:
+    objects, sent = CountingStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
     ids = [b"%16d" % number for number in range(1000)]
     for id in ids:
-        objects.apply(Made(ROOT, id, id, S_IFREG | 0o644, 0, 0, 1))
-    records = [listing.record(objects, id, 0, 1) for id in ids[::100]]
-    join = Join(objects, sent.append, set(), Mark(b"list", NEWEST), records, NEWEST)
-    while join.step() is not None:
+        objects.apply(Created(ROOT, id, id, S_IFREG | 0o644, 0, 0, 1))
+    records = [listing.build_record(objects, id, 0, 1) for id in ids[::100]]
+    sender = ResyncSender(objects, sent.append, set(), Checkpoint(b"list", NEWEST_ID), records, NEWEST_ID)
+    while sender.step() is not None:
         assert not [message for message in sent if isinstance(message, Listing)]
-    assert [message.name for message in sent if isinstance(message, Whole)] == ids[::100]
-    assert objects.looked <= 20
+    assert [message.name for message in sent if isinstance(message, PutObject)] == ids[::100]
+    assert objects.examined <= 20
 
 
-def test_an_empty_copy_is_asked_about_no_more_than_the_root_before_it_is_filled() -> None:
-    objects, sent = Objects(Disk(random.Random(1)), lambda seconds, then: then()), list[ToReceiver]()
-    for id in (ONE, OTHER):
-        objects.apply(Made(ROOT, id, id, S_IFDIR | 0o755, 0, 0, 1))
-    join = Join(objects, sent.append, set(), None, [], NEWEST)
-    while not sent or not isinstance(sent[-1], Listing) or sent[-1].step == Step.CLEAR:
-        join.step()
-        if isinstance(sent[-1], Listing) and sent[-1].step == Step.CLEAR:
-            join.answered(Wanted(ROOT, (ONE, OTHER), ()))
+def test_empty_replica_is_queried_only_about_the_root_before_it_is_filled() -> None:
+    objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
+    for id in (FIRST_ID, SECOND_ID):
+        objects.apply(Created(ROOT, id, id, S_IFDIR | 0o755, 0, 0, 1))
+    sender = ResyncSender(objects, sent.append, set(), None, [], NEWEST_ID)
+    while not sent or not isinstance(sent[-1], Listing) or sent[-1].step == ListingStep.CLEAR:
+        sender.step()
+        if isinstance(sent[-1], Listing) and sent[-1].step == ListingStep.CLEAR:
+            sender.on_reply(ListingReply(ROOT, (FIRST_ID, SECOND_ID), ()))
             sent.append(Ping())
     assert [message.directory for message in sent if isinstance(message, Listing)] == [ROOT, ROOT]
 
 
-def test_what_the_writer_made_while_a_directory_is_listed_is_not_put_aside() -> None:
-    objects = _objects(b"z")
-    mixture = Mixture(objects, Found(objects), keep=False)
-    mixture.listing(Listing(ROOT, Step.FILL, Depth.ATTRIBUTES, ((b"a", OTHER, b""),), first=True, more=True))
-    mixture.apply(Removed(ROOT, b"z", ONE))
-    mixture.apply(Made(ROOT, b"z", OTHER, S_IFREG | 0o644, 0, 0, 1))
-    mixture.listing(Listing(ROOT, Step.FILL, Depth.ATTRIBUTES, (), first=False, more=False))
-    assert [entry.id for entry in objects.entries(ROOT)] == [OTHER]
+def test_object_created_during_a_listing_is_not_staged() -> None:
+    objects = _store_with(b"z")
+    receiver = ResyncReceiver(objects, LocatedObjects(objects), preserve_all=False)
+    receiver.handle_listing(
+        Listing(ROOT, ListingStep.FILL, DigestDepth.ATTRIBUTES, ((b"a", SECOND_ID, b""),), first=True, more=True)
+    )
+    receiver.apply(Removed(ROOT, b"z", FIRST_ID))
+    receiver.apply(Created(ROOT, b"z", SECOND_ID, S_IFREG | 0o644, 0, 0, 1))
+    receiver.handle_listing(Listing(ROOT, ListingStep.FILL, DigestDepth.ATTRIBUTES, (), first=False, more=False))
+    assert [entry.id for entry in objects.entries(ROOT)] == [SECOND_ID]
 
 
-def test_what_lies_between_two_parts_of_a_listing_is_put_aside() -> None:
-    objects = _objects(b"b")
-    mixture = Mixture(objects, Found(objects), keep=False)
+def test_name_between_two_parts_of_a_listing_is_staged() -> None:
+    objects = _store_with(b"b")
+    receiver = ResyncReceiver(objects, LocatedObjects(objects), preserve_all=False)
     for names, first in (((b"a",), True), ((b"c",), False)):
-        entries = tuple((name, OTHER, b"") for name in names)
-        mixture.listing(Listing(ROOT, Step.CLEAR, Depth.NOTHING, entries, first=first, more=True))
+        entries = tuple((name, SECOND_ID, b"") for name in names)
+        receiver.handle_listing(Listing(ROOT, ListingStep.CLEAR, DigestDepth.NONE, entries, first=first, more=True))
         assert len(objects.entries(ROOT)) == int(first)
 
 
-def test_many_ids_are_told_apart() -> None:
+def test_compact_id_set_distinguishes_many_ids() -> None:
     rng = random.Random(1)
     ids = [rng.randbytes(16) for _ in range(3000)] + [bytes(n) + b"\1" * (16 - n) for n in range(16)]
-    many = Many()
+    id_set = CompactIdSet()
     for id in ids[::2]:
-        many.add(id)
-        many.add(id)
-    assert [id in many for id in ids] == [not at % 2 for at in range(len(ids))]
-    assert b"\1" * 15 + b"\2" not in many
+        id_set.add(id)
+        id_set.add(id)
+    assert [id in id_set for id in ids] == [not position % 2 for position in range(len(ids))]
+    assert b"\1" * 15 + b"\2" not in id_set
 
 
-def test_what_moves_to_where_it_is_seen_later_is_no_work_for_another_round() -> None:
+def test_move_into_a_pending_directory_needs_no_extra_round() -> None:
     """Else a program that renames all the time keeps a join from ending."""
-    objects, sent = Objects(Disk(random.Random(1)), lambda seconds, then: then()), list[ToReceiver]()
-    for id in (ONE, OTHER):
-        objects.apply(Made(ROOT, id, id, S_IFDIR | 0o755, 0, 0, 1))
-    objects.apply(Made(ONE, b"a", b"3" * 16, S_IFREG | 0o644, 0, 0, 1))
-    records = [listing.record(objects, id) for id in (ONE, OTHER)]
-    join = Join(objects, sent.append, set(), Mark(b"list", NEWEST), records, NEWEST)
-    moved = Renamed(ONE, b"a", OTHER, b"b", b"3" * 16)
+    objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
+    for id in (FIRST_ID, SECOND_ID):
+        objects.apply(Created(ROOT, id, id, S_IFDIR | 0o755, 0, 0, 1))
+    objects.apply(Created(FIRST_ID, b"a", b"3" * 16, S_IFREG | 0o644, 0, 0, 1))
+    records = [listing.build_record(objects, id) for id in (FIRST_ID, SECOND_ID)]
+    sender = ResyncSender(objects, sent.append, set(), Checkpoint(b"list", NEWEST_ID), records, NEWEST_ID)
+    moved = Renamed(FIRST_ID, b"a", SECOND_ID, b"b", b"3" * 16)
     objects.apply(moved)
-    join.passing(moved)
+    sender.on_rename(moved)
     answered = 0
-    while join.step() is not None:
-        asked = [message for message in sent if isinstance(message, Listing)]
-        for message in asked[answered:]:
-            join.answered(Wanted(message.directory, (), ()))
-        answered = len(asked)
+    while sender.step() is not None:
+        listings = [message for message in sent if isinstance(message, Listing)]
+        for message in listings[answered:]:
+            sender.on_reply(ListingReply(message.directory, (), ()))
+        answered = len(listings)
     assert answered == 4  # each directory is cleared and filled once
 
 
-def test_what_is_left_of_a_file_counts_each_byte_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.replication.work.EXTENT", EXTENT)  # simulations in the same process have smaller ones
+def test_extent_bytes_counts_each_byte_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "hasys.replication.work.EXTENT_BYTES", EXTENT_BYTES
+    )  # simulations in the same process have smaller ones
     for extents, size, expected in (
-        ([(0, ALL)], 10, 10),
-        ([(0, 1), (0, 2)], 3 * EXTENT, 2 * EXTENT),
-        ([(2, ALL), (0, 1)], 2 * EXTENT + 5, EXTENT + 5),
-        ([(3, 1)], EXTENT, 0),
+        ([(0, ALL_EXTENTS)], 10, 10),
+        ([(0, 1), (0, 2)], 3 * EXTENT_BYTES, 2 * EXTENT_BYTES),
+        ([(2, ALL_EXTENTS), (0, 1)], 2 * EXTENT_BYTES + 5, EXTENT_BYTES + 5),
+        ([(3, 1)], EXTENT_BYTES, 0),
     ):
-        assert size_of(extents, size) == expected, extents
+        assert extent_bytes(extents, size) == expected, extents
 
 
 @pytest.mark.parametrize("restored", [True, False])
-def test_what_a_backup_brought_is_taken_for_what_it_is(restored: bool) -> None:
+def test_file_restored_from_backup_is_adopted_only_if_it_matches(restored: bool) -> None:
     """Else a copy of many files would be sent although it lies there."""
-    writer, objects = _objects(b"a"), _objects(b"a")
-    objects.apply(Changed(ONE, Attributes(mtime=1 if restored else 2)))
-    objects.forget(ONE)
+    primary_objects, objects = _store_with(b"a"), _store_with(b"a")
+    objects.apply(AttributesChanged(FIRST_ID, Attributes(mtime=1 if restored else 2)))
+    objects.forget(FIRST_ID)
     for inode in objects.disk.tree.inodes.values():
-        inode.id = b"" if inode.id == ONE else inode.id
-    mixture = Mixture(objects, Found(objects), keep=True)
-    entries = ((b"a", OTHER, digest(writer.present(ONE))),)
-    answer = mixture.listing(Listing(ROOT, Step.CLEAR, Depth.ATTRIBUTES, entries, first=True, more=False))
-    assert answer.missing == (() if restored else (b"a",))
-    assert [entry.id for entry in objects.entries(ROOT)] == ([OTHER] if restored else [])
-
-
-def test_a_directory_stays_found_while_something_is_left_to_do_in_it() -> None:
-    """A program that has looked at it is done with it: the other copy must not forget it then."""
-    objects, sent = Objects(Disk(random.Random(1)), lambda seconds, then: then()), list[ToReceiver]()
-    objects.apply(Made(ROOT, b"d", ONE, S_IFDIR | 0o755, 0, 0, 1))
-    join, held = Join(objects, sent.append, set(), None, [], NEWEST), 0
-    while join.step() is not None:
-        asked = [message for message in sent if isinstance(message, Listing)]
-        if asked:
-            held += join.holds(ONE) and asked[0].directory == ONE
-            sent.remove(asked[0])
-            join.answered(Wanted(asked[0].directory, (), ()))
-    assert held == 2  # it is cleared and filled
-    assert not join.holds(ONE)
-
-
-def test_a_file_that_moves_on_to_a_directory_that_is_listed_later_keeps_what_is_to_be_done_at_it() -> None:
-    objects, sent = _objects(b"a"), list[ToReceiver]()
-    objects.apply(Written(ONE, 0, b"text", 1))
-    objects.apply(Made(ROOT, b"d", OTHER, S_IFDIR | 0o755, 0, 0, 1))
-    join = Join(
-        objects, sent.append, set(), Mark(b"list", NEWEST), [Record(ROOT), Record(OTHER), Record(ONE, (), 0, 1)], NEWEST
+        inode.id = b"" if inode.id == FIRST_ID else inode.id
+    receiver = ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True)
+    entries = ((b"a", SECOND_ID, digest(primary_objects.get_state(FIRST_ID))),)
+    reply = receiver.handle_listing(
+        Listing(ROOT, ListingStep.CLEAR, DigestDepth.ATTRIBUTES, entries, first=True, more=False)
     )
-    moved = Renamed(ROOT, b"a", OTHER, b"a", ONE)
+    assert reply.missing == (() if restored else (b"a",))
+    assert [entry.id for entry in objects.entries(ROOT)] == ([SECOND_ID] if restored else [])
+
+
+def test_directory_stays_located_while_it_has_pending_work() -> None:
+    """A program that has looked at it is done with it: the other copy must not forget it then."""
+    objects, sent = FakeObjectStore(Disk(random.Random(1)), lambda seconds, callback: callback()), list[ToReceiver]()
+    objects.apply(Created(ROOT, b"d", FIRST_ID, S_IFDIR | 0o755, 0, 0, 1))
+    sender, held = ResyncSender(objects, sent.append, set(), None, [], NEWEST_ID), 0
+    while sender.step() is not None:
+        listings = [message for message in sent if isinstance(message, Listing)]
+        if listings:
+            held += sender.is_holding(FIRST_ID) and listings[0].directory == FIRST_ID
+            sent.remove(listings[0])
+            sender.on_reply(ListingReply(listings[0].directory, (), ()))
+    assert held == 2  # it is cleared and filled
+    assert not sender.is_holding(FIRST_ID)
+
+
+def test_file_moved_to_a_later_listed_directory_keeps_its_pending_work() -> None:
+    objects, sent = _store_with(b"a"), list[ToReceiver]()
+    objects.apply(Written(FIRST_ID, 0, b"text", 1))
+    objects.apply(Created(ROOT, b"d", SECOND_ID, S_IFDIR | 0o755, 0, 0, 1))
+    sender = ResyncSender(
+        objects,
+        sent.append,
+        set(),
+        Checkpoint(b"list", NEWEST_ID),
+        [IntentRecord(ROOT), IntentRecord(SECOND_ID), IntentRecord(FIRST_ID, (), 0, 1)],
+        NEWEST_ID,
+    )
+    moved = Renamed(ROOT, b"a", SECOND_ID, b"a", FIRST_ID)
     for _ in range(100):
-        asked = [message for message in sent if isinstance(message, Listing)]
-        if asked:
-            sent.remove(asked[0])
-            if asked[0].step == Step.FILL and asked[0].directory == ROOT:
+        listings = [message for message in sent if isinstance(message, Listing)]
+        if listings:
+            sent.remove(listings[0])
+            if listings[0].step == ListingStep.FILL and listings[0].directory == ROOT:
                 objects.apply(moved)
-                join.passing(moved)
-            join.answered(Wanted(asked[0].directory, (), ()))
-        if join.step() is None:
+                sender.on_rename(moved)
+            sender.on_reply(ListingReply(listings[0].directory, (), ()))
+        if sender.step() is None:
             break
-    assert [(message.parent, message.name) for message in sent if isinstance(message, Whole) and message.data] == [
-        (OTHER, b"a")
+    assert [(message.parent, message.name) for message in sent if isinstance(message, PutObject) and message.data] == [
+        (SECOND_ID, b"a")
     ]

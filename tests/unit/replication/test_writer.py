@@ -7,33 +7,33 @@ import random
 from typing import Any
 
 from hasys.model.copyset import Notes
-from hasys.replication.outside import Copy
-from hasys.replication.writer import Writer
-from tests.sim.directories.files import Disk, Objects
-from tests.sim.directories.keeping import Folder, Kept
+from hasys.replication.outside import LocalReplica
+from hasys.replication.writer import Primary
+from tests.sim.directories.files import Disk, FakeObjectStore
+from tests.sim.directories.keeping import FakeMetadataFiles, MetadataDirectory
 
 
-def alone(heard: list[str]) -> Writer:
-    later: Any = lambda _seconds, then: then()  # noqa: E731
+def make_primary(events: list[str]) -> Primary:
+    later: Any = lambda _seconds, callback: callback()  # noqa: E731
     rng, store = random.Random(1), None
-    folder = Folder(rng)
-    folder.do("notes", Notes("shop"))
-    kept = Kept(folder, later)
-    copy = Copy("n1", "a", Objects(Disk(rng), later), kept, kept)
-    return Writer(copy, store, ("n1", "n2"), os.urandom, heard.append)  # type: ignore[arg-type]
+    metadata_dir = MetadataDirectory(rng)
+    metadata_dir.apply("notes", Notes("shop"))
+    metadata_files = FakeMetadataFiles(metadata_dir, later)
+    replica = LocalReplica("n1", "a", FakeObjectStore(Disk(rng), later), metadata_files, metadata_files)
+    return Primary(replica, store, ("n1", "n2"), os.urandom, events.append)  # type: ignore[arg-type]
 
 
-def test_what_changed_nothing_waits_for_no_copy() -> None:
+def test_empty_change_waits_for_no_replica() -> None:
     """As when a name is renamed to another one of the same file."""
-    heard: list[str] = []
-    alone(heard).changed((), lambda: heard.append("answered"))
-    assert heard == ["answered"]
+    events: list[str] = []
+    make_primary(events).after_change((), lambda: events.append("answered"))
+    assert events == ["answered"]
 
 
-def test_an_fsync_right_after_the_begin_has_not_waited_since_the_machine_was_started() -> None:
+def test_fsync_right_after_start_is_not_timed_from_machine_boot() -> None:
     """Else the disk would count as hanging, and the group would move again."""
-    writer = alone([])
-    writer.tick(90_000.0)
-    writer.pending.flush(1, lambda _: None, everywhere=False)
-    assert not writer.pending.is_stuck(90_000.2, writer.limits)
-    assert writer.pending.is_stuck(90_000.2 + writer.limits.stuck, writer.limits)
+    primary = make_primary([])
+    primary.tick(90_000.0)
+    primary.pending.flush(1, lambda _: None, local_only=False)
+    assert not primary.pending.is_stuck(90_000.2, primary.limits)
+    assert primary.pending.is_stuck(90_000.2 + primary.limits.stuck, primary.limits)

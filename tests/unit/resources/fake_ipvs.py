@@ -5,52 +5,54 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from hasys.resources.ipvs import Change, Front, Ipvs, Server, Service, Verb
-from hasys.resources.port import Temporary
+from hasys.resources.ipvs import BackendConfig, Frontend, Ipvs, IpvsChange, Operation, VirtualService
+from hasys.resources.port import TemporaryError
 
 
 class FakeIpvs(Ipvs):
     def __init__(self) -> None:
-        self.services: dict[Front, Service] = {}
-        self.on: set[str] = set()
-        self.done: list[Change] = []
+        self.services: dict[Frontend, VirtualService] = {}
+        self.enabled_sysctls: set[str] = set()
+        self.applied: list[IpvsChange] = []
         """Every change, in order."""
 
-    async def load(self) -> None:
+    async def load_module(self) -> None:
         pass
 
-    async def look(self, front: Front) -> Service | None:
-        return self.services.get(front)
+    async def get_service(self, frontend: Frontend) -> VirtualService | None:
+        return self.services.get(frontend)
 
-    async def do(self, front: Front, todo: Sequence[Change]) -> None:
-        for change in todo:
-            self._one(front, change)
-            self.done.append(change)
+    async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
+        for change in changes:
+            self._apply_change(frontend, change)
+            self.applied.append(change)
 
-    def _one(self, front: Front, change: Change) -> None:
-        there, (verb, back, to) = self.services.get(front), change
-        if (there is not None) == (verb is Verb.ADD and back is None):
-            raise Temporary("IPVS: File exists" if there is not None else "IPVS: No such process")
-        if back is None:
-            if isinstance(to, Service):
-                self.services[front] = replace(to, servers=there.servers if there is not None else {})
+    def _apply_change(self, frontend: Frontend, change: IpvsChange) -> None:
+        service, (verb, backend, config) = self.services.get(frontend), change
+        if (service is not None) == (verb is Operation.ADD and backend is None):
+            raise TemporaryError("IPVS: File exists" if service is not None else "IPVS: No such process")
+        if backend is None:
+            if isinstance(config, VirtualService):
+                self.services[frontend] = replace(config, servers=service.servers if service is not None else {})
             else:
-                del self.services[front]
+                del self.services[frontend]
             return
-        assert there is not None
-        if (back in there.servers) == (verb is Verb.ADD):
-            raise Temporary("IPVS: File exists" if back in there.servers else "IPVS: No such file or directory")
-        servers = {other: server for other, server in there.servers.items() if other != back}
-        if isinstance(to, Server):
-            servers[back] = to
-        self.services[front] = replace(there, servers=servers)
+        assert service is not None
+        if (backend in service.servers) == (verb is Operation.ADD):
+            raise TemporaryError(
+                "IPVS: File exists" if backend in service.servers else "IPVS: No such file or directory"
+            )
+        servers = {other: server for other, server in service.servers.items() if other != backend}
+        if isinstance(config, BackendConfig):
+            servers[backend] = config
+        self.services[frontend] = replace(service, servers=servers)
 
-    async def tune(self, settings: Collection[str]) -> list[str]:
-        off = [name for name in settings if name not in self.on]
-        self.on.update(off)
-        return off
+    async def enable_sysctls(self, sysctls: Collection[str]) -> list[str]:
+        disabled = [name for name in sysctls if name not in self.enabled_sysctls]
+        self.enabled_sysctls.update(disabled)
+        return disabled
 
-    async def drop(self, front: Front, tuned: Collection[str]) -> None:
-        self.services.pop(front, None)
+    async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
+        self.services.pop(frontend, None)
         if not self.services:
-            self.on -= {*tuned}
+            self.enabled_sysctls -= {*sysctls}

@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from hasys.resources import accounts
-from hasys.resources.accounts import Accounts
-from hasys.resources.port import Permanent, Temporary
+from hasys.resources.accounts import AccountCache
+from hasys.resources.port import PermanentError, TemporaryError
 
 pytestmark = pytest.mark.anyio
 
@@ -21,37 +21,37 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-async def test_a_user_is_known_with_all_groups_and_a_number_needs_no_name() -> None:
-    root = await Accounts().find("root")
+async def test_user_is_found_with_groups_and_numeric_id_needs_no_entry() -> None:
+    root = await AccountCache().find("root")
     assert (root.uid, root.home, root.groups[0]) == (0, pwd.getpwuid(0).pw_dir, 0)
-    assert (await Accounts().find("0")).name == "root"
-    assert (await Accounts().find("3999999999")).groups == ()
-    with pytest.raises(Permanent, match="user no-such-user does not exist on this node"):
-        await Accounts().find("no-such-user")
+    assert (await AccountCache().find("0")).name == "root"
+    assert (await AccountCache().find("3999999999")).groups == ()
+    with pytest.raises(PermanentError, match="user no-such-user does not exist on this node"):
+        await AccountCache().find("no-such-user")
 
 
 @pytest.mark.parametrize("hangs", [True, False])
-async def test_a_user_database_that_is_away_changes_nothing_for_who_is_known(
+async def test_cached_user_is_still_found_when_user_database_is_unavailable(
     monkeypatch: pytest.MonkeyPatch, hangs: bool
 ) -> None:
-    known = Accounts()
-    before = await known.find("nobody")
-    over, asked = threading.Event(), []
+    cache = AccountCache()
+    before = await cache.find("nobody")
+    unblock, lookups = threading.Event(), []
 
-    def away(name: str) -> pwd.struct_passwd:
-        asked.append(name)
+    def failing_getpwnam(name: str) -> pwd.struct_passwd:
+        lookups.append(name)
         if hangs:
-            over.wait(10)
+            unblock.wait(10)
         raise KeyError(name)
 
-    monkeypatch.setattr(accounts, "PATIENCE", 0.05)
-    monkeypatch.setattr(pwd, "getpwnam", away)
+    monkeypatch.setattr(accounts, "LOOKUP_TIMEOUT_SECONDS", 0.05)
+    monkeypatch.setattr(pwd, "getpwnam", failing_getpwnam)
     for _ in range(3):
-        assert await known.find("nobody") == before
-    assert len(asked) == (1 if hangs else 3), "what hangs is not asked again"
-    with pytest.raises(Temporary if hangs else Permanent, match=r"who is daemon\?|does not exist"):
-        await known.find("daemon")
-    over.set()
+        assert await cache.find("nobody") == before
+    assert len(lookups) == (1 if hangs else 3), "what hangs is not asked again"
+    with pytest.raises(TemporaryError if hangs else PermanentError, match=r"who is daemon\?|does not exist"):
+        await cache.find("daemon")
+    unblock.set()
     with anyio.fail_after(5):
-        while known._asked:
+        while cache._pending:
             await anyio.lowlevel.checkpoint()

@@ -8,18 +8,18 @@ from typing import Any, cast
 import anyio
 import pytest
 
-from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy, resource
-from hasys.api.schema.rules import Field, fields_of
-from hasys.resources.addresses import Addresses
+from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy_object, resource_in
+from hasys.api.schema.rules import FieldInfo, fields_of
+from hasys.resources.addresses import AddressTable
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.drivers import Drivers
-from hasys.resources.mounts import Mounts
-from hasys.resources.output import Outputs
-from hasys.resources.port import Driver, Place, Surroundings
-from hasys.resources.records import Records
+from hasys.resources.drivers import DriverFactory
+from hasys.resources.mounts import MountManager
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import Driver, DriverContext, ResourceInstance
+from hasys.resources.records import RuntimeRecords
 from hasys.resources.systemctl import Systemctl
 from hasys.v1 import objects_pb2 as pb
-from tests.conformance.recorded import Filler, filled_object
+from tests.conformance.recorded import MessageFiller, filled_object
 
 pytestmark = pytest.mark.anyio
 SCRIPTS = ("start", "stop", "status")
@@ -27,34 +27,36 @@ SCRIPTS = ("start", "stop", "status")
 
 
 def spec_of(obj: pb.Object) -> Any:
-    part = resource(obj)
-    assert part is not None
-    return part.spec
+    resource = resource_in(obj)
+    assert resource is not None
+    return resource.spec
 
 
-def settings() -> list[tuple[str, Field]]:
+def mutable_fields() -> list[tuple[str, FieldInfo]]:
     """Those that may change while it runs."""
-    specs = {kind: spec_of(filled_object(Filler(), kind)).DESCRIPTOR for kind in RESOURCE_KINDS}
+    specs = {kind: spec_of(filled_object(MessageFiller(), kind)).DESCRIPTOR for kind in RESOURCE_KINDS}
     return [(kind, field) for kind, spec in specs.items() for field in fields_of(spec) if not field.rule.immutable]
 
 
-def driver(drivers: Drivers, obj: pb.Object) -> Driver:
-    part = resource(obj)
-    assert part is not None
-    place = Place("n1", "web", part.metadata.name, 1)
-    return drivers.make(part, Surroundings(place, anyio.lowlevel.checkpoint, lambda: None, lambda *_: None))
+def make_driver(factory: DriverFactory, obj: pb.Object) -> Driver:
+    resource = resource_in(obj)
+    assert resource is not None
+    instance = ResourceInstance("n1", "web", resource.metadata.name, 1)
+    return factory.create(resource, DriverContext(instance, anyio.lowlevel.checkpoint, lambda: None, lambda *_: None))
 
 
-def _number(spec: pb.LoadBalancerSpec) -> None:
+def _set_valid_addresses(spec: pb.LoadBalancerSpec) -> None:
     """Addresses that a kernel takes."""
     spec.address = "10.77.0.100"
     for number, server in enumerate(spec.servers):
         server.address = f"10.77.1.{server.port % 100 + number}"
 
 
-@pytest.mark.parametrize(("kind", "field"), settings(), ids=lambda one: one if isinstance(one, str) else one.name)
-async def test_what_restarts_a_step_by_the_schema_restarts_it(kind: str, field: Field, tmp_path: Path) -> None:
-    before = filled_object(Filler(), kind)
+@pytest.mark.parametrize(("kind", "field"), mutable_fields(), ids=lambda one: one if isinstance(one, str) else one.name)
+async def test_driver_restarts_exactly_when_schema_says_field_restarts(
+    kind: str, field: FieldInfo, tmp_path: Path
+) -> None:
+    before = filled_object(MessageFiller(), kind)
     if kind == "VirtualIP":
         before.virtual_ip.spec.address = "10.77.0.100/24"
         before.virtual_ip.spec.interface.ClearField("per_node")
@@ -62,21 +64,21 @@ async def test_what_restarts_a_step_by_the_schema_restarts_it(kind: str, field: 
     elif kind == "Application":
         for name in ("run",) if field.name in SCRIPTS else SCRIPTS:
             before.application.spec.ClearField(name)  # type: ignore[arg-type]
-    after = copy(before)
+    after = copy_object(before)
     spec, other = spec_of(after), type(spec_of(after))()
-    Filler(1000).fill(other)
+    MessageFiller(1000).fill(other)
     if kind == "LoadBalancer":
-        for one in (spec_of(before), spec, other):
-            _number(one)
+        for balancer_spec in (spec_of(before), spec, other):
+            _set_valid_addresses(balancer_spec)
     spec.ClearField(field.name)
     spec.MergeFrom(type(spec)(**{field.name: getattr(other, field.name)}))
     if spec == spec_of(before):  # a truth
         spec.ClearField(field.name)
     assert spec != spec_of(before)
-    records = Records(tmp_path)
-    drivers = Drivers(
-        Cgroup(tmp_path / "cgroup"), cast(Addresses, None), records, Outputs(tmp_path), Mounts(), cast(Systemctl, None),
+    records = RuntimeRecords(tmp_path)
+    factory = DriverFactory(
+        Cgroup(tmp_path / "cgroup"), cast(AddressTable, None), records, OutputFiles(tmp_path), MountManager(), cast(Systemctl, None),
         lambda database: cast(Any, KINDS), lambda directory: cast(Any, KINDS),
     )  # fmt: skip
-    earlier, later = driver(drivers, before), driver(drivers, after)
-    assert later.continues(earlier) == (not field.rule.restarts)
+    earlier, later = make_driver(factory, before), make_driver(factory, after)
+    assert later.can_take_over(earlier) == (not field.rule.restarts)

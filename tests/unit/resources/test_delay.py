@@ -7,26 +7,29 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.resources.delay import Delay
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.records import Records
+from hasys.resources.delay import DelayDriver
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.anyio, proves("B6")]
 
 
-def delay(directory: Path, epoch: int = 1) -> Delay:
+def make_driver(directory: Path, epoch: int = 1) -> DelayDriver:
     spec = pb.DelaySpec()
     spec.duration.FromMilliseconds(1500)
-    around = Surroundings(
-        Place("n1", "web", "settle", epoch), anyio.lowlevel.checkpoint, lambda: None, lambda reason, cause: None
+    context = DriverContext(
+        ResourceInstance("n1", "web", "settle", epoch),
+        anyio.lowlevel.checkpoint,
+        lambda: None,
+        lambda reason, cause: None,
     )
-    return Delay(around, spec, Records(directory))
+    return DelayDriver(context, spec, RuntimeRecords(directory))
 
 
-async def test_it_takes_exactly_its_duration(tmp_path: Path) -> None:
-    driver = delay(tmp_path)
+async def test_delay_takes_exactly_its_duration(tmp_path: Path) -> None:
+    driver = make_driver(tmp_path)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(driver.run)
         await anyio.sleep(1.49)
@@ -37,15 +40,15 @@ async def test_it_takes_exactly_its_duration(tmp_path: Path) -> None:
         tasks.cancel_scope.cancel()
 
 
-async def test_a_new_agent_does_not_wait_again_but_a_new_epoch_does(tmp_path: Path) -> None:
+async def test_finished_delay_is_adopted_by_new_agent_but_not_by_new_epoch(tmp_path: Path) -> None:
     with anyio.move_on_after(2):
-        await delay(tmp_path).run()
-    assert await delay(tmp_path).adopt()
-    assert not await delay(tmp_path, epoch=2).adopt()
+        await make_driver(tmp_path).run()
+    assert await make_driver(tmp_path).adopt()
+    assert not await make_driver(tmp_path, epoch=2).adopt()
 
 
-async def test_a_stopped_delay_starts_anew(tmp_path: Path) -> None:
-    driver = delay(tmp_path)
+async def test_stopped_delay_is_not_adopted(tmp_path: Path) -> None:
+    driver = make_driver(tmp_path)
     with anyio.move_on_after(2):
         await driver.run()
     await driver.stop(force=False)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.kinds import Resource
-from hasys.resources.lacking import Lacking
-from hasys.resources.mounts import Mounts
+from hasys.resources.lacking import Preflight
+from hasys.resources.mounts import MountManager
 from hasys.resources.systemctl import Systemctl
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -28,36 +28,39 @@ def named(resource: Resource, name: str, *after: str) -> Resource:
     return resource
 
 
-def program(*words: str, directory: str = "/", **env: str) -> pb.Application:
-    run = pb.Run(command=words, working_directory=directory, env=env)
+def application(*argv: str, directory: str = "/", **env: str) -> pb.Application:
+    run = pb.Run(command=argv, working_directory=directory, env=env)
     return pb.Application(spec=pb.ApplicationSpec(run=run))
 
 
 @pytest.fixture
-def here(tmp_path: Path) -> Lacking:
+def preflight(tmp_path: Path) -> Preflight:
     """A machine whose systemd says the same of every unit."""
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho LoadState=loaded\necho UnitFileState=enabled\n")
     systemctl.chmod(0o755)
-    return Lacking("n2", Mounts(), Systemctl(str(systemctl), tmp_path), lambda vip: "")
+    return Preflight("n2", MountManager(), Systemctl(str(systemctl), tmp_path), lambda vip: "")
 
 
-async def of(here: Lacking, *resources: Resource, points: tuple[str, ...] = ()) -> str:
-    return await here.of({one.metadata.name: one for one in resources}, points)
+async def check_group(preflight: Preflight, *resources: Resource, mount_points: tuple[str, ...] = ()) -> str:
+    return await preflight.check_group({resource.metadata.name: resource for resource in resources}, mount_points)
 
 
-async def test_what_is_there_lacks_nothing(here: Lacking) -> None:
-    stop = pb.Database(spec=pb.DatabaseSpec(start=["true"], stop=["true"], status=["true"]))
-    once = pb.CommandStep(spec=pb.CommandSpec(run=pb.Script(command=["/bin/true"])))
-    assert await of(here, named(program("true"), "app"), named(stop, "db"), named(once, "step")) == ""
+async def test_nothing_is_reported_when_everything_is_present(preflight: Preflight) -> None:
+    database = pb.Database(spec=pb.DatabaseSpec(start=["true"], stop=["true"], status=["true"]))
+    step = pb.CommandStep(spec=pb.CommandSpec(run=pb.Script(command=["/bin/true"])))
+    assert (
+        await check_group(preflight, named(application("true"), "app"), named(database, "db"), named(step, "step"))
+        == ""
+    )
 
 
 @pytest.mark.parametrize(
-    ("resource", "why"),
+    ("resource", "reason"),
     [
-        (program("nginxx"), "app: command nginxx does not exist on this node in "),
-        (program("/opt/none/app"), "app: command /opt/none/app does not exist on this node"),
-        (program("true", directory="/opt/none"), "app: working directory /opt/none does not exist on this node"),
+        (application("nginxx"), "app: command nginxx does not exist on this node in "),
+        (application("/opt/none/app"), "app: command /opt/none/app does not exist on this node"),
+        (application("true", directory="/opt/none"), "app: working directory /opt/none does not exist on this node"),
         (pb.Database(spec=pb.DatabaseSpec(start=["pg_ctll"])), "app: command pg_ctll does not exist"),
         (pb.SharedDisk(spec=pb.SharedDiskSpec(device="/dev/none")), "app: /dev/none is no block device on this node"),
         (pb.VirtualIP(spec=pb.VirtualIPSpec(address="192.0.2.9/24")), "app: no interface is named for n2: add n2 to "),
@@ -67,40 +70,40 @@ async def test_what_is_there_lacks_nothing(here: Lacking) -> None:
         ),
     ],
 )
-async def test_what_is_missing_is_named(here: Lacking, resource: Resource, why: str) -> None:
-    assert (await of(here, named(resource, "app"))).startswith(why)
+async def test_missing_requirement_is_reported(preflight: Preflight, resource: Resource, reason: str) -> None:
+    assert (await check_group(preflight, named(resource, "app"))).startswith(reason)
 
 
-async def test_a_program_on_a_disk_of_a_group_is_not_missed(here: Lacking, tmp_path: Path) -> None:
+async def test_program_on_disk_of_group_is_not_reported_missing(preflight: Preflight, tmp_path: Path) -> None:
     (tmp_path / "app").symlink_to("/srv/none/app")
-    for lies_there in (
-        program("/srv/none/bin/app"),
-        program("./app", directory="/srv/none"),
-        program(str(tmp_path / "app")),
-        program("app", PATH=str(tmp_path)),
+    for app in (
+        application("/srv/none/bin/app"),
+        application("./app", directory="/srv/none"),
+        application(str(tmp_path / "app")),
+        application("app", PATH=str(tmp_path)),
     ):
-        assert await of(here, named(lies_there, "app"))
-        assert await of(here, named(lies_there, "app"), points=("/srv/none",)) == ""
+        assert await check_group(preflight, named(app, "app"))
+        assert await check_group(preflight, named(app, "app"), mount_points=("/srv/none",)) == ""
 
 
-async def test_what_an_earlier_step_may_bring_is_not_missed(here: Lacking) -> None:
+async def test_requirement_that_earlier_step_may_provide_is_not_reported(preflight: Preflight) -> None:
     first = named(pb.CommandStep(spec=pb.CommandSpec(run=pb.Script(command=["true"]))), "login")
     disk = named(pb.SharedDisk(spec=pb.SharedDiskSpec(device="/dev/none")), "disk", "login")
-    app = named(program("/opt/none/app"), "app", "disk")
-    assert await of(here, first, disk, app) == ""
+    app = named(application("/opt/none/app"), "app", "disk")
+    assert await check_group(preflight, first, disk, app) == ""
 
 
-async def test_what_the_group_does_without_is_not_missed(here: Lacking) -> None:
-    app = program("nginxx")
+async def test_optional_resource_is_not_reported(preflight: Preflight) -> None:
+    app = application("nginxx")
     app.spec.on_start_failure = pb.Continue
-    assert await of(here, named(app, "app")) == ""
+    assert await check_group(preflight, named(app, "app")) == ""
 
 
-async def test_a_directory_cannot_be_replicated_where_the_kernel_has_no_fuse(
-    here: Lacking, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_replicated_directory_requires_fuse(preflight: Preflight, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.fuse.mount.DEVICE", "/dev/none")
     directory = named(pb.ReplicatedDirectory(spec=pb.ReplicatedDirectorySpec(path="/srv")), "data")
-    assert await of(here, directory) == ("data: /dev/none: No such file or directory: the kernel needs its module fuse")
+    assert await check_group(preflight, directory) == (
+        "data: /dev/none: No such file or directory: the kernel needs its module fuse"
+    )
     monkeypatch.setattr("hasys.fuse.mount.DEVICE", "/dev/null")
-    assert await of(here, directory) == ""
+    assert await check_group(preflight, directory) == ""

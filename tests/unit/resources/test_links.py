@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from hasys.netlink import Route
-from hasys.resources.links import interfaces
+from hasys.netlink import RouteNetlink
+from hasys.resources.links import list_interfaces
 
 
-def test_the_agent_and_the_guard_see_the_same_interfaces() -> None:
-    with closing(Route()) as kernel:
-        assert interfaces() == kernel.links()
-    assert "lo" in {link.name for link in interfaces()}
+def test_agent_and_guard_see_same_interfaces() -> None:
+    with closing(RouteNetlink()) as kernel:
+        assert list_interfaces() == kernel.links()
+    assert "lo" in {link.name for link in list_interfaces()}

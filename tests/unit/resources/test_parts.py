@@ -10,14 +10,14 @@ import pytest
 
 from hasys.resources import output, process, settings
 from hasys.resources.cgroup import Cgroup, find_mount
-from hasys.resources.output import Outputs
-from hasys.resources.port import Permanent, Place, Temporary
-from hasys.resources.records import Records
-from hasys.resources.service import Home
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import PermanentError, ResourceInstance, TemporaryError
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2 as pb
 
 
-def test_an_absent_setting_has_the_default_of_the_schema() -> None:
+def test_absent_setting_has_schema_default() -> None:
     spec = pb.ApplicationSpec()
     assert settings.retries(spec.restart) == 3
     assert settings.seconds(spec.restart, "start_time") == 1.0
@@ -27,7 +27,7 @@ def test_an_absent_setting_has_the_default_of_the_schema() -> None:
     assert settings.seconds(pb.DelaySpec(), "duration") == 0.0
 
 
-def test_a_written_zero_is_not_a_default() -> None:
+def test_explicit_zero_is_not_replaced_by_default() -> None:
     spec = pb.ApplicationSpec(restart=pb.Restart(retries=0))
     spec.restart.backoff.FromSeconds(0)
     assert settings.retries(spec.restart) == 0
@@ -35,18 +35,18 @@ def test_a_written_zero_is_not_a_default() -> None:
 
 
 @pytest.mark.parametrize("spelling", ["SIGUSR1", "usr1", "USR1", str(int(signal.SIGUSR1))])
-def test_a_signal_has_several_spellings(spelling: str) -> None:
-    assert process.signal_number(spelling) == signal.SIGUSR1
+def test_signal_is_parsed_from_several_spellings(spelling: str) -> None:
+    assert process.parse_signal(spelling) == signal.SIGUSR1
 
 
 @pytest.mark.parametrize("spelling", ["SIGNOTHING", "0", "99", ""])
-def test_what_is_no_signal_is_refused(spelling: str) -> None:
-    with pytest.raises(Permanent, match="is no signal"):
-        process.signal_number(spelling)
+def test_invalid_signal_is_refused(spelling: str) -> None:
+    with pytest.raises(PermanentError, match="is no signal"):
+        process.parse_signal(spelling)
 
 
 @pytest.mark.parametrize(
-    ("code", "words"),
+    ("code", "description"),
     [
         (0, "exit status 0"),
         (-9, "killed by SIGKILL"),
@@ -55,70 +55,70 @@ def test_what_is_no_signal_is_refused(spelling: str) -> None:
         (None, "ended"),
     ],
 )
-def test_the_end_of_a_process_is_put_into_words(code: int | None, words: str) -> None:
-    assert process.ended(code) == words
+def test_exit_status_is_described(code: int | None, description: str) -> None:
+    assert process.describe_exit(code) == description
 
 
-def test_a_tail_is_bounded_in_bytes_whatever_the_program_printed(tmp_path: Path) -> None:
+def test_tail_is_bounded_in_bytes_for_any_output(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_bytes("ä€".encode() * 10_000 + b"\xff\xfe\0")
     tail = output.tail(file)
-    assert 0 < len(tail.encode()) <= output.TAIL
+    assert 0 < len(tail.encode()) <= output.TAIL_BYTES
     assert "\0" not in tail
     assert output.tail(tmp_path / "none") == ""
 
 
-def test_the_last_line_skips_empty_ones(tmp_path: Path) -> None:
+def test_last_line_skips_empty_lines(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_text("first\nlast \n\n  \n")
     assert output.last_line(file) == "last"
 
 
-def test_what_is_kept_of_a_flood_are_whole_lines_from_its_end(tmp_path: Path) -> None:
-    outputs = Outputs(tmp_path)
-    file = outputs.file("web", "app")
-    lines = [f"{n:07}\n" for n in range(output.CUT_ABOVE)]
-    with output.pipe_of(file).open("w") as pipe:
-        for begin in range(0, len(lines), 1000):
-            pipe.writelines(lines[begin : begin + 1000])
+def test_truncated_output_keeps_complete_lines_from_the_end(tmp_path: Path) -> None:
+    outputs = OutputFiles(tmp_path)
+    file = outputs.ensure_file("web", "app")
+    lines = [f"{n:07}\n" for n in range(output.TRUNCATE_AT_BYTES)]
+    with output.pipe_path(file).open("w") as pipe:
+        for start in range(0, len(lines), 1000):
+            pipe.writelines(lines[start : start + 1000])
             pipe.flush()
             outputs.drain(file)
-            assert file.stat().st_size <= output.CUT_ABOVE
-    kept = file.read_text().splitlines()
-    assert kept[-1] == f"{output.CUT_ABOVE - 1:07}"
-    assert all(len(line) == 7 for line in kept)
-    outputs.forget_group("web")
+            assert file.stat().st_size <= output.TRUNCATE_AT_BYTES
+    retained = file.read_text().splitlines()
+    assert retained[-1] == f"{output.TRUNCATE_AT_BYTES - 1:07}"
+    assert all(len(line) == 7 for line in retained)
+    outputs.remove_group("web")
 
 
-def test_a_removed_pipe_is_made_anew(tmp_path: Path) -> None:
-    outputs = Outputs(tmp_path / "output")
-    outputs.file("web", "app")
+def test_removed_pipe_is_recreated(tmp_path: Path) -> None:
+    outputs = OutputFiles(tmp_path / "output")
+    outputs.ensure_file("web", "app")
     shutil.rmtree(tmp_path / "output")
-    file = outputs.file("web", "app")
-    with output.pipe_of(file).open("w") as pipe:
+    file = outputs.ensure_file("web", "app")
+    with output.pipe_path(file).open("w") as pipe:
         pipe.write("here\n")
     outputs.drain(file)
     assert output.tail(file) == "here\n"
-    outputs.forget_group("web")
+    outputs.remove_group("web")
 
 
-def test_a_record_of_another_boot_says_nothing(tmp_path: Path) -> None:
-    records = Records(tmp_path)
+def test_record_from_another_boot_is_ignored(tmp_path: Path) -> None:
+    records = RuntimeRecords(tmp_path)
     records.write("web", "app", {"pid": 7})
-    assert records.read("web", "app") == {"pid": 7, "boot": records.boot}
-    records.boot = "another"
+    assert records.read("web", "app") == {"pid": 7, "boot": records.boot_id}
+    records.boot_id = "another"
     assert records.read("web", "app") is None
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"[]", b"\xff"])
-def test_a_damaged_record_says_nothing(tmp_path: Path, content: bytes) -> None:
-    records = Records(tmp_path)
+def test_corrupt_record_is_ignored(tmp_path: Path, content: bytes) -> None:
+    records = RuntimeRecords(tmp_path)
     records.write("web", "app", {})
     (tmp_path / "web" / "app.json").write_bytes(content)
     assert records.read("web", "app") is None
 
 
-def test_the_cgroup_mount_is_found_and_its_absence_is_named(tmp_path: Path) -> None:
+def test_cgroup_mount_is_found_or_reported_missing(tmp_path: Path) -> None:
     mounts = tmp_path / "mounts"
     mounts.write_text("proc /proc proc rw 0 0\ncgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0\n")
     assert find_mount(mounts) == Path("/sys/fs/cgroup/unified")
@@ -127,19 +127,21 @@ def test_the_cgroup_mount_is_found_and_its_absence_is_named(tmp_path: Path) -> N
     mounts.write_text("cgroup2 /cg\\040roups cgroup2 rw 0 0\n")
     assert find_mount(mounts) == Path("/cg roups")
     mounts.write_text("")
-    with pytest.raises(Permanent, match="cgroup2 is not mounted"):
+    with pytest.raises(PermanentError, match="cgroup2 is not mounted"):
         find_mount(mounts)
 
 
-def test_no_place_for_notes_or_output_is_named(tmp_path: Path) -> None:
+def test_unusable_record_or_output_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    nowhere, cgroup = tmp_path / "file/below", Cgroup(tmp_path / "none")
-    home = Home(Place("n1", "web", "app", 1), cgroup, cgroup, Records(nowhere), Outputs(nowhere))
-    for use in (home.remember, home.printed):
-        with pytest.raises(Temporary, match=rf"^{nowhere}: Not a directory$"):
+    unusable, cgroup = tmp_path / "file/below", Cgroup(tmp_path / "none")
+    paths = ServicePaths(
+        ResourceInstance("n1", "web", "app", 1), cgroup, cgroup, RuntimeRecords(unusable), OutputFiles(unusable)
+    )
+    for use in (paths.save_record, paths.output_file):
+        with pytest.raises(TemporaryError, match=rf"^{unusable}: Not a directory$"):
             use()
 
 
-def test_a_missing_cgroup_is_empty(tmp_path: Path) -> None:
+def test_missing_cgroup_is_empty(tmp_path: Path) -> None:
     cgroup = Cgroup(tmp_path / "none")
-    assert (cgroup.populated(), cgroup.pids(), list(cgroup.children())) == (False, [], [])
+    assert (cgroup.is_populated(), cgroup.pids(), list(cgroup.children())) == (False, [], [])

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.postmaster import data_directory, forget_dead
+from hasys.resources.postmaster import data_directory, remove_if_stale
 
 PG_CTL = "/usr/lib/postgresql/15/bin/pg_ctl"
 
@@ -24,22 +24,22 @@ PG_CTL = "/usr/lib/postgresql/15/bin/pg_ctl"
         (["/opt/start", "-D", "/srv/data"], ""),
     ],
 )
-def test_the_data_directory_is_read_from_the_command(command: list[str], directory: str) -> None:
+def test_data_directory_is_read_from_command(command: list[str], directory: str) -> None:
     assert data_directory(command, {"PGDATA": "/from/environment"}) == directory
 
 
-@pytest.mark.parametrize("works_there", [True, False])
-def test_the_file_goes_only_if_its_process_is_another_one(tmp_path: Path, works_there: bool) -> None:
+@pytest.mark.parametrize("runs_in_data_directory", [True, False])
+def test_pid_file_is_removed_only_when_its_process_is_unrelated(tmp_path: Path, runs_in_data_directory: bool) -> None:
     file = tmp_path / "postmaster.pid"
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path if works_there else "/") as other:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path if runs_in_data_directory else "/") as other:
         file.write_text(f"{other.pid}\n{tmp_path}\n")
-        assert forget_dead(str(tmp_path)) != works_there
-        assert file.exists() == works_there
+        assert remove_if_stale(str(tmp_path)) != runs_in_data_directory
+        assert file.exists() == runs_in_data_directory
 
 
 @pytest.mark.parametrize("text", ["", "not a number\n", "0\n", f"{2**22 + 1}\n"])
-def test_what_is_not_certain_is_left_to_postgresql(tmp_path: Path, text: str) -> None:
+def test_inconclusive_pid_file_is_left_to_postgresql(tmp_path: Path, text: str) -> None:
     (tmp_path / "postmaster.pid").write_text(text)
-    assert not forget_dead(str(tmp_path))
+    assert not remove_if_stale(str(tmp_path))
     assert (tmp_path / "postmaster.pid").exists()
-    assert not forget_dead(os.devnull)
+    assert not remove_if_stale(os.devnull)

@@ -7,13 +7,13 @@ import os
 import pytest
 
 from hasys.resources.accounts import Account
-from hasys.resources.process import Command, _environment
+from hasys.resources.process import CommandSpec, _build_environment
 
 ROOT = Account(0, 0, "root", "/root")
 
 
 @pytest.mark.parametrize(
-    ("machine", "encoding"),
+    ("machine_env", "encoding"),
     [
         ({"LANG": "ko_KR.UTF-8"}, "ko_KR.UTF-8"),
         ({"LANG": "ko_KR.UTF-8", "LC_ALL": "ko_KR.eucKR"}, "ko_KR.eucKR"),
@@ -21,14 +21,14 @@ ROOT = Account(0, 0, "root", "/root")
         ({}, None),
     ],
 )
-def test_file_names_are_encoded_as_for_any_service_of_the_machine_and_messages_stay_english(
-    machine: dict[str, str], encoding: str | None, monkeypatch: pytest.MonkeyPatch
+def test_program_inherits_file_name_encoding_but_not_message_language(
+    machine_env: dict[str, str], encoding: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Java reads a Korean file name as question marks without it."""
     for name in ("LANG", "LC_ALL", "LC_CTYPE"):
         monkeypatch.delenv(name, raising=False)
-    for name, value in machine.items():
+    for name, value in machine_env.items():
         monkeypatch.setitem(os.environ, name, value)
-    given = _environment(Command(("true",)), ROOT)
-    assert (given.get("LC_CTYPE"), "LANG" in given, "LC_ALL" in given) == (encoding, False, False)
-    assert _environment(Command(("true",), environment={"LC_CTYPE": "C"}), ROOT)["LC_CTYPE"] == "C"
+    env = _build_environment(CommandSpec(("true",)), ROOT)
+    assert (env.get("LC_CTYPE"), "LANG" in env, "LC_ALL" in env) == (encoding, False, False)
+    assert _build_environment(CommandSpec(("true",), environment={"LC_CTYPE": "C"}), ROOT)["LC_CTYPE"] == "C"

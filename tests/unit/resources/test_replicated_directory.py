@@ -9,32 +9,32 @@ import anyio
 import pytest
 
 from hasys.directories.talk import Role
-from hasys.directories.talk import State as Worker
+from hasys.directories.talk import State as WorkerState
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
-from hasys.resources.port import Place, State, Surroundings
-from hasys.resources.records import Records
-from hasys.resources.replicated_directory import ReplicatedDirectory
-from hasys.resources.service import Home
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import DriverContext, ResourceInstance, State
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.replicated_directory import ReplicatedDirectoryDriver
+from hasys.resources.service import ServicePaths
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
 
 
-class FakeKept:
+class FakeWorkerHandle:
     """A worker that says these one after the other, and then ends."""
 
     cgroup = Path("/cg")
 
-    def __init__(self, *said: Worker, mounted: bool = True) -> None:
-        self._said, self._mounted = said, mounted
+    def __init__(self, *states: WorkerState, mounted: bool = True) -> None:
+        self._states, self._mounted = states, mounted
 
-    def serves(self, path: str) -> bool:
+    def is_serving(self, path: str) -> bool:
         return self._mounted
 
-    async def serve(self, name: str, epoch: int, show: Any) -> str:
-        for worker in self._said:
-            show(worker, worker.trouble)
+    async def serve(self, name: str, epoch: int, on_status: Any) -> str:
+        for state in self._states:
+            on_status(state, state.trouble)
             await anyio.lowlevel.checkpoint()
         return "its disk failed"
 
@@ -42,32 +42,32 @@ class FakeKept:
         await anyio.lowlevel.checkpoint()
 
 
-async def states(kept: FakeKept, tmp_path: Path) -> list[tuple[State, str]]:
+async def reported_conditions(worker: FakeWorkerHandle, tmp_path: Path) -> list[tuple[State, str]]:
     """What the reconciler hears."""
-    found: list[tuple[State, str]] = []
-    place = Place("n1", "shop", "data", 3)
-    around = Surroundings(
-        place,
+    conditions: list[tuple[State, str]] = []
+    instance = ResourceInstance("n1", "shop", "data", 3)
+    context = DriverContext(
+        instance,
         anyio.lowlevel.checkpoint,
-        lambda: found.append((driver.condition.state, driver.condition.message)),
+        lambda: conditions.append((driver.condition.state, driver.condition.message)),
         lambda *_: None,
     )
-    home = Home(place, Cgroup(tmp_path), Cgroup(tmp_path), Records(tmp_path), Outputs(tmp_path))
-    driver = ReplicatedDirectory(around, pb.ReplicatedDirectorySpec(path="/srv"), home, kept)
+    paths = ServicePaths(instance, Cgroup(tmp_path), Cgroup(tmp_path), RuntimeRecords(tmp_path), OutputFiles(tmp_path))
+    driver = ReplicatedDirectoryDriver(context, pb.ReplicatedDirectorySpec(path="/srv"), paths, worker)
     await driver.run()
-    return found
+    return conditions
 
 
-async def test_it_runs_when_it_is_mounted_and_fails_with_the_workers_reason(tmp_path: Path) -> None:
-    kept = FakeKept(Worker(Role.RECEIVING), Worker(Role.BEGINNING), Worker(Role.WRITING))
-    assert await states(kept, tmp_path) == [
+async def test_directory_runs_when_mounted_and_fails_with_reason_from_worker(tmp_path: Path) -> None:
+    worker = FakeWorkerHandle(WorkerState(Role.RECEIVING), WorkerState(Role.BEGINNING), WorkerState(Role.WRITING))
+    assert await reported_conditions(worker, tmp_path) == [
         (State.STARTING, ""),
         (State.RUNNING, ""),
         (State.FAILED, "its disk failed"),
     ]
 
 
-async def test_a_directory_that_came_after_the_start_is_not_taken_for_a_replicated_one(tmp_path: Path) -> None:
-    found = await states(FakeKept(Worker(Role.WRITING), mounted=False), tmp_path)
-    assert State.RUNNING not in [state for state, _ in found]
-    assert "hasys stop shop, then hasys start shop" in found[1][1]
+async def test_directory_added_after_group_start_is_not_running_until_restart(tmp_path: Path) -> None:
+    conditions = await reported_conditions(FakeWorkerHandle(WorkerState(Role.WRITING), mounted=False), tmp_path)
+    assert State.RUNNING not in [state for state, _ in conditions]
+    assert "hasys stop shop, then hasys start shop" in conditions[1][1]

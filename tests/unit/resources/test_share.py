@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from hasys.model import mounts
-from hasys.resources.port import Permanent
-from hasys.resources.share import NFS
+from hasys.resources.port import PermanentError
+from hasys.resources.share import NfsExporter
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
-OPEN = '- 0x01: {{ type: open, access: rw, deny: --, superblock: "{}:12", filename: "plan" }}\n'
-TABLE = """1 0 0:20 / / rw - overlay root rw
+OPEN_STATE = '- 0x01: {{ type: open, access: rw, deny: --, superblock: "{}:12", filename: "plan" }}\n'
+MOUNTINFO = """1 0 0:20 / / rw - overlay root rw
 2 1 8:16 / /srv/data rw - ext4 /dev/sdb rw
 3 1 0:59 / /srv/data rw - fuse hasys rw
 """
@@ -26,39 +26,39 @@ def anyio_backend() -> str:
 
 
 @pytest.fixture
-def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NFS:
+def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NfsExporter:
     """With the clients 1, which has a file of the share open, and 2, which has one of the disk below it."""
-    monkeypatch.setattr(NFS, "KERNEL", tmp_path)
-    monkeypatch.setattr(NFS, "MOVES", tmp_path / "moves")
-    monkeypatch.setattr("hasys.resources.share.table", lambda: mounts.parse(TABLE))
+    monkeypatch.setattr(NfsExporter, "NFSD_DIR", tmp_path)
+    monkeypatch.setattr(NfsExporter, "FLOATING_SERVER_FILE", tmp_path / "moves")
+    monkeypatch.setattr("hasys.resources.share.mount_table", lambda: mounts.parse_mountinfo(MOUNTINFO))
     (tmp_path / "threads").write_text("8\n")
     for client, device in (("1", "00:3b"), ("2", "08:10")):
         (tmp_path / "clients" / client).mkdir(parents=True)
-        (tmp_path / "clients" / client / "states").write_text(OPEN.format(device))
-    return NFS(pb.ShareSpec(path="/srv/data/plans"), "uid")
+        (tmp_path / "clients" / client / "states").write_text(OPEN_STATE.format(device))
+    return NfsExporter(pb.ShareSpec(path="/srv/data/plans"), "uid")
 
 
-def expired(folder: Path) -> list[str]:
-    return [ctl.parent.name for ctl in folder.glob("clients/*/ctl") if ctl.read_text() == "expire\n"]
+def expired_clients(directory: Path) -> list[str]:
+    return [ctl.parent.name for ctl in directory.glob("clients/*/ctl") if ctl.read_text() == "expire\n"]
 
 
-async def test_a_server_that_stays_forgets_who_has_files_of_the_share_open(server: NFS, tmp_path: Path) -> None:
+async def test_stationary_server_expires_clients_with_open_files_on_share(server: NfsExporter, tmp_path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server, "_do", _no_program)
+        patch.setattr(server, "_run", _missing_program)
         await server.close(force=False)
-    assert (expired(tmp_path), (tmp_path / "threads").read_text()) == (["1"], "8\n")
+    assert (expired_clients(tmp_path), (tmp_path / "threads").read_text()) == (["1"], "8\n")
 
 
 @pytest.mark.parametrize(("force", "threads"), [(False, "8\n"), (True, "0\n")])
-async def test_a_server_that_moves_with_the_share_forgets_nobody(
-    server: NFS, tmp_path: Path, force: bool, threads: str
+async def test_server_that_moves_with_share_expires_no_clients(
+    server: NfsExporter, tmp_path: Path, force: bool, threads: str
 ) -> None:
     (tmp_path / "moves").write_text("/srv/data/plans\n")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server, "_do", _no_program)
+        patch.setattr(server, "_run", _missing_program)
         await server.close(force=force)
-    assert (expired(tmp_path), (tmp_path / "threads").read_text()) == ([], threads)
+    assert (expired_clients(tmp_path), (tmp_path / "threads").read_text()) == ([], threads)
 
 
-async def _no_program(*_words: str) -> str:
-    raise Permanent("not installed")
+async def _missing_program(*_argv: str) -> str:
+    raise PermanentError("not installed")

@@ -10,66 +10,66 @@ from typing import cast
 import anyio
 import pytest
 
-from hasys.resources.port import Permanent, Place, Surroundings
-from hasys.resources.service import Home
-from hasys.resources.shared_disk import Busy, SharedDisk
+from hasys.resources.port import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.service import ServicePaths
+from hasys.resources.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.reconciler.fakes import FakeMounts
 
 pytestmark = pytest.mark.anyio
 
 
-class Disk(SharedDisk):
+class BusyDiskDriver(SharedDiskDriver):
     """mount(8) says that the device is busy as often as told, after so many seconds each time."""
 
-    def __init__(self, refusals: int = 0, seconds: float = 0, point: str = "/srv/data") -> None:
+    def __init__(self, refusals: int = 0, seconds: float = 0, mount_point: str = "/srv/data") -> None:
         async def permitted() -> None:
             return
 
-        around = Surroundings(Place("n1", "web", "disk", 1), permitted, lambda: None, lambda *_: None)
-        spec = pb.SharedDiskSpec(device="/dev/sdb", mount_point=point)
-        super().__init__(around, spec, cast(Home, None), FakeMounts([]))
+        context = DriverContext(ResourceInstance("n1", "web", "disk", 1), permitted, lambda: None, lambda *_: None)
+        spec = pb.SharedDiskSpec(device="/dev/sdb", mount_point=mount_point)
+        super().__init__(context, spec, cast(ServicePaths, None), FakeMounts([]))
         self.refusals, self.seconds = refusals, seconds
 
-    async def _do(self, argv: tuple[str, ...], timeout: str, good: tuple[int, ...]) -> None:
+    async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
         await anyio.sleep(self.seconds)
         if self.refusals:
             self.refusals -= 1
-            raise Busy("mount exit status 32: /dev/sdb already mounted or mount point busy.")
+            raise DeviceBusy("mount exit status 32: /dev/sdb already mounted or mount point busy.")
 
 
-async def test_who_only_looked_at_the_device_in_that_moment_does_not_keep_it_from_being_mounted() -> None:
-    disk = Disk(refusals=3, seconds=0.01)
-    await disk._mount_here()
+async def test_briefly_busy_device_is_mounted_after_retries() -> None:
+    disk = BusyDiskDriver(refusals=3, seconds=0.01)
+    await disk._mount_with_retry()
     assert disk.refusals == 0
 
 
-async def test_a_protection_that_took_its_time_means_another_node() -> None:
-    with pytest.raises(Permanent, match="/dev/sdb is in use on another node"):
-        await Disk(refusals=1, seconds=11)._mount_here()
+async def test_slow_refusal_by_multi_mount_protection_means_another_node() -> None:
+    with pytest.raises(PermanentError, match="/dev/sdb is in use on another node"):
+        await BusyDiskDriver(refusals=1, seconds=11)._mount_with_retry()
 
 
-async def test_a_device_that_stays_busy_is_given_up_after_the_time_for_a_mount() -> None:
-    begun = anyio.current_time()
-    with pytest.raises(Busy, match="already mounted"):
-        await Disk(refusals=100_000, seconds=0.01)._mount_here()
-    assert 60 <= anyio.current_time() - begun < 61
+async def test_device_that_stays_busy_fails_after_mount_timeout() -> None:
+    started_at = anyio.current_time()
+    with pytest.raises(DeviceBusy, match="already mounted"):
+        await BusyDiskDriver(refusals=100_000, seconds=0.01)._mount_with_retry()
+    assert 60 <= anyio.current_time() - started_at < 61
 
 
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])  # a thread does not wait for virtual time
-async def test_a_mount_point_that_cannot_be_made_says_what_to_do(tmp_path: Path) -> None:
+async def test_mount_point_that_cannot_be_created_is_reported_with_advice(tmp_path: Path) -> None:
     (tmp_path / "data").touch()
-    with pytest.raises(Permanent, match="data is a file: move it away"):
-        await Disk(point=str(tmp_path / "data"))._make_point()
-    with pytest.raises(Permanent, match="cannot be made: Not a directory"):
-        await Disk(point=str(tmp_path / "data/below"))._make_point()
+    with pytest.raises(PermanentError, match="data is a file: move it away"):
+        await BusyDiskDriver(mount_point=str(tmp_path / "data"))._create_mount_point()
+    with pytest.raises(PermanentError, match="cannot be made: Not a directory"):
+        await BusyDiskDriver(mount_point=str(tmp_path / "data/below"))._create_mount_point()
 
 
-async def test_a_folder_on_a_disk_that_hangs_does_not_hold_up_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    hangs = threading.Event()
-    monkeypatch.setattr(os, "makedirs", lambda *_, **__: hangs.wait(60))
+async def test_mount_point_on_hanging_disk_does_not_block_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    unblock = threading.Event()
+    monkeypatch.setattr(os, "makedirs", lambda *_, **__: unblock.wait(60))
     try:
-        with pytest.raises(Permanent, match="does not answer"):
-            await Disk()._make_point()
+        with pytest.raises(PermanentError, match="does not answer"):
+            await BusyDiskDriver()._create_mount_point()
     finally:
-        hangs.set()
+        unblock.set()

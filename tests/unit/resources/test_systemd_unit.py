@@ -11,265 +11,275 @@ import pytest
 from anyio.lowlevel import checkpoint
 
 from hasys.resources.cgroup import Cgroup
-from hasys.resources.output import Outputs
-from hasys.resources.port import CgroupTrace, Place, State, Surroundings, Temporary
-from hasys.resources.records import Records
-from hasys.resources.service import Home
-from hasys.resources.systemctl import Seen
-from hasys.resources.systemd_unit import HOLDER, systemd_unit
-from hasys.resources.unit_rules import DROP_IN
+from hasys.resources.output import OutputFiles
+from hasys.resources.port import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.records import RuntimeRecords
+from hasys.resources.service import ServicePaths
+from hasys.resources.systemctl import UnitStatus
+from hasys.resources.systemd_unit import START_LINK, create_systemd_unit_driver
+from hasys.resources.unit_rules import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
 
-UNIT, NODE = "web.service", "hasys-demo-n1.service"
+UNIT, NODE_UNIT = "web.service", "hasys-demo-n1.service"
 
 
 class FakeSystemd:
     """One service, whose cgroup is a folder. ``log``: the orders that it got."""
 
-    def __init__(self, folder: Path) -> None:
-        self.runtime, self.cgroups, self.agent = folder / "system", folder / "cgroup", folder
-        self.node_unit = NODE
-        self.told = {
+    def __init__(self, directory: Path) -> None:
+        self.runtime_dir, self.cgroups, self.agent_sentinel = directory / "system", directory / "cgroup", directory
+        self.node_unit = NODE_UNIT
+        self.properties = {
             "Id": UNIT,
             "LoadState": "loaded",
             "ActiveState": "inactive",
             "Type": "simple",
             "Restart": "always",
         }
-        self.node = {"Id": NODE, "ActiveState": "active"}
-        self.silent = self.starts = self.busy = False
-        self.hangs = 0
+        self.node_properties = {"Id": NODE_UNIT, "ActiveState": "active"}
+        self.unresponsive = self.skips_start = self.reload_fails = False
+        self.hanging_starts = 0
         """So many starts do not end."""
         self.log: list[str] = []
-        self.runtime.mkdir()
+        self.runtime_dir.mkdir()
 
     @property
     def drop_in(self) -> Path:
-        return self.runtime / f"{UNIT}.d" / DROP_IN
+        return self.runtime_dir / f"{UNIT}.d" / DROP_IN_NAME
 
-    def trouble(self) -> str:
+    def availability_error(self) -> str:
         return ""
 
-    async def printed(self, unit: str) -> str:
+    async def journal_tail(self, unit: str) -> str:
         return "printed\n"
 
-    async def show(self, *units: str) -> list[Seen]:
+    async def show(self, *units: str) -> list[UnitStatus]:
         await checkpoint()
-        if self.silent:
-            raise Temporary("systemd does not answer")
-        return [Seen(dict(self.node if unit == NODE else self.told)) for unit in units]
+        if self.unresponsive:
+            raise TemporaryError("systemd does not answer")
+        return [UnitStatus(dict(self.node_properties if unit == NODE_UNIT else self.properties)) for unit in units]
 
-    async def call(self, *words: str, within: float = 1.0) -> tuple[int, str]:
+    async def call(self, *args: str, timeout: float = 1.0) -> tuple[int, str]:
         await checkpoint()
-        if self.silent:
-            raise Temporary("systemd does not answer")
-        self.log.append(" ".join(words))
-        if words[0] == "daemon-reload":
-            if self.busy:
+        if self.unresponsive:
+            raise TemporaryError("systemd does not answer")
+        self.log.append(" ".join(args))
+        if args[0] == "daemon-reload":
+            if self.reload_fails:
                 return 1, "too many reloads"
-            there = self.drop_in.exists()
-            self.told |= {"Restart": "no" if there else "always", "DropInPaths": str(self.drop_in) if there else ""}
-        elif words[0] == "start" and self.hangs:
-            self.hangs -= 1
-            self.told |= {"ActiveState": "activating", "Job": "5"}
+            has_drop_in = self.drop_in.exists()
+            self.properties |= {
+                "Restart": "no" if has_drop_in else "always",
+                "DropInPaths": str(self.drop_in) if has_drop_in else "",
+            }
+        elif args[0] == "start" and self.hanging_starts:
+            self.hanging_starts -= 1
+            self.properties |= {"ActiveState": "activating", "Job": "5"}
             await anyio.sleep_forever()
-        elif words[0] == "start" and not self.starts:
-            self.is_now("active", "running")
-        elif words[0] in ("stop", "kill"):
-            self.is_now("inactive", "dead")
+        elif args[0] == "start" and not self.skips_start:
+            self.set_unit_state("active", "running")
+        elif args[0] in ("stop", "kill"):
+            self.set_unit_state("inactive", "dead")
         return 0, ""
 
-    def is_now(self, active: str, sub: str) -> None:
+    def set_unit_state(self, active: str, sub: str) -> None:
         """The service got into this state."""
-        lives = active == "active" and sub != "exited"
-        place = f"/{self.told.get('Slice', 'system.slice')}/{UNIT}"
-        self.told |= {"Job": "", "ActiveState": active, "SubState": sub, "ControlGroup": place if lives else ""}
-        self.lives(place, lives)
+        populated = active == "active" and sub != "exited"
+        cgroup = f"/{self.properties.get('Slice', 'system.slice')}/{UNIT}"
+        self.properties |= {
+            "Job": "",
+            "ActiveState": active,
+            "SubState": sub,
+            "ControlGroup": cgroup if populated else "",
+        }
+        self.set_populated(cgroup, populated)
 
-    def lives(self, place: str, there: bool) -> None:
-        folder = self.cgroups / place[1:]
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / "cgroup.events").write_text(f"populated {int(there)}\n")
+    def set_populated(self, cgroup: str, populated: bool) -> None:
+        directory = self.cgroups / cgroup[1:]
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "cgroup.events").write_text(f"populated {int(populated)}\n")
 
 
-class Bench:
+class UnitHarness:
     """A driver, and what it told the reconciler."""
 
-    def __init__(self, folder: Path, **spec: object) -> None:
-        self.systemd = FakeSystemd(folder)
+    def __init__(self, directory: Path, **spec: object) -> None:
+        self.systemd = FakeSystemd(directory)
         self.events: list[str] = []
-        self.asked: list[tuple[object, ...]] = []
-        place = Place("n1", "web", "unit", 1)
-        around = Surroundings(place, self._permitted, lambda: None, lambda reason, cause: self.events.append(reason))
-        helpers, records = Cgroup(folder / "helpers"), Records(folder / "r")
-        home = Home(place, Cgroup(folder / "own"), helpers, records, Outputs(folder / "o"))
-        wanted = pb.SystemdUnitSpec(unit=UNIT, restart=pb.Restart(retries=1), **spec)  # type: ignore[arg-type]
-        self.driver = systemd_unit(around, wanted, home, self.systemd.cgroups, self.systemd)
+        self.permit_requests: list[tuple[object, ...]] = []
+        instance = ResourceInstance("n1", "web", "unit", 1)
+        context = DriverContext(
+            instance, self._wait_for_permit, lambda: None, lambda reason, cause: self.events.append(reason)
+        )
+        helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
+        paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
+        unit_spec = pb.SystemdUnitSpec(unit=UNIT, restart=pb.Restart(retries=1), **spec)  # type: ignore[arg-type]
+        self.driver = create_systemd_unit_driver(context, unit_spec, paths, self.systemd.cgroups, self.systemd)
 
-    async def _permitted(self) -> None:
+    async def _wait_for_permit(self) -> None:
         await checkpoint()
-        self.asked.append(self.driver.traces())
+        self.permit_requests.append(self.driver.fence_targets())
 
     @property
-    def said(self) -> tuple[State, str]:
+    def condition(self) -> tuple[State, str]:
         return self.driver.condition.state, self.driver.condition.message
 
 
 @asynccontextmanager
 async def running(
     tmp_path: Path, prepare: Callable[[FakeSystemd], object] = lambda systemd: None
-) -> AsyncIterator[Bench]:
-    bench = Bench(tmp_path)
-    prepare(bench.systemd)
+) -> AsyncIterator[UnitHarness]:
+    harness = UnitHarness(tmp_path)
+    prepare(harness.systemd)
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(bench.driver.run)
+        tasks.start_soon(harness.driver.run)
         await anyio.sleep(10)
-        yield bench
+        yield harness
         tasks.cancel_scope.cancel()
 
 
-async def test_the_permit_is_asked_for_again_when_the_place_of_the_processes_is_known(tmp_path: Path) -> None:
-    async with running(tmp_path, lambda systemd: systemd.told.update(Slice="db.slice")) as bench:
-        assert bench.said == (State.RUNNING, "")
-        place = CgroupTrace(str(bench.systemd.cgroups / "db.slice" / UNIT))
-        assert bench.asked[-1] == (place,)
-        assert bench.systemd.log == ["daemon-reload", f"reset-failed -- {UNIT}", f"start -- {UNIT}"]
+async def test_permit_is_requested_again_once_cgroup_of_unit_is_known(tmp_path: Path) -> None:
+    async with running(tmp_path, lambda systemd: systemd.properties.update(Slice="db.slice")) as harness:
+        assert harness.condition == (State.RUNNING, "")
+        target = CgroupTarget(str(harness.systemd.cgroups / "db.slice" / UNIT))
+        assert harness.permit_requests[-1] == (target,)
+        assert harness.systemd.log == ["daemon-reload", f"reset-failed -- {UNIT}", f"start -- {UNIT}"]
 
 
-async def test_a_systemd_that_is_away_ends_nothing_that_lives(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.silent = True
+async def test_live_unit_keeps_running_while_systemd_is_unresponsive(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.unresponsive = True
         await anyio.sleep(60)
-        assert bench.said == (State.RUNNING, "systemd does not answer")
-        bench.systemd.silent = False
+        assert harness.condition == (State.RUNNING, "systemd does not answer")
+        harness.systemd.unresponsive = False
         await anyio.sleep(5)
-        assert bench.said == (State.RUNNING, "")
-        assert bench.events == []
+        assert harness.condition == (State.RUNNING, "")
+        assert harness.events == []
 
 
-async def test_without_systemd_the_kernel_says_that_it_has_ended(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.silent = True
-        bench.systemd.lives(f"/system.slice/{UNIT}", there=False)
+async def test_exit_is_detected_from_cgroup_while_systemd_is_unresponsive(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.unresponsive = True
+        harness.systemd.set_populated(f"/system.slice/{UNIT}", populated=False)
         await anyio.sleep(60)
-        assert bench.said[0] is State.FAILED
-        assert "systemd does not answer" in bench.said[1]
+        assert harness.condition[0] is State.FAILED
+        assert "systemd does not answer" in harness.condition[1]
 
 
-async def test_a_drop_in_that_was_taken_away_is_back_before_the_next_crash(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.drop_in.unlink()
-        bench.systemd.told["Restart"] = "always"
+async def test_removed_drop_in_is_restored_before_next_crash(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.drop_in.unlink()
+        harness.systemd.properties["Restart"] = "always"
         await anyio.sleep(5)
-        assert bench.systemd.told["Restart"] == "no"
-        assert bench.events == []
+        assert harness.systemd.properties["Restart"] == "no"
+        assert harness.events == []
 
 
-async def test_what_hasys_cannot_put_right_in_a_unit_that_serves_is_said(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.drop_in.unlink()
-        bench.systemd.busy = True
+async def test_failed_repair_of_running_unit_is_reported(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.drop_in.unlink()
+        harness.systemd.reload_fails = True
         await anyio.sleep(5)
-        assert bench.said == (State.RUNNING, "systemctl daemon-reload: too many reloads")
-        bench.systemd.busy = False
+        assert harness.condition == (State.RUNNING, "systemctl daemon-reload: too many reloads")
+        harness.systemd.reload_fails = False
         await anyio.sleep(5)
-        assert bench.said == (State.RUNNING, "")
+        assert harness.condition == (State.RUNNING, "")
 
 
-async def test_a_unit_without_a_process_is_told_once_and_goes_on(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.is_now("active", "exited")
+async def test_unit_without_process_is_reported_once_and_keeps_running(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.set_unit_state("active", "exited")
         await anyio.sleep(60)
-        assert bench.said[0] is State.RUNNING
-        assert bench.said[1].startswith("it has no process of its own")
-        assert bench.events == ["RiskFound"]
+        assert harness.condition[0] is State.RUNNING
+        assert harness.condition[1].startswith("it has no process of its own")
+        assert harness.events == ["RiskFound"]
 
 
-async def test_a_unit_outside_the_unified_hierarchy_is_stopped_and_refused(tmp_path: Path) -> None:
+async def test_unit_outside_unified_hierarchy_is_stopped_and_refused(tmp_path: Path) -> None:
     """A systemd on cgroup v1 puts no unit into a cgroup2 file system that was mounted by hand."""
-    async with running(tmp_path, lambda systemd: setattr(systemd, "cgroups", tmp_path / "v1")) as bench:
-        assert bench.said[0] is State.FAILED
-        assert "a fence could not kill it" in bench.said[1]
-        assert bench.systemd.told["ActiveState"] == "inactive"
+    async with running(tmp_path, lambda systemd: setattr(systemd, "cgroups", tmp_path / "v1")) as harness:
+        assert harness.condition[0] is State.FAILED
+        assert "a fence could not kill it" in harness.condition[1]
+        assert harness.systemd.properties["ActiveState"] == "inactive"
 
 
-async def test_a_unit_that_already_serves_without_a_cgroup_is_reported(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.cgroups.rename(tmp_path / "v1")
+async def test_running_unit_that_loses_its_cgroup_is_reported(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.cgroups.rename(tmp_path / "v1")
         await anyio.sleep(10)
-        assert bench.said[0] is State.RUNNING
-        assert "a fence could not kill it" in bench.said[1]
-        assert bench.events == ["RiskFound"]
+        assert harness.condition[0] is State.RUNNING
+        assert "a fence could not kill it" in harness.condition[1]
+        assert harness.events == ["RiskFound"]
 
 
-async def test_a_restart_by_the_operator_is_no_crash(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        bench.systemd.told |= {"ActiveState": "inactive", "Job": "7"}
+async def test_restart_by_operator_is_not_a_crash(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.systemd.properties |= {"ActiveState": "inactive", "Job": "7"}
         await anyio.sleep(5)
-        assert bench.said == (State.RUNNING, "")
+        assert harness.condition == (State.RUNNING, "")
 
 
-async def test_a_unit_whose_condition_does_not_hold_has_not_started(tmp_path: Path) -> None:
+async def test_unit_with_unmet_condition_fails_to_start(tmp_path: Path) -> None:
     def unmet(systemd: FakeSystemd) -> None:
-        systemd.starts, systemd.told["ConditionResult"] = True, "no"
+        systemd.skips_start, systemd.properties["ConditionResult"] = True, "no"
 
-    async with running(tmp_path, unmet) as bench:
-        assert bench.said[0] is State.FAILED
-        assert "a Condition...= of the unit does not hold on this node" in bench.said[1]
+    async with running(tmp_path, unmet) as harness:
+        assert harness.condition[0] is State.FAILED
+        assert "a Condition...= of the unit does not hold on this node" in harness.condition[1]
 
 
-async def test_a_unit_that_a_generator_enables_is_told_from_one_that_somebody_enabled(tmp_path: Path) -> None:
+async def test_unit_enabled_by_generator_is_reported_as_such(tmp_path: Path) -> None:
     def generated(systemd: FakeSystemd) -> None:
-        systemd.told["UnitFileState"] = "enabled-runtime"
-        link = systemd.runtime.parent / "generator/multi-user.target.wants" / UNIT
+        systemd.properties["UnitFileState"] = "enabled-runtime"
+        link = systemd.runtime_dir.parent / "generator/multi-user.target.wants" / UNIT
         link.parent.mkdir(parents=True)
         link.symlink_to("/usr/lib/systemd/system/none.service")
 
-    async with running(tmp_path, generated) as bench:
-        assert bench.said[0] is State.FAILED
-        assert "a generator of systemd enables it" in bench.said[1]
+    async with running(tmp_path, generated) as harness:
+        assert harness.condition[0] is State.FAILED
+        assert "a generator of systemd enables it" in harness.condition[1]
 
 
-async def test_a_start_that_does_not_end_is_ended_before_the_next_one(tmp_path: Path) -> None:
+async def test_hung_start_is_stopped_before_next_attempt(tmp_path: Path) -> None:
     def hanging(systemd: FakeSystemd) -> None:
-        systemd.hangs = 1
+        systemd.hanging_starts = 1
 
-    async with running(tmp_path, hanging) as bench:
-        assert bench.said[0] is State.STARTING
+    async with running(tmp_path, hanging) as harness:
+        assert harness.condition[0] is State.STARTING
         await anyio.sleep(100)
-        assert bench.said[0] is State.RUNNING
-        orders = [line.split()[0] for line in bench.systemd.log]
-        assert orders == ["daemon-reload", "reset-failed", "start", "stop", "reset-failed", "start"]
+        assert harness.condition[0] is State.RUNNING
+        commands = [line.split()[0] for line in harness.systemd.log]
+        assert commands == ["daemon-reload", "reset-failed", "start", "stop", "reset-failed", "start"]
 
 
-async def test_while_the_node_stops_a_stop_does_not_wait_for_it(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
+async def test_stop_ignores_dependencies_while_node_unit_is_stopping(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
         pass
-    bench.systemd.node |= {"ActiveState": "deactivating", "Job": "3"}
-    bench.systemd.told["BoundBy"] = "app.service"
-    bench.systemd.log.clear()
-    await bench.driver.stop(force=False)
-    order = "stop --job-mode=ignore-dependencies --"
-    assert bench.systemd.log == [f"{order} app.service", f"{order} {UNIT}"]
+    harness.systemd.node_properties |= {"ActiveState": "deactivating", "Job": "3"}
+    harness.systemd.properties["BoundBy"] = "app.service"
+    harness.systemd.log.clear()
+    await harness.driver.stop(force=False)
+    command = "stop --job-mode=ignore-dependencies --"
+    assert harness.systemd.log == [f"{command} app.service", f"{command} {UNIT}"]
 
 
-async def test_a_stop_without_systemd_ends_the_processes_all_the_same(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
+async def test_stop_kills_processes_when_systemd_is_unresponsive(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
         pass
-    bench.systemd.silent = True
-    with pytest.raises(Temporary, match=f"processes of {UNIT} are still there"):
-        await bench.driver.stop(force=False)
-    place = bench.systemd.cgroups / "system.slice" / UNIT
-    assert (place / "cgroup.kill").read_text() == "1"
-    bench.systemd.lives(f"/system.slice/{UNIT}", there=False)
-    await bench.driver.stop(force=False)
-    assert not bench.driver._service.home.remembered()
+    harness.systemd.unresponsive = True
+    with pytest.raises(TemporaryError, match=f"processes of {UNIT} are still there"):
+        await harness.driver.stop(force=False)
+    cgroup = harness.systemd.cgroups / "system.slice" / UNIT
+    assert (cgroup / "cgroup.kill").read_text() == "1"
+    harness.systemd.set_populated(f"/system.slice/{UNIT}", populated=False)
+    await harness.driver.stop(force=False)
+    assert not harness.driver._service.paths.load_record()
 
 
-async def test_only_a_living_agent_or_an_orderly_end_lets_systemd_start_it(tmp_path: Path) -> None:
-    async with running(tmp_path) as bench:
-        holder = bench.systemd.drop_in.parent / HOLDER
-        assert holder.readlink() == bench.systemd.agent
-    assert holder.readlink() == Path("/")
+async def test_systemd_may_start_unit_only_while_agent_lives_or_exited_gracefully(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        start_link = harness.systemd.drop_in.parent / START_LINK
+        assert start_link.readlink() == harness.systemd.agent_sentinel
+    assert start_link.readlink() == Path("/")

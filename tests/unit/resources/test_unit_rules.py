@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.systemctl import Seen, node_unit
-from hasys.resources.unit_rules import DROP_IN, drop_in, refusal, risks
+from hasys.resources.systemctl import UnitStatus, node_unit_name
+from hasys.resources.unit_rules import DROP_IN_NAME, find_obstacle, find_risks, render_drop_in
 
 UNIT = "web.service"
 
 
-def seen(**told: str) -> Seen:
-    good = {"Id": UNIT, "LoadState": "loaded", "ActiveState": "active", "Restart": "no", "ControlGroup": "/x"}
-    return Seen({**good, **told})
+def unit_status(**properties: str) -> UnitStatus:
+    defaults = {"Id": UNIT, "LoadState": "loaded", "ActiveState": "active", "Restart": "no", "ControlGroup": "/x"}
+    return UnitStatus({**defaults, **properties})
 
 
 @pytest.mark.parametrize(
-    ("told", "cgroup"),
+    ("properties", "cgroup"),
     [
         ({}, "system.slice/web.service"),
         ({"Slice": "a-b.slice"}, "a.slice/a-b.slice/web.service"),
@@ -30,8 +30,8 @@ def seen(**told: str) -> Seen:
         ({"Slice": "new.slice", "ControlGroup": "/old.slice/web.service"}, "old.slice/web.service"),
     ],
 )
-def test_the_processes_of_a_unit_are_looked_for_where_systemd_puts_them(told: dict[str, str], cgroup: str) -> None:
-    assert Seen(told).cgroup(UNIT) == cgroup
+def test_cgroup_path_follows_systemd_naming_rules(properties: dict[str, str], cgroup: str) -> None:
+    assert UnitStatus(properties).cgroup_path(UNIT) == cgroup
 
 
 @pytest.mark.parametrize(
@@ -43,23 +43,23 @@ def test_the_processes_of_a_unit_are_looked_for_where_systemd_puts_them(told: di
         ("", "hasys-shop-n1.service"),
     ],
 )
-def test_a_shutdown_waits_for_the_unit_that_runs_the_node(starter: str, unit: str) -> None:
-    assert node_unit("shop-n1", starter) == unit
+def test_node_unit_name_is_derived_from_cgroup_of_starter(starter: str, unit: str) -> None:
+    assert node_unit_name("shop-n1", starter) == unit
 
 
 @pytest.mark.parametrize("state", ["active", "reloading", "refreshing"])
-def test_a_unit_serves_while_it_reads_its_settings_anew(state: str) -> None:
-    assert seen(ActiveState=state).up
+def test_unit_is_active_while_reloading(state: str) -> None:
+    assert unit_status(ActiveState=state).is_active
 
 
-def test_a_unit_that_has_ended_and_will_be_started_by_an_order_is_on_its_way() -> None:
-    assert not seen(ActiveState="inactive").there
-    assert seen(ActiveState="inactive", Job="17").there
-    assert seen(ActiveState="activating", SubState="auto-restart-queued").restarting
+def test_inactive_unit_with_queued_job_is_pending() -> None:
+    assert not unit_status(ActiveState="inactive").is_active_or_pending
+    assert unit_status(ActiveState="inactive", Job="17").is_active_or_pending
+    assert unit_status(ActiveState="activating", SubState="auto-restart-queued").is_restarting
 
 
 @pytest.mark.parametrize(
-    ("told", "says"),
+    ("properties", "expected"),
     [
         ({}, ""),
         ({"LoadState": "not-found"}, "web.service is not-found on this node: install it there"),
@@ -70,13 +70,13 @@ def test_a_unit_that_has_ended_and_will_be_started_by_an_order_is_on_its_way() -
         ({"Type": "oneshot", "RemainAfterExit": "yes"}, ""),
     ],
 )
-def test_a_unit_that_cannot_run_in_a_group_is_refused_with_the_mend(told: dict[str, str], says: str) -> None:
-    said = refusal(UNIT, seen(**told), None)
-    assert (says in said) if says else (said == "")
+def test_unit_that_cannot_run_in_group_is_refused_with_fix(properties: dict[str, str], expected: str) -> None:
+    obstacle = find_obstacle(UNIT, unit_status(**properties), None)
+    assert (expected in obstacle) if expected else (obstacle == "")
 
 
 @pytest.mark.parametrize(
-    ("unit", "mend"),
+    ("unit", "fix"),
     [
         ("postgresql@15-main.service", "write 'manual' into /etc/postgresql/15/main/start.conf instead of 'auto'"),
         (
@@ -85,29 +85,33 @@ def test_a_unit_that_cannot_run_in_a_group_is_refused_with_the_mend(told: dict[s
         ),
     ],
 )
-def test_what_a_generator_enables_is_not_sent_to_systemctl_disable(unit: str, mend: str) -> None:
-    assert mend in refusal(unit, seen(Id=unit, UnitFileState="enabled-runtime"), Path("/run/systemd/generator/x"))
+def test_fix_for_generator_enabled_unit_is_not_systemctl_disable(unit: str, fix: str) -> None:
+    assert fix in find_obstacle(
+        unit, unit_status(Id=unit, UnitFileState="enabled-runtime"), Path("/run/systemd/generator/x")
+    )
 
 
-def test_a_unit_that_hasys_has_in_hand_bears_no_risk() -> None:
-    assert risks(seen(SubState="running"), [seen(Id="web.socket", UnitFileState="disabled")]) == []
+def test_unit_controlled_only_by_hasys_has_no_risks() -> None:
+    assert find_risks(unit_status(SubState="running"), [unit_status(Id="web.socket", UnitFileState="disabled")]) == []
 
 
-def test_each_risk_of_a_unit_is_named_with_its_mend() -> None:
-    late = f"/etc/systemd/system/web.service.d/{DROP_IN}z"
-    restart = risks(seen(Restart="always", DropInPaths=f"/etc/a.conf /run/{DROP_IN} {late}"), [])
-    assert restart == [f"systemd restarts it behind hasys (Restart=always in {late}): take that line out"]
-    [empty] = risks(seen(SubState="exited", ControlGroup="", ConsistsOf="postgresql@15-main.service"), [])
+def test_each_risk_is_reported_with_its_fix() -> None:
+    later_drop_in = f"/etc/systemd/system/web.service.d/{DROP_IN_NAME}z"
+    restart = find_risks(
+        unit_status(Restart="always", DropInPaths=f"/etc/a.conf /run/{DROP_IN_NAME} {later_drop_in}"), []
+    )
+    assert restart == [f"systemd restarts it behind hasys (Restart=always in {later_drop_in}): take that line out"]
+    [empty] = find_risks(unit_status(SubState="exited", ControlGroup="", ConsistsOf="postgresql@15-main.service"), [])
     assert empty.endswith("would never fail and never be fenced: use postgresql@15-main.service instead")
-    [socket] = risks(seen(), [seen(Id="web.socket", UnitFileState="enabled")])
+    [socket] = find_risks(unit_status(), [unit_status(Id="web.socket", UnitFileState="enabled")])
     assert "systemctl disable web.socket" in socket
 
 
-def test_the_drop_in_comes_after_the_one_of_systemctl_edit_and_says_what_the_manifest_says() -> None:
-    assert DROP_IN > "override.conf"
-    text = drop_in("web", "web.service.d/x", "hasys-shop-n1.service", [("TimeoutStopSec", 605.0)])
+def test_drop_in_sorts_after_override_conf_and_reflects_manifest() -> None:
+    assert DROP_IN_NAME > "override.conf"
+    text = render_drop_in("web", "web.service.d/x", "hasys-shop-n1.service", [("TimeoutStopSec", 605.0)])
     assert text.splitlines()[1:] == [
         "[Unit]", "Before=hasys-shop-n1.service", "AssertPathExists=%t/systemd/system/web.service.d/x",
         "[Service]", "Restart=no", "TimeoutStopSec=605s",
     ]  # fmt: skip
-    assert "Before=" not in drop_in("web", "x", "", [])
+    assert "Before=" not in render_drop_in("web", "x", "", [])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hasys.api.schema.kinds import Ref, copy
-from hasys.store.machine import Machine
+from hasys.api.schema.kinds import Ref, copy_object
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.store_pb2 import Mutation
@@ -20,20 +20,22 @@ def group(name: str = "web", *nodes: str, farm: bool = False) -> pb.Object:
     return obj
 
 
-def vip(name: str = "ip", of: str = "web", address: str = "10.77.0.100/24", after: Sequence[str] = ()) -> pb.Object:
+def vip(
+    name: str = "ip", group_name: str = "web", address: str = "10.77.0.100/24", after: Sequence[str] = ()
+) -> pb.Object:
     obj = pb.Object()
     obj.virtual_ip.metadata.name = name
-    obj.virtual_ip.metadata.group = of
+    obj.virtual_ip.metadata.group = group_name
     obj.virtual_ip.spec.address = address
     obj.virtual_ip.spec.interface.name = "eth0"
     obj.virtual_ip.spec.after.extend(after)
     return obj
 
 
-def delay(name: str, of: str = "web", seconds: int = 1, after: Sequence[str] = ()) -> pb.Object:
+def delay(name: str, group_name: str = "web", seconds: int = 1, after: Sequence[str] = ()) -> pb.Object:
     obj = pb.Object()
     obj.delay.metadata.name = name
-    obj.delay.metadata.group = of
+    obj.delay.metadata.group = group_name
     obj.delay.spec.duration.seconds = seconds
     obj.delay.spec.after.extend(after)
     return obj
@@ -50,11 +52,11 @@ def operation(name: str) -> pb.Object:
 GROUP = Ref("Group", "", "web")
 
 
-class Log:
+class CommandLog:
     """A machine fed command by command; every command gets the next index."""
 
-    def __init__(self, machine: Machine | None = None) -> None:
-        self.machine = machine or Machine()
+    def __init__(self, machine: ClusterStateMachine | None = None) -> None:
+        self.machine = machine or ClusterStateMachine()
         self.index = self.machine.revision
 
     def apply(self, *mutations: Mutation, command_id: str = "") -> store_pb2.Outcome:
@@ -66,7 +68,7 @@ class Log:
     def put(self, *objects: pb.Object) -> store_pb2.Outcome:
         return self.apply(*(Mutation(put_spec=obj) for obj in objects))
 
-    def must(self, *objects: pb.Object) -> None:
+    def must_put(self, *objects: pb.Object) -> None:
         outcome = self.put(*objects)
         assert outcome.done, outcome.message
 
@@ -74,7 +76,7 @@ class Log:
         """Change fields of a group's assignment."""
         old = self.machine.get(Ref("Group", "", name))
         assert old is not None
-        new = copy(old)
+        new = copy_object(old)
         for field in fields:
             new.group.status.assignment.ClearField(field)  # type: ignore[arg-type]
         new.group.status.assignment.MergeFrom(pb.Assignment(**fields))  # type: ignore[arg-type]

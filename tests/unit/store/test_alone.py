@@ -8,7 +8,7 @@ import pytest
 
 from hasys import procfs
 from hasys.store import alone
-from hasys.store.alone import Alone
+from hasys.store.alone import TakeoverCheck
 
 
 @pytest.fixture
@@ -18,21 +18,21 @@ def now(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return time
 
 
-def test_the_next_process_knows_how_long_ago_it_was(tmp_path: Path, now: list[float]) -> None:
-    assert Alone(tmp_path / "alone").ago() is None
-    Alone(tmp_path / "alone").note(5.0)
+def test_age_of_check_survives_process_restart(tmp_path: Path, now: list[float]) -> None:
+    assert TakeoverCheck(tmp_path / "alone").read_age() is None
+    TakeoverCheck(tmp_path / "alone").record(5.0)
     now[0] += 20.0
-    assert Alone(tmp_path / "alone").ago() == 25.0
-    Alone(tmp_path / "alone").forget()
-    assert Alone(tmp_path / "alone").ago() is None
+    assert TakeoverCheck(tmp_path / "alone").read_age() == 25.0
+    TakeoverCheck(tmp_path / "alone").clear()
+    assert TakeoverCheck(tmp_path / "alone").read_age() is None
 
 
 @pytest.mark.usefixtures("now")
-def test_after_a_boot_and_from_a_damaged_note_nothing_is_known(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    note = Alone(tmp_path / "alone")
-    note.note()
-    with monkeypatch.context() as other:
-        other.setattr(procfs, "boot_id", lambda: "another")
-        assert note.ago() is None
+def test_record_is_ignored_after_reboot_or_when_damaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    check = TakeoverCheck(tmp_path / "alone")
+    check.record()
+    with monkeypatch.context() as patch:
+        patch.setattr(procfs, "boot_id", lambda: "another")
+        assert check.read_age() is None
     (tmp_path / "alone").write_text(f"{procfs.boot_id()} ")
-    assert note.ago() is None
+    assert check.read_age() is None

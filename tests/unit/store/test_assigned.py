@@ -8,15 +8,15 @@ from collections.abc import Mapping
 import pytest
 
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.outliving import LAST_RESORT_MARGIN
-from hasys.model.timing import BY_NAME
-from hasys.store.assigned import Assigned
+from hasys.api.schema.outliving import EMERGENCY_RESET_MARGIN
+from hasys.model.timing import LEGACY_PROFILES
+from hasys.store.assigned import AssignmentCache
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
-from tests.unit.store.build import Log, delay, group, vip
+from tests.unit.store.build import CommandLog, delay, group, vip
 
-TTL = BY_NAME["default"].ttl
+TTL = LEGACY_PROFILES["default"].ttl
 
 
 def disk(seconds: float) -> pb.Object:
@@ -28,141 +28,143 @@ def disk(seconds: float) -> pb.Object:
 
 
 @pytest.fixture
-def log() -> Log:
-    log, cluster = Log(), pb.Object()
+def log() -> CommandLog:
+    log, cluster = CommandLog(), pb.Object()
     cluster.cluster.metadata.name = "demo"
-    log.must(cluster, group(), vip())
+    log.must_put(cluster, group(), vip())
     return log
 
 
-def outlives(log: Log, watchdog: float = 0.0) -> float:
+def overrun_seconds(log: CommandLog, watchdog: float = 0.0) -> float:
     log.assign(node="n1", epoch=1)
-    found = Assigned(log.machine, lambda _: watchdog)().groups["web"]
-    return max(found.outlives, found.lingers.get("n1", 0.0))
+    assignment = AssignmentCache(log.machine, lambda _: watchdog)().groups["web"]
+    return max(assignment.overrun, assignment.node_overruns.get("n1", 0.0))
 
 
-def test_addresses_alone_never_outlive_their_lease(log: Log) -> None:
-    assert outlives(log, watchdog=10.0) == 0.0
+def test_group_with_only_addresses_has_no_overrun(log: CommandLog) -> None:
+    assert overrun_seconds(log, watchdog=10.0) == 0.0
 
 
-def test_processes_may_live_until_a_watchdog_has_stopped_the_machine(log: Log) -> None:
-    log.must(delay("a"))
-    assert outlives(log) == 0.0
-    assert outlives(log, watchdog=10.0) == 10.5
+def test_processes_can_overrun_until_watchdog_resets_node(log: CommandLog) -> None:
+    log.must_put(delay("a"))
+    assert overrun_seconds(log) == 0.0
+    assert overrun_seconds(log, watchdog=10.0) == 10.5
 
 
 @proves("S1b")
-def test_a_leader_that_never_heard_the_lost_node_knows_its_watchdog_from_the_record(log: Log) -> None:
+def test_watchdog_of_never_seen_node_is_read_from_its_status(log: CommandLog) -> None:
     node = pb.Object()
     node.node.metadata.name = "n1"
     node.node.status.watchdog.FromSeconds(10)
-    log.must(delay("a"), node)
+    log.must_put(delay("a"), node)
     log.apply(Mutation(put_status=node))
-    assert outlives(log) == 10.5
+    assert overrun_seconds(log) == 10.5
 
 
-def test_every_holder_that_is_not_proven_to_be_out_counts_with_what_lingers_there(log: Log) -> None:
-    log.must(delay("a"))
-    before = [pb.Holder(node="n2", epoch=4), pb.Holder(node="n1", epoch=3)]
-    log.assign(node="n4", epoch=6, previous_node="n3", previous_epoch=5, earlier=before)
-    found = Assigned(log.machine, lambda node: {"n1": 10.0, "n3": 20.0}.get(node, 0.0))().groups["web"]
-    assert dict(found.before) == {"n3": 5, "n2": 4, "n1": 3}
-    assert found.lingers == {"n1": 10.5, "n3": 20.5}
+def test_every_unreleased_previous_holder_counts_with_its_overrun(log: CommandLog) -> None:
+    log.must_put(delay("a"))
+    earlier = [pb.Holder(node="n2", epoch=4), pb.Holder(node="n1", epoch=3)]
+    log.assign(node="n4", epoch=6, previous_node="n3", previous_epoch=5, earlier=earlier)
+    assignment = AssignmentCache(log.machine, lambda node: {"n1": 10.0, "n3": 20.0}.get(node, 0.0))().groups["web"]
+    assert dict(assignment.previous_holders) == {"n3": 5, "n2": 4, "n1": 3}
+    assert assignment.node_overruns == {"n1": 10.5, "n3": 20.5}
 
 
-def test_a_node_of_the_group_may_hold_it_by_an_oath_that_no_record_names(log: Log) -> None:
-    log.must(group("web", "n1", "n2"), delay("a"))
+def test_unassigned_group_node_counts_because_of_possible_quorum_override(log: CommandLog) -> None:
+    log.must_put(group("web", "n1", "n2"), delay("a"))
     log.assign(node="n1", epoch=1)
-    assert Assigned(log.machine, lambda node: 10.0 if node == "n2" else 0.0)().groups["web"].lingers == {"n2": 10.5}
+    assert AssignmentCache(log.machine, lambda node: 10.0 if node == "n2" else 0.0)().groups["web"].node_overruns == {
+        "n2": 10.5
+    }
 
 
-def test_a_record_of_an_older_version_names_the_one_previous_holder(log: Log) -> None:
+def test_assignment_from_older_version_yields_its_single_previous_holder(log: CommandLog) -> None:
     log.assign(node="n2", epoch=6, previous_node="n1", previous_epoch=5)
-    assert dict(Assigned(log.machine)().groups["web"].before) == {"n1": 5}
+    assert dict(AssignmentCache(log.machine)().groups["web"].previous_holders) == {"n1": 5}
 
 
-def test_what_may_run_on_waits_for_the_fence_from_outside(log: Log) -> None:
+def test_overrun_of_processes_includes_external_fencing_wait(log: CommandLog) -> None:
     obj = pb.Object()
     obj.fencing.metadata.name = "n1"
     obj.fencing.spec.wait.FromSeconds(3600)
-    log.must(obj)
-    assert outlives(log) == 0.0, "addresses are muted by their kernel"
-    log.must(delay("a"))
-    assert outlives(log) == 3600.0
+    log.must_put(obj)
+    assert overrun_seconds(log) == 0.0, "addresses are muted by their kernel"
+    log.must_put(delay("a"))
+    assert overrun_seconds(log) == 3600.0
 
 
 @proves("S1b")
-def test_a_mount_may_stay_for_the_longest_unmount_timeout_after_the_lease(log: Log) -> None:
-    log.must(disk(3.0), disk(7.0))
-    assert outlives(log) == pytest.approx(TTL + 7.0 + LAST_RESORT_MARGIN)
-    assert outlives(log, watchdog=10.0) == 10.5
+def test_mount_overrun_uses_longest_unmount_timeout(log: CommandLog) -> None:
+    log.must_put(disk(3.0), disk(7.0))
+    assert overrun_seconds(log) == pytest.approx(TTL + 7.0 + EMERGENCY_RESET_MARGIN)
+    assert overrun_seconds(log, watchdog=10.0) == 10.5
 
 
-def test_b2_a_replicated_volume_may_stay_mounted_as_long(log: Log) -> None:
+def test_b2_replicated_volume_overrun_uses_its_unmount_timeout(log: CommandLog) -> None:
     obj = pb.Object()
     obj.replicated_volume.metadata.name, obj.replicated_volume.metadata.group = "data", "web"
     obj.replicated_volume.spec.unmount_timeout.FromSeconds(9)
-    log.must(obj)
-    assert outlives(log) == pytest.approx(TTL + 9.0 + LAST_RESORT_MARGIN)
+    log.must_put(obj)
+    assert overrun_seconds(log) == pytest.approx(TTL + 9.0 + EMERGENCY_RESET_MARGIN)
 
 
-def test_without_a_written_timeout_the_schemas_default_counts(log: Log) -> None:
+def test_overrun_uses_default_when_unmount_timeout_is_unset(log: CommandLog) -> None:
     obj = disk(1.0)
     obj.shared_disk.spec.ClearField("unmount_timeout")
-    log.must(obj)
-    assert outlives(log) == pytest.approx(TTL + 5.0 + LAST_RESORT_MARGIN)
+    log.must_put(obj)
+    assert overrun_seconds(log) == pytest.approx(TTL + 5.0 + EMERGENCY_RESET_MARGIN)
 
 
 @proves("L3")
-def test_members_of_a_group_that_did_not_change_are_not_read_again(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_members_of_unchanged_group_are_not_read_again(log: CommandLog, monkeypatch: pytest.MonkeyPatch) -> None:
     other = group("other")
-    log.must(other, delay("a"), delay("b", of="other"))
-    assigned, read = Assigned(log.machine), list[str]()
+    log.must_put(other, delay("a"), delay("b", group_name="other"))
+    cache, groups_read = AssignmentCache(log.machine), list[str]()
     members_of = log.machine.members_of
 
-    def noted(name: str) -> Mapping[Ref, pb.Object]:
-        read.append(name)
+    def recording_members_of(name: str) -> Mapping[Ref, pb.Object]:
+        groups_read.append(name)
         return members_of(name)
 
-    monkeypatch.setattr(log.machine, "members_of", noted)
-    assert assigned().groups.keys() == {"web", "other"}
-    assert sorted(read) == ["other", "web"]
-    read.clear()
-    log.must(delay("c", of="other"))
+    monkeypatch.setattr(log.machine, "members_of", recording_members_of)
+    assert cache().groups.keys() == {"web", "other"}
+    assert sorted(groups_read) == ["other", "web"]
+    groups_read.clear()
+    log.must_put(delay("c", group_name="other"))
     log.assign(node="n1", epoch=1)
-    assert assigned().groups["web"].epoch == 1
-    assert read == ["other"], "the members of the other one changed, of this one its holder alone"
+    assert cache().groups["web"].epoch == 1
+    assert groups_read == ["other"], "the members of the other one changed, of this one its holder alone"
 
 
-def test_what_may_be_left_follows_the_members_of_the_group(log: Log) -> None:
+def test_overrun_follows_changes_of_group_members(log: CommandLog) -> None:
     log.assign(node="n1", epoch=1)
-    assigned = Assigned(log.machine, lambda _: 10.0)
-    assert assigned().groups["web"].lingers == {}
-    log.must(delay("a"))
-    assert assigned().groups["web"].lingers == {"n1": 10.5, "n2": 10.5}
-    log.must(disk(7))
-    assert assigned().groups["web"].outlives == TTL + 7 + LAST_RESORT_MARGIN
+    cache = AssignmentCache(log.machine, lambda _: 10.0)
+    assert cache().groups["web"].node_overruns == {}
+    log.must_put(delay("a"))
+    assert cache().groups["web"].node_overruns == {"n1": 10.5, "n2": 10.5}
+    log.must_put(disk(7))
+    assert cache().groups["web"].overrun == TTL + 7 + EMERGENCY_RESET_MARGIN
 
 
-def test_nothing_new_is_said_when_a_status_changes_that_no_grant_depends_on(log: Log) -> None:
-    log.must(delay("a"))
-    assigned = Assigned(log.machine)
-    before = assigned()
+def test_irrelevant_status_change_returns_cached_result(log: CommandLog) -> None:
+    log.must_put(delay("a"))
+    cache = AssignmentCache(log.machine)
+    before = cache()
     obj = delay("a")
     obj.delay.status.message = "counts"
     assert log.apply(Mutation(put_status=obj)).done
-    assert assigned() is before
-    log.must(delay("a", seconds=2))
-    assert assigned().groups["web"].version == log.index
+    assert cache() is before
+    log.must_put(delay("a", seconds=2))
+    assert cache().groups["web"].version == log.index
 
 
-def some_change(rng: random.Random) -> Mutation:
+def random_mutation(rng: random.Random) -> Mutation:
     """Of anything that grants depend on."""
     web, shop, node = group("web"), group("shop", "n1", "n2", farm=True), pb.Object()
-    seat, cluster, fencing = group("shop@n1", "n1"), pb.Object(), pb.Object()
+    instance, cluster, fencing = group("shop@n1", "n1"), pb.Object(), pb.Object()
     node.node.metadata.name = fencing.fencing.metadata.name = rng.choice(("n1", "n2"))
     cluster.cluster.metadata.name = "demo"
-    seat.group.metadata.owner = "shop"
+    instance.group.metadata.owner = "shop"
     holder = pb.Assignment(node=rng.choice(("", "n1")), epoch=1, previous_node=rng.choice(("", "n2")))
     web.group.status.assignment.CopyFrom(holder)
     if rng.random() < 0.5:
@@ -172,22 +174,22 @@ def some_change(rng: random.Random) -> Mutation:
     node.node.status.fence_confirmed = rng.random() < 0.5
     cluster.cluster.status.ttl_max.FromSeconds(rng.choice((1, 5)))
     fencing.fencing.spec.wait.FromSeconds(rng.choice((5, 60)))
-    parts = [disk(2.0), delay("a"), delay("b", of="shop@n1")]
-    parts[0].shared_disk.spec.unmount_timeout.FromSeconds(rng.choice((3, 7)))
-    obj = rng.choice((web, shop, seat, node, cluster, fencing, *parts))
-    how = rng.choice(("put_spec", "put_spec", "put_status", "put_status", "delete"))
-    if how == "delete" and obj is not cluster:
+    resources = [disk(2.0), delay("a"), delay("b", group_name="shop@n1")]
+    resources[0].shared_disk.spec.unmount_timeout.FromSeconds(rng.choice((3, 7)))
+    obj = rng.choice((web, shop, instance, node, cluster, fencing, *resources))
+    action = rng.choice(("put_spec", "put_spec", "put_status", "put_status", "delete"))
+    if action == "delete" and obj is not cluster:
         return Mutation(delete=ref_of(obj).key(), purge=True)
-    return Mutation(put_status=obj) if how == "put_status" else Mutation(put_spec=obj)
+    return Mutation(put_status=obj) if action == "put_status" else Mutation(put_spec=obj)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_is_read_again_in_parts_is_what_a_new_member_reads(seed: int) -> None:
-    rng, log = random.Random(seed), Log()
-    assigned = Assigned(log.machine)
+def test_incremental_update_equals_full_read(seed: int) -> None:
+    rng, log = random.Random(seed), CommandLog()
+    cache = AssignmentCache(log.machine)
     applied = 0
     for _ in range(150):
-        applied += log.apply(some_change(rng)).done
+        applied += log.apply(random_mutation(rng)).done
         if rng.random() < 0.7:
-            assert assigned() == Assigned(log.machine)()
+            assert cache() == AssignmentCache(log.machine)()
     assert applied > 50

@@ -14,16 +14,16 @@ from hasys.api.schema.convert import duration
 from hasys.api.schema.kinds import wrap
 from hasys.config import Member, NodeConfig
 from hasys.lease.facts import NodeFacts
-from hasys.lease.wire import Health
-from hasys.model.timing import BY_NAME, PROFILES
-from hasys.model.view import View
+from hasys.lease.wire import GuardHealth
+from hasys.model.timing import LEGACY_PROFILES, PROFILES
+from hasys.model.view import ClusterView
 from hasys.placement import decide
-from hasys.placement.draft import Draft
+from hasys.placement.draft import DecisionBuilder
 from hasys.store import controllers, picture
-from hasys.store.assigned import Assigned
+from hasys.store.assigned import AssignmentCache
 from hasys.store.controllers import Controllers
-from hasys.store.machine import Machine
-from hasys.store.status import StatusSource
+from hasys.store.machine import ClusterStateMachine
+from hasys.store.status import StatusBuilder
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -38,10 +38,10 @@ MEMBERS = (
 
 
 def config() -> NodeConfig:
-    here = Path("/nowhere")
+    placeholder = Path("/nowhere")
     return NodeConfig(
-        path=here, cluster="demo", cluster_id="id-1", name="n1", members=MEMBERS, profile="default", ca=here,
-        certificate=here, key=here, lease_secret=here, node_secret=here, data_dir=here, run_dir=here,
+        path=placeholder, cluster="demo", cluster_id="id-1", name="n1", members=MEMBERS, profile="default", ca=placeholder,
+        certificate=placeholder, key=placeholder, lease_secret=placeholder, node_secret=placeholder, data_dir=placeholder, run_dir=placeholder,
     )  # fmt: skip
 
 
@@ -53,13 +53,13 @@ class FakeLeases:
         self.holding: dict[str, frozenset[str]] = {}
         self.released: dict[str, dict[str, int]] = {}
         self.granted: list[tuple[str, str, int, float]] = []
-        self.granter = self
+        self.grantor = self
 
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
         return {
             name: NodeFacts(
-                0.0, last_heard=now, confirmed=now, boot="b1", confirming=True, lease_valid=True, remaining=0.9,
-                released=self.released.get(name, {}), health=Health(agent=True, version="0.1.0"),
+                0.0, last_seen=now, confirmed_at=now, boot="b1", confirming=True, lease_valid=True, remaining=0.9,
+                released=self.released.get(name, {}), health=GuardHealth(agent_connected=True, version="0.1.0"),
             )
             for name in self.alive
         }  # fmt: skip
@@ -70,56 +70,56 @@ class FakeLeases:
     def settled(self, now: float) -> bool:
         return True
 
-    def handed(self) -> list[tuple[str, str, int, float]]:
-        found, self.granted = self.granted, []
-        return found
+    def take_new_grants(self) -> list[tuple[str, str, int, float]]:
+        grants, self.granted = self.granted, []
+        return grants
 
 
-class Seen(Controllers):
+class ObservableControllers(Controllers):
     """Tells when nothing is left to decide until news come or a time passes."""
 
     waiting = False
 
-    async def _wait(self, until: float) -> float:
+    async def _wait_for_change(self, deadline: float) -> float:
         self.waiting = True
         try:
-            return await super()._wait(until)
+            return await super()._wait_for_change(deadline)
         finally:
             self.waiting = False
 
     @property
-    def at_rest(self) -> bool:
-        return self.waiting and not self._news.is_set()
+    def is_idle(self) -> bool:
+        return self.waiting and not self._pending.is_set()
 
 
-class Bench:
+class ControllerHarness:
     """A machine, an engine in memory and controllers that run."""
 
     def __init__(self) -> None:
-        self.machine = Machine()
+        self.machine = ClusterStateMachine()
         self.engine = MemoryEngine(self.machine)
         self.leases = FakeLeases()
-        self.controllers = Seen(config(), self.machine, self.engine, self.leases)
-        self.running = asyncio.create_task(self.controllers.run())
+        self.controllers = ObservableControllers(config(), self.machine, self.engine, self.leases)
+        self.task = asyncio.create_task(self.controllers.run())
 
     async def write(self, *mutations: store_pb2.Mutation) -> None:
         command = store_pb2.Command(mutations=mutations)
         applied = await self.engine.propose(command.SerializeToString(), timeout=1)
-        assert store_pb2.Outcome.FromString(applied.answer).done
+        assert store_pb2.Outcome.FromString(applied.response).done
 
     async def apply_group(self, name: str = "web", nodes: tuple[str, ...] = ("n1", "n2")) -> None:
         spec = pb.GroupSpec(nodes=[pb.GroupNode(name=n, priority=100 - i) for i, n in enumerate(nodes)])
         await self.write(store_pb2.Mutation(put_spec=wrap(pb.Group(metadata=pb.Metadata(name=name), spec=spec))))
 
-    async def ask(self, name: str, kind: pb.OperationSpec.Type.ValueType, **spec: str) -> None:
+    async def create_operation(self, name: str, kind: pb.OperationSpec.Type.ValueType, **spec: str) -> None:
         operation = pb.Operation(metadata=pb.Metadata(name=name), spec=pb.OperationSpec(type=kind, **spec))  # type: ignore[arg-type]
         await self.write(store_pb2.Mutation(put_spec=wrap(operation)))
 
-    async def rest(self) -> None:
+    async def settle(self) -> None:
         """Until the controllers have nothing left to decide."""
         await asyncio.sleep(0)
-        while not self.controllers.at_rest:
-            assert not self.running.done(), self.running.exception()
+        while not self.controllers.is_idle:
+            assert not self.task.done(), self.task.exception()
             await asyncio.sleep(0)
 
     def status(self, name: str = "web") -> pb.GroupStatus:
@@ -130,153 +130,165 @@ class Bench:
     def operation(self, name: str) -> pb.OperationStatus:
         return next(o.operation for o in self.machine.list("Operation") if o.operation.metadata.name == name).status
 
-    def reasons(self) -> list[str]:
+    def event_reasons(self) -> list[str]:
         return [o.event.reason for o in self.machine.list("Event")]
 
 
 @asynccontextmanager
-async def bench() -> AsyncIterator[Bench]:
-    it = Bench()
-    await it.rest()
+async def running_controllers() -> AsyncIterator[ControllerHarness]:
+    env = ControllerHarness()
+    await env.settle()
     try:
-        yield it
-        assert not it.running.done(), it.running.exception()
+        yield env
+        assert not env.task.done(), env.task.exception()
     finally:
-        it.running.cancel()
+        env.task.cancel()
 
 
 @pytest.mark.anyio
-async def test_the_first_leader_writes_the_cluster_and_its_members_once() -> None:
-    async with bench() as b:
-        cluster = b.machine.cluster()
+async def test_first_leader_writes_cluster_and_nodes_once() -> None:
+    async with running_controllers() as env:
+        cluster = env.machine.cluster()
         assert cluster is not None
         assert (cluster.spec.profile, cluster.status.cluster_id) == ("default", "id-1")
-        assert [o.node.metadata.name for o in b.machine.list("Node")] == ["n1", "n2", "w"]
-        written = b.machine.revision
-        b.controllers.wake()
-        await b.rest()
-        assert b.machine.revision == written
+        assert [o.node.metadata.name for o in env.machine.list("Node")] == ["n1", "n2", "w"]
+        written = env.machine.revision
+        env.controllers.wake()
+        await env.settle()
+        assert env.machine.revision == written
 
 
 @pytest.mark.anyio
-async def test_a_new_group_is_given_to_its_preferred_node_with_an_event() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        assignment = b.status().assignment
+async def test_new_group_is_assigned_to_preferred_node_with_event() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        assignment = env.status().assignment
         assert (assignment.node, assignment.epoch) == ("n1", 1)
-        assert "GroupAssigned" in b.reasons()
+        assert "GroupAssigned" in env.event_reasons()
 
 
 @pytest.mark.anyio
-async def test_a_member_that_does_not_lead_writes_nothing() -> None:
-    async with bench() as b:
-        b.engine.elect("n2")
-        await b.rest()
-        written = b.machine.revision
-        b.engine.elect("n1")
-        b.engine.elect("n2")
-        b.controllers.wake()
-        await b.rest()
-        assert b.machine.revision == written
-        assert b.controllers.view(asyncio.get_running_loop().time()) is None
+async def test_follower_writes_nothing() -> None:
+    async with running_controllers() as env:
+        env.engine.elect("n2")
+        await env.settle()
+        written = env.machine.revision
+        env.engine.elect("n1")
+        env.engine.elect("n2")
+        env.controllers.wake()
+        await env.settle()
+        assert env.machine.revision == written
+        assert env.controllers.view(asyncio.get_running_loop().time()) is None
 
 
 @pytest.mark.anyio
-async def test_a_switchover_is_written_with_its_start_in_one_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_switchover_assignment_and_operation_start_are_written_atomically(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(MemoryEngine, "leading_for", 60.0)  # the grants of an earlier leader are over
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        b.leases.holding["web"] = frozenset({"n1"})
-        await b.ask("switchover-1", pb.OperationSpec.Switchover, group="web", node="n2", actor="admin")
-        await b.rest()
-        a = b.status().assignment
-        assert (a.node, a.epoch, a.previous_node, a.previous_epoch, a.revoked) == ("n2", 2, "n1", 1, False)
-        assert a.operation == "switchover-1"
-        running = b.operation("switchover-1")
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        env.leases.holding["web"] = frozenset({"n1"})
+        await env.create_operation("switchover-1", pb.OperationSpec.Switchover, group="web", node="n2", actor="admin")
+        await env.settle()
+        assignment = env.status().assignment
+        assert (
+            assignment.node,
+            assignment.epoch,
+            assignment.previous_node,
+            assignment.previous_epoch,
+            assignment.revoked,
+        ) == ("n2", 2, "n1", 1, False)
+        assert assignment.operation == "switchover-1"
+        running = env.operation("switchover-1")
         assert (running.state, running.epoch) == ("Running", 2)
 
-        b.leases.holding["web"] = frozenset({"n2"})
-        b.controllers.wake()
-        await b.rest()
-        ended = b.operation("switchover-1")
+        env.leases.holding["web"] = frozenset({"n2"})
+        env.controllers.wake()
+        await env.settle()
+        ended = env.operation("switchover-1")
         assert ended.state == "Succeeded"
         assert ended.HasField("duration")
-        assert b.status().assignment.previous_node == "", "the old node is proven to be out of it"
+        assert env.status().assignment.previous_node == "", "the old node is proven to be out of it"
 
 
 @pytest.mark.anyio
-async def test_a_refused_operation_ends_with_its_reason() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.ask("switchover-1", pb.OperationSpec.Switchover, group="web", node="w", actor="admin")
-        await b.rest()
-        ended = b.operation("switchover-1")
+async def test_refused_operation_fails_with_reason() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.create_operation("switchover-1", pb.OperationSpec.Switchover, group="web", node="w", actor="admin")
+        await env.settle()
+        ended = env.operation("switchover-1")
         assert ended.state == "Failed"
         assert "w is not one of the nodes of web" in ended.message
 
 
 @pytest.mark.anyio
-async def test_draining_is_kept_in_the_spec_and_a_shutdown_in_the_status() -> None:
-    async with bench() as b:
-        await b.ask("drain-1", pb.OperationSpec.Drain, node="n1", actor="admin")
-        await b.ask("drain-2", pb.OperationSpec.Drain, node="n2", reason="shutdown", actor="node/n2")
-        await b.rest()
-        n1, n2 = b.machine.node("n1"), b.machine.node("n2")
+async def test_drain_is_stored_in_spec_and_shutdown_in_status() -> None:
+    async with running_controllers() as env:
+        await env.create_operation("drain-1", pb.OperationSpec.Drain, node="n1", actor="admin")
+        await env.create_operation("drain-2", pb.OperationSpec.Drain, node="n2", reason="shutdown", actor="node/n2")
+        await env.settle()
+        n1, n2 = env.machine.node("n1"), env.machine.node("n2")
         assert n1 is not None
         assert n2 is not None
         assert n1.spec.drained
         assert not n2.spec.drained
         assert n2.status.shutdown_boot_id == "b1"
-        assert b.operation("drain-1").state == b.operation("drain-2").state == "Succeeded"
+        assert env.operation("drain-1").state == env.operation("drain-2").state == "Succeeded"
 
 
 @pytest.mark.anyio
-async def test_a_deleted_group_is_purged_when_nobody_can_hold_it() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        b.leases.holding["web"] = frozenset({"n1"})
-        await b.write(store_pb2.Mutation(delete=pb.Key(kind="Group", name="web")))
-        await b.rest()
-        assert b.status().assignment.previous_node == "n1", "its node stops it in order"
-        b.leases.holding["web"] = frozenset()
-        b.controllers.wake()
-        await b.rest()
-        assert b.machine.group("web") is None
-        assert "GroupDeleted" in b.reasons()
+async def test_deleted_group_is_purged_when_no_node_can_hold_it() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        env.leases.holding["web"] = frozenset({"n1"})
+        await env.write(store_pb2.Mutation(delete=pb.Key(kind="Group", name="web")))
+        await env.settle()
+        assert env.status().assignment.previous_node == "n1", "its node stops it in order"
+        env.leases.holding["web"] = frozenset()
+        env.controllers.wake()
+        await env.settle()
+        assert env.machine.group("web") is None
+        assert "GroupDeleted" in env.event_reasons()
 
 
 @pytest.mark.anyio
-async def test_the_larger_ttl_counts_until_older_grants_are_over() -> None:
-    async with bench() as b:
+async def test_larger_ttl_applies_until_older_grants_expire() -> None:
+    async with running_controllers() as env:
         cluster = pb.Cluster()
-        known = b.machine.cluster()
-        assert known is not None
-        cluster.CopyFrom(known)
+        stored = env.machine.cluster()
+        assert stored is not None
+        cluster.CopyFrom(stored)
         cluster.spec.profile = "fast"
         cluster.spec.ClearField("timing")
-        await b.write(store_pb2.Mutation(put_spec=wrap(cluster)))
-        changed = b.machine.cluster()
+        await env.write(store_pb2.Mutation(put_spec=wrap(cluster)))
+        changed = env.machine.cluster()
         assert changed is not None
-        assert changed.status.ttl_max == duration(BY_NAME["default"].ttl)
-        view = b.controllers.view(0.0)
+        assert changed.status.ttl_max == duration(LEGACY_PROFILES["default"].ttl)
+        view = env.controllers.view(0.0)
         assert view is not None
-        assert view.timing == PROFILES["fast"].patient(BY_NAME["default"].ttl), "guards still keep the longer periods"
-        await b.rest()
-        lowered = b.machine.cluster()
+        assert view.timing == PROFILES["fast"].relaxed_for(LEGACY_PROFILES["default"].ttl), (
+            "guards still keep the longer periods"
+        )
+        await env.settle()
+        lowered = env.machine.cluster()
         assert lowered is not None
         assert lowered.status.ttl_max == duration(PROFILES["fast"].ttl)
 
 
 @pytest.mark.anyio
-async def test_status_shows_what_the_contract_asks_for() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
+async def test_status_shows_cluster_nodes_and_groups() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
         loop = asyncio.get_running_loop()
-        source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, loop.time)
+        source = StatusBuilder(
+            config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, loop.time
+        )
         status = source()
         assert (status.cluster.name, status.cluster.leader, status.cluster.quorum) == ("demo", "n1", True)
         states = {n.name: (n.role, n.state) for n in status.nodes}
@@ -289,46 +301,56 @@ async def test_status_shows_what_the_contract_asks_for() -> None:
 
 
 @pytest.mark.anyio
-async def test_status_shows_what_copies_of_a_database_say_of_themselves() -> None:
+async def test_status_shows_messages_of_database_replicas() -> None:
     """But for that which serves, whose word stands first, and for nodes that are lost."""
-    async with bench() as b:
-        await b.apply_group()
-        said = {node: pb.CopyStatus(state="InStep", message=f"word of {node}") for node in ("n1", "n2", "w")}
+    async with running_controllers() as env:
+        await env.apply_group()
+        replicas = {node: pb.CopyStatus(state="InStep", message=f"word of {node}") for node in ("n1", "n2", "w")}
         database = pb.PostgreSQL(
             metadata=pb.Metadata(name="pg", group="web"), spec=pb.PostgreSQLSpec(cluster="15/main"),
-            status=pb.ResourceStatus(node="n1", epoch=1, state="Running", message="runs", copies=said),
+            status=pb.ResourceStatus(node="n1", epoch=1, state="Running", message="runs", copies=replicas),
         )  # fmt: skip
-        await b.write(store_pb2.Mutation(put_spec=wrap(database)), store_pb2.Mutation(put_status=wrap(database)))
-        await b.rest()
+        await env.write(store_pb2.Mutation(put_spec=wrap(database)), store_pb2.Mutation(put_status=wrap(database)))
+        await env.settle()
         loop = asyncio.get_running_loop()
-        source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, loop.time)
-        shown = {resource.name: resource.message for resource in source().groups[0].resources}
-        assert shown["pg"] == "runs; n2: word of n2"
+        source = StatusBuilder(
+            config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, loop.time
+        )
+        messages = {resource.name: resource.message for resource in source().groups[0].resources}
+        assert messages["pg"] == "runs; n2: word of n2"
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize(("seen", "follows"), [(None, True), (0, True), (1, False), (1 << 40, True)])
-async def test_a_node_follows_once_its_agent_has_confirmed_what_is_stored_of_it(
-    seen: int | None, follows: bool
-) -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
+@pytest.mark.parametrize(("seen_revision", "follows"), [(None, True), (0, True), (1, False), (1 << 40, True)])
+async def test_node_follows_once_agent_has_confirmed_stored_revision(seen_revision: int | None, follows: bool) -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
         loop = asyncio.get_running_loop()
-        source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, loop.time)
-        if seen is not None:
-            source.figures.put("n2", mpb.NodeFigures(seen=seen))
+        source = StatusBuilder(
+            config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, loop.time
+        )
+        if seen_revision is not None:
+            source.metrics.put("n2", mpb.NodeFigures(seen=seen_revision))
         view = source.view(loop.time())
         assert view is not None
         assert (view.nodes["n2"].seen.follows, view.nodes["n1"].seen.follows) == (follows, True)
 
 
 @pytest.mark.anyio
-async def test_before_the_first_election_status_names_the_members_that_the_cluster_was_made_of() -> None:
-    async with bench() as b:
+async def test_status_lists_bootstrap_members_before_first_election() -> None:
+    async with running_controllers() as env:
         loop = asyncio.get_running_loop()
-        b.engine.elect(None)
-        source = StatusSource(config(), Machine(), b.engine, b.leases, Assigned(b.machine), b.controllers, loop.time)
+        env.engine.elect(None)
+        source = StatusBuilder(
+            config(),
+            ClusterStateMachine(),
+            env.engine,
+            env.leases,
+            AssignmentCache(env.machine),
+            env.controllers,
+            loop.time,
+        )
         status = source()
         assert (status.cluster.name, status.cluster.profile, status.cluster.quorum) == ("demo", "default", False)
         assert [(n.name, n.role, n.state) for n in status.nodes] == [
@@ -337,13 +359,15 @@ async def test_before_the_first_election_status_names_the_members_that_the_clust
 
 
 @pytest.mark.anyio
-async def test_without_a_leader_status_claims_nothing_that_this_member_does_not_see() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
+async def test_status_without_leader_shows_only_local_knowledge() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
         loop = asyncio.get_running_loop()
-        source = StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, loop.time)
-        b.engine.elect(None)
+        source = StatusBuilder(
+            config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, loop.time
+        )
+        env.engine.elect(None)
         status = source()
         assert not status.cluster.quorum
         assert {n.name: n.state for n in status.nodes} == {"n1": "NotReady", "n2": "Lost", "w": "Lost"}
@@ -353,195 +377,206 @@ async def test_without_a_leader_status_claims_nothing_that_this_member_does_not_
 
 
 @pytest.mark.anyio
-async def test_a_new_leader_of_a_large_store_reads_it_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_leader_reads_large_store_in_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     """Heartbeats of the same process go on meanwhile."""
-    monkeypatch.setattr(picture, "SLICE", 0.0)
-    async with bench() as b:
+    monkeypatch.setattr(picture, "TIME_SLICE_SECONDS", 0.0)
+    async with running_controllers() as env:
         for number in range(20):
-            await b.apply_group(f"g{number}")
-        await b.rest()
-        turns = 0
+            await env.apply_group(f"g{number}")
+        await env.settle()
+        heartbeats = 0
 
         async def heartbeat() -> None:
-            nonlocal turns
+            nonlocal heartbeats
             while True:
-                turns += 1
+                heartbeats += 1
                 await asyncio.sleep(0)
 
-        beating = asyncio.create_task(heartbeat())
-        fresh = picture.Picture("n1", b.machine, b.engine, b.leases)
+        heartbeat_task = asyncio.create_task(heartbeat())
+        fresh = picture.ViewBuilder("n1", env.machine, env.engine, env.leases)
         await fresh.refresh()
-        beating.cancel()
-        assert turns >= 20
-        assert list(fresh.read()) == []
+        heartbeat_task.cancel()
+        assert heartbeats >= 20
+        assert list(fresh.read_changes()) == []
 
 
 @pytest.mark.anyio
-async def test_of_two_nodes_status_names_the_policy_and_promises_no_bound() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
+async def test_two_node_status_shows_policy_and_no_failover_bound() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
         loop = asyncio.get_running_loop()
 
-        class ByTokens:
-            read = b.controllers.read
+        class TokenModeControllers:
+            read = env.controllers.read_changes
 
-            def view(self, now: float) -> View | None:
-                seen = b.controllers.view(now)
-                return None if seen is None else replace(seen, by_tokens=True)
+            def view(self, now: float) -> ClusterView | None:
+                cluster_view = env.controllers.view(now)
+                return None if cluster_view is None else replace(cluster_view, by_tokens=True)
 
         safe = replace(config(), policy="safe")
-        source = StatusSource(safe, b.machine, b.engine, b.leases, Assigned(b.machine), ByTokens(), loop.time)
+        source = StatusBuilder(
+            safe, env.machine, env.engine, env.leases, AssignmentCache(env.machine), TokenModeControllers(), loop.time
+        )
         status = source()
         assert status.cluster.policy == "safe"
         assert not status.cluster.HasField("failover_bound")
         assert not status.groups[0].HasField("failover_bound")
-        b.engine.elect(None)
+        env.engine.elect(None)
         assert "nodes keep what they hold" in source().groups[0].reason
 
 
 @pytest.mark.anyio
-async def test_changes_of_resources_wait_for_one_another_and_an_operation_for_nothing(
+async def test_resource_changes_are_debounced_but_operations_are_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(controllers, "CALM", 3600.0)
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        looks: list[float] = []
-        view = b.controllers.view
+    monkeypatch.setattr(controllers, "MIN_DEBOUNCE_SECONDS", 3600.0)
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        passes: list[float] = []
+        view = env.controllers.view
 
-        def counted(now: float) -> View | None:
-            looks.append(now)
+        def counting_view(now: float) -> ClusterView | None:
+            passes.append(now)
             return view(now)
 
-        monkeypatch.setattr(b.controllers, "view", counted)
+        monkeypatch.setattr(env.controllers, "view", counting_view)
 
         for seconds in (1, 2, 3):
-            await b.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
+            await env.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
         for _ in range(10):
             await asyncio.sleep(0)
-        assert looks == []
+        assert passes == []
 
-        await b.ask("switchover-1", pb.OperationSpec.Switchover, group="web", node="w", actor="admin")
-        await b.rest()
-        assert looks
-        assert b.operation("switchover-1").state == "Failed"
+        await env.create_operation("switchover-1", pb.OperationSpec.Switchover, group="web", node="w", actor="admin")
+        await env.settle()
+        assert passes
+        assert env.operation("switchover-1").state == "Failed"
 
 
 @pytest.mark.anyio
-async def test_after_clients_of_a_farm_were_shared_anew_the_words_of_guards_come_before_another_look(
+async def test_farm_rebalance_does_not_trigger_another_pass_by_itself(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With a hundred nodes a look takes longer than the guards need for the whole change."""
-    monkeypatch.setattr(controllers, "PAUSE", 3600.0)
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        looks: list[View] = []
+    monkeypatch.setattr(controllers, "RETRY_SECONDS", 3600.0)
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        passes: list[ClusterView] = []
 
-        def shares(draft: Draft) -> Iterator[None]:
-            looks.append(draft.view)
-            if len(looks) == 1:
-                draft.group("web", replace(draft.groups["web"].record, shares={"n1": 1}))
-                draft.group_event("web", "ClientsShared", cause="n1 1 %")
+        def rebalance(builder: DecisionBuilder) -> Iterator[None]:
+            passes.append(builder.view)
+            if len(passes) == 1:
+                builder.set_group("web", replace(builder.groups["web"].record, shares={"n1": 1}))
+                builder.add_group_event("web", "ClientsShared", cause="n1 1 %")
             return iter(())
 
-        monkeypatch.setattr(controllers, "steps", shares)
-        b.controllers.wake()
-        await b.rest()
-        assert len(looks) == 1
-        assert "ClientsShared" in b.reasons()
+        monkeypatch.setattr(controllers, "evaluate_in_steps", rebalance)
+        env.controllers.wake()
+        await env.settle()
+        assert len(passes) == 1
+        assert "ClientsShared" in env.event_reasons()
 
-        await b.apply_group(nodes=("n2", "n1"))
-        await b.rest()
-        assert len(looks) == 2, "anybody else's change is looked at"
+        await env.apply_group(nodes=("n2", "n1"))
+        await env.settle()
+        assert len(passes) == 2, "anybody else's change is looked at"
 
 
 @pytest.mark.anyio
-async def test_a_long_decision_lets_others_work_and_writes_nothing_over_what_they_changed(
+async def test_long_decision_yields_and_does_not_overwrite_concurrent_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With thousands of groups it takes longer than a heartbeat may wait."""
-    monkeypatch.setattr(decide, "STRETCH", 1)
-    monkeypatch.setattr(controllers, "TOGETHER", 2)
-    async with bench() as b:
-        await b.rest()
+    monkeypatch.setattr(decide, "OBJECTS_PER_STEP", 1)
+    monkeypatch.setattr(controllers, "MAX_CHANGES_PER_BATCH", 2)
+    async with running_controllers() as env:
+        await env.settle()
         late = [wrap(pb.Group(metadata=pb.Metadata(name="g0"), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n2")])))]
 
-        def overtaken(draft: Draft) -> Iterator[None]:
-            for _ in decide.steps(draft):
-                if late and draft.moved("g0"):
+        def evaluate_with_race(builder: DecisionBuilder) -> Iterator[None]:
+            for _ in decide.evaluate_in_steps(builder):
+                if late and builder.has_moved("g0"):
                     command = store_pb2.Command(mutations=[store_pb2.Mutation(put_spec=late.pop())])
-                    asyncio.get_running_loop().call_soon(b.engine.apply_now, command.SerializeToString())
+                    asyncio.get_running_loop().call_soon(env.engine.apply_now, command.SerializeToString())
                 yield
 
-        monkeypatch.setattr(controllers, "steps", overtaken)
-        await b.write(*(store_pb2.Mutation(put_spec=group(f"g{number}", "n1")) for number in range(5)))
-        await b.rest()
+        monkeypatch.setattr(controllers, "evaluate_in_steps", evaluate_with_race)
+        await env.write(*(store_pb2.Mutation(put_spec=group(f"g{number}", "n1")) for number in range(5)))
+        await env.settle()
         assert not late
-        assert [b.status(f"g{number}").assignment.node for number in range(5)] == ["n2", "n1", "n1", "n1", "n1"]
-        assert b.status("g0").assignment.epoch == 1, "it never went to the node that it had named before"
+        assert [env.status(f"g{number}").assignment.node for number in range(5)] == ["n2", "n1", "n1", "n1", "n1"]
+        assert env.status("g0").assignment.epoch == 1, "it never went to the node that it had named before"
 
 
 @pytest.mark.anyio
-async def test_a_member_that_does_not_lead_leaves_news_of_resources_until_it_leads(
+async def test_follower_defers_resource_changes_until_it_leads(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for name, spacing in {"SPACING": 0.0, "CALM": 0.0, "FOLLOWING": 3600.0}.items():
         monkeypatch.setattr(controllers, name, spacing)
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        b.engine.elect("n2")
-        await b.rest()
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        env.engine.elect("n2")
+        await env.settle()
         for seconds in (1, 2, 3):
-            await b.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
+            await env.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
         for _ in range(10):
             await asyncio.sleep(0)
-        unread = list(b.controllers.read())
+        unread = list(env.controllers.read_changes())
         assert len(unread) == 1
 
-        b.engine.elect("n1")
-        await b.rest()
-        assert list(b.controllers.read()) == []
+        env.engine.elect("n1")
+        await env.settle()
+        assert list(env.controllers.read_changes()) == []
 
 
 @pytest.mark.anyio
-async def test_the_first_grant_of_an_epoch_is_recorded_at_its_time_with_what_it_waited_for() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        a = b.status().assignment
+async def test_first_grant_of_epoch_is_recorded_with_its_time_and_cause() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        assignment = env.status().assignment
         now = asyncio.get_running_loop().time()
-        b.leases.granted = [("web", a.node, a.epoch, now - 3600.0), ("web", "n2", 77, now), ("gone", "n1", 1, now)]
-        b.controllers.wake()
-        await b.rest()
-        (event,) = [o.event for o in b.machine.list("Event") if o.event.reason == "GroupGranted"]
-        (given,) = [o.event for o in b.machine.list("Event") if o.event.reason == "GroupAssigned"]
-        assert (event.node, event.epoch, event.cause, event.clock) == (a.node, a.epoch, "nobody else held it", "n1")
-        assert 3000 < (given.time.ToNanoseconds() - event.time.ToNanoseconds()) / 1e9 <= 3600
+        env.leases.granted = [
+            ("web", assignment.node, assignment.epoch, now - 3600.0),
+            ("web", "n2", 77, now),
+            ("gone", "n1", 1, now),
+        ]
+        env.controllers.wake()
+        await env.settle()
+        (event,) = [o.event for o in env.machine.list("Event") if o.event.reason == "GroupGranted"]
+        (assigned,) = [o.event for o in env.machine.list("Event") if o.event.reason == "GroupAssigned"]
+        assert (event.node, event.epoch, event.cause, event.clock) == (
+            assignment.node,
+            assignment.epoch,
+            "nobody else held it",
+            "n1",
+        )
+        assert 3000 < (assigned.time.ToNanoseconds() - event.time.ToNanoseconds()) / 1e9 <= 3600
 
 
 @pytest.mark.anyio
-async def test_what_comes_to_a_group_that_was_fenced_while_it_was_empty_can_be_deleted() -> None:
-    async with bench() as b:
-        await b.apply_group()
-        await b.rest()
-        b.leases.released["n1"] = {"web": 1}
-        b.engine.elect("n2")
-        await b.rest()
-        b.engine.elect("n1")  # a majority was missing: a new leader finds it fenced
-        await b.rest()
-        assert (b.status().assignment.node, b.status().assignment.epoch, b.status().phase) == ("n1", 2, "Running")
+async def test_resource_added_to_group_fenced_while_empty_can_be_deleted() -> None:
+    async with running_controllers() as env:
+        await env.apply_group()
+        await env.settle()
+        env.leases.released["n1"] = {"web": 1}
+        env.engine.elect("n2")
+        await env.settle()
+        env.engine.elect("n1")  # a majority was missing: a new leader finds it fenced
+        await env.settle()
+        assert (env.status().assignment.node, env.status().assignment.epoch, env.status().phase) == ("n1", 2, "Running")
 
         pause = delay("pause")
-        await b.write(store_pb2.Mutation(put_spec=pause))
+        await env.write(store_pb2.Mutation(put_spec=pause))
         for state, gone in (("Running", False), ("Stopped", True)):
             pause.delay.status.CopyFrom(pb.ResourceStatus(node="n1", epoch=2, state=state, gone=gone))
-            await b.write(store_pb2.Mutation(put_status=pause))
-            await b.rest()
-            assert b.status().phase == "Running"
+            await env.write(store_pb2.Mutation(put_status=pause))
+            await env.settle()
+            assert env.status().phase == "Running"
             if not gone:
-                await b.write(store_pb2.Mutation(delete=pb.Key(kind="Delay", group="web", name="pause")))
-        assert b.machine.list("Delay") == []
+                await env.write(store_pb2.Mutation(delete=pb.Key(kind="Delay", group="web", name="pause")))
+        assert env.machine.list("Delay") == []

@@ -8,76 +8,80 @@ from itertools import pairwise
 import pytest
 
 from hasys.model.timing import PROFILES
-from hasys.store.etcd.client import OWING, Etcd
-from hasys.store.etcd.leading import Ask, Kind, Leader, Leadership
+from hasys.store.etcd.client import SLOW_SERVER_SECONDS, EtcdClient
+from hasys.store.etcd.leading import Election, ElectionTxn, LeaderRecord, TxnKind
 
 WAN = PROFILES["wan"]
 
 
-def follower(*, gone: bool) -> Leadership:
+def follower(*, leader_unreachable: bool) -> Election:
     """Saw n1 write at 0.0, and nothing since."""
     tokens = iter(range(100))
-    found = Leadership("n2", WAN, lambda: str(next(tokens)))
-    found.gone = lambda name: gone
-    found.saw(0.0, 7, Leader(1, "n1", "x"))
-    return found
+    election = Election("n2", WAN, lambda: str(next(tokens)))
+    election.is_unreachable = lambda name: leader_unreachable
+    election.on_leader_key(0.0, 7, LeaderRecord(1, "n1", "x"))
+    return election
 
 
-def asked(one: Leadership, since: float, until: float) -> list[tuple[float, Ask]]:
+def sent_txns(election: Election, since: float, until: float) -> list[tuple[float, ElectionTxn]]:
     """What it sends to an etcd that answers nothing."""
-    found, now = [], since
+    sent, now = [], since
     while now < until:
-        found += [(now, ask) for ask in one.due(now)]
+        sent += [(now, txn) for txn in election.due_txns(now)]
         now += 0.05
-    return found
+    return sent
 
 
-def test_a_member_that_is_gone_gets_no_turn_after_an_outage_of_etcd() -> None:
-    claims = [(at, ask) for at, ask in asked(follower(gone=True), 0.0, 4.0) if ask.kind is Kind.CLAIM]
+def test_unreachable_leader_gets_no_grace_period_after_etcd_outage() -> None:
+    claims = [
+        (sent_at, txn)
+        for sent_at, txn in sent_txns(follower(leader_unreachable=True), 0.0, 4.0)
+        if txn.kind is TxnKind.CLAIM
+    ]
     assert claims[0][0] == pytest.approx(WAN.election_min, abs=0.1)
     gaps = [later - sooner for (sooner, _), (later, _) in pairwise(claims)]
     assert max(gaps) <= WAN.heartbeat, "whenever etcd is back, a claim is on its way"
 
 
-def test_a_member_that_is_there_leads_on_after_an_outage_of_etcd() -> None:
+def test_reachable_leader_keeps_key_after_etcd_outage() -> None:
     """Nobody takes the key before etcd has answered for as long as its leader needs to write again."""
-    one = follower(gone=False)
-    assert {ask.kind for _, ask in asked(one, 0.0, 10.0)} == {Kind.LOOK}
-    back, now = 10.0, 10.0
+    election = follower(leader_unreachable=False)
+    assert {txn.kind for _, txn in sent_txns(election, 0.0, 10.0)} == {TxnKind.POLL}
+    recovered_at, now = 10.0, 10.0
     while True:
-        for ask in one.due(now):
-            if ask.kind is Kind.CLAIM:
-                assert now - back >= 2 * WAN.heartbeat
+        for txn in election.due_txns(now):
+            if txn.kind is TxnKind.CLAIM:
+                assert now - recovered_at >= 2 * WAN.heartbeat
                 return
-            one.done(now, ask, 7)
+            election.on_success(now, txn, 7)
         now += 0.05
 
 
-@pytest.mark.parametrize("cut_off", [True, False])
-def test_a_leader_that_writes_is_replaced_only_if_cut_off_and_counts_until_its_last_write(
-    cut_off: bool,
+@pytest.mark.parametrize("partitioned", [True, False])
+def test_live_leader_is_replaced_only_if_partitioned_counting_from_last_write(
+    partitioned: bool,
 ) -> None:
-    one = follower(gone=True)
-    one.cut_off = lambda name: cut_off and name == "n1"
-    one.saw(9.0, 30, Leader(1, "n1", "x"))
-    claims = [(ask.revision, ask.silent_since) for ask in one.due(9.1) if ask.kind is Kind.CLAIM]
-    assert claims == [(30, 9.0)] * cut_off
+    election = follower(leader_unreachable=True)
+    election.is_partitioned = lambda name: partitioned and name == "n1"
+    election.on_leader_key(9.0, 30, LeaderRecord(1, "n1", "x"))
+    claims = [(txn.revision, txn.silent_since) for txn in election.due_txns(9.1) if txn.kind is TxnKind.CLAIM]
+    assert claims == [(30, 9.0)] * partitioned
 
 
-def test_a_claim_whose_answer_was_lost_still_leads() -> None:
-    one = follower(gone=True)
-    first, second = [ask for _, ask in asked(one, 0.0, 2.0) if ask.kind is Kind.CLAIM][:2]
-    one.saw(2.0, 8, first.leader)  # the watch tells of it first
-    one.done(2.1, second, 8)
-    assert one.proves(2.1, 8)
-    assert one.t_q == first.sent
+def test_claim_succeeds_when_its_response_is_lost() -> None:
+    election = follower(leader_unreachable=True)
+    first, second = [txn for _, txn in sent_txns(election, 0.0, 2.0) if txn.kind is TxnKind.CLAIM][:2]
+    election.on_leader_key(2.0, 8, first.leader)  # the watch tells of it first
+    election.on_success(2.1, second, 8)
+    assert election.has_proof(2.1, 8)
+    assert election.t_q == first.sent_at
 
 
 @pytest.mark.anyio
-async def test_a_server_that_owes_an_answer_is_asked_nothing_more() -> None:
-    etcd, long_ago = Etcd(["a:1", "b:1", "c:1"]), asyncio.get_running_loop().time() - 2 * OWING
-    etcd.asked["b:1"].append(long_ago)
-    assert {etcd.next_place() for _ in range(6)} == {"a:1", "c:1"}
-    for place in etcd.places:
-        etcd.asked[place].append(long_ago)
-    assert {etcd.next_place() for _ in range(6)} == {"a:1", "b:1", "c:1"}, "if all do, each has its turn"
+async def test_endpoint_with_overdue_response_is_skipped() -> None:
+    etcd, long_ago = EtcdClient(["a:1", "b:1", "c:1"]), asyncio.get_running_loop().time() - 2 * SLOW_SERVER_SECONDS
+    etcd.in_flight["b:1"].append(long_ago)
+    assert {etcd.next_endpoint() for _ in range(6)} == {"a:1", "c:1"}
+    for endpoint in etcd.endpoints:
+        etcd.in_flight[endpoint].append(long_ago)
+    assert {etcd.next_endpoint() for _ in range(6)} == {"a:1", "b:1", "c:1"}, "if all do, each has its turn"

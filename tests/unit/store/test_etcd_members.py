@@ -7,73 +7,83 @@ from pathlib import Path
 import pytest
 
 from hasys.config import Member
-from hasys.store.etcd.company import Company, needed, troubles
-from hasys.store.machine import Machine
+from hasys.store.etcd.company import PeerMonitor, quorum_critical_members, server_errors
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.stranded import is_stranded
 from hasys.v1 import raft_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.conformance.stages import configs
+from tests.conformance.stages import make_configs
 
 MEMBERS = [Member(name, "Voter", (f"10.0.0.{i}", f"10.1.0.{i}")) for i, name in enumerate(("n1", "n2", "w"), 1)]
-BESIDE = ["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379", "10.1.0.1:2379", "10.1.0.2:2379", "10.1.0.3:2379"]
+COLOCATED_ENDPOINTS = [
+    "10.0.0.1:2379",
+    "10.0.0.2:2379",
+    "10.0.0.3:2379",
+    "10.1.0.1:2379",
+    "10.1.0.2:2379",
+    "10.1.0.3:2379",
+]
 
 
 @pytest.mark.parametrize(
-    ("places", "failing", "found"),
+    ("endpoints", "failing", "expected"),
     [
-        (BESIDE, [], ""),
-        (BESIDE, ["10.0.0.3:2379"], ""),
-        (BESIDE, ["10.0.0.3:2379", "10.1.0.3:2379"], "n1 n2"),
+        (COLOCATED_ENDPOINTS, [], ""),
+        (COLOCATED_ENDPOINTS, ["10.0.0.3:2379"], ""),
+        (COLOCATED_ENDPOINTS, ["10.0.0.3:2379", "10.1.0.3:2379"], "n1 n2"),
         (["10.9.0.1:2379", "10.9.0.2:2379", "10.9.0.3:2379"], ["10.9.0.3:2379"], ""),
         (["10.9.0.1:2379", "10.9.0.2:2379", "10.0.0.1:2379"], ["10.9.0.2:2379"], "n1"),
         (["10.0.0.1:2379"], [], "n1"),
         (["[fd00::1]:2379"], [], ""),
     ],
 )
-def test_a_member_is_needed_when_etcd_would_lose_its_majority_with_it(
-    places: list[str], failing: list[str], found: str
+def test_member_is_critical_when_etcd_would_lose_quorum_without_it(
+    endpoints: list[str], failing: list[str], expected: str
 ) -> None:
-    assert needed(places, failing, MEMBERS) == frozenset(found.split())
+    assert quorum_critical_members(endpoints, failing, MEMBERS) == frozenset(expected.split())
 
 
-def test_a_server_that_answers_on_its_other_network_is_no_trouble() -> None:
+def test_server_reachable_on_other_network_is_not_an_error() -> None:
     """A lost network between the members is told by them, once."""
     lost = {f"10.1.0.{host}:2379": "silent" for host in (1, 2, 3)}
-    assert troubles(BESIDE, lost, MEMBERS) == []
-    assert troubles(BESIDE, {**lost, "10.0.0.3:2379": "silent too"}, MEMBERS) == ["silent too", "silent"]
+    assert server_errors(COLOCATED_ENDPOINTS, lost, MEMBERS) == []
+    assert server_errors(COLOCATED_ENDPOINTS, {**lost, "10.0.0.3:2379": "silent too"}, MEMBERS) == [
+        "silent too",
+        "silent",
+    ]
 
 
 @pytest.mark.anyio
-async def test_who_speaks_and_does_not_hear_does_not_answer(tmp_path: Path) -> None:
+async def test_peer_that_sends_but_does_not_receive_is_not_responsive(tmp_path: Path) -> None:
     """Such a member must not be asked to lead."""
-    one, other = (Company(config, bytes, lambda: None) for config in list(configs(tmp_path).values())[:2])
-    one.heard("n2", other.word("n1", pb.Sight()))
-    assert one.answering(60) == frozenset()
-    other.heard("n1", one.word("n2", pb.Sight()))
-    one.heard("n2", other.word("n1", pb.Sight()))
-    assert one.answering(60) == {"n2"}
-    assert one.answering(-1) == frozenset()
+    local, peer = (PeerMonitor(config, bytes, lambda: None) for config in list(make_configs(tmp_path).values())[:2])
+    local.on_message("n2", peer.build_heartbeat("n1", pb.Sight()))
+    assert local.responsive_peers(60) == frozenset()
+    peer.on_message("n1", local.build_heartbeat("n2", pb.Sight()))
+    local.on_message("n2", peer.build_heartbeat("n1", pb.Sight()))
+    assert local.responsive_peers(60) == {"n2"}
+    assert local.responsive_peers(-1) == frozenset()
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize(("reached", "apart"), [(["n1"], {"n1", "n2"}), (["n1", "w"], set())])
-async def test_members_are_apart_from_a_leader_only_if_none_of_them_reaches_it(
-    tmp_path: Path, reached: list[str], apart: set[str]
+@pytest.mark.parametrize(("reached", "partition"), [(["n1"], {"n1", "n2"}), (["n1", "w"], set())])
+async def test_members_are_partitioned_from_leader_only_if_none_reaches_it(
+    tmp_path: Path, reached: list[str], partition: set[str]
 ) -> None:
-    one, other = (Company(config, bytes, lambda: None) for config in list(configs(tmp_path).values())[:2])
-    other.heard("n1", one.word("n2", pb.Sight()))
-    one.heard("n2", other.word("n1", pb.Sight(reached=reached)))
-    assert one.apart_from("w", 60) == set(), "it has only just begun"
-    one._begun -= 61_000
-    assert one.apart_from("w", 60) == apart
-    assert one.apart_from("n2", 60) == set()
+    local, peer = (PeerMonitor(config, bytes, lambda: None) for config in list(make_configs(tmp_path).values())[:2])
+    peer.on_message("n1", local.build_heartbeat("n2", pb.Sight()))
+    local.on_message("n2", peer.build_heartbeat("n1", pb.Sight(reached=reached)))
+    assert local.partition_without("w", 60) == set(), "it has only just begun"
+    local._started_ms -= 61_000
+    assert local.partition_without("w", 60) == partition
+    assert local.partition_without("n2", 60) == set()
 
 
 UNPLUGGED = {"eth0": "interface eth0 has no carrier: cable or switch port"}
 
 
 @pytest.mark.parametrize(
-    ("leader", "ours", "third", "stranded"),
+    ("leader_faults", "local_faults", "witness_state", "stranded"),
     [
         (UNPLUGGED, {}, "Lost", True),
         ({"eth0": "nobody answers on eth0, asked were n2"}, {}, "Lost", False),
@@ -81,13 +91,17 @@ UNPLUGGED = {"eth0": "interface eth0 has no carrier: cable or switch port"}
         (UNPLUGGED, {}, "Ready", False),
     ],
 )
-def test_a_leader_is_stranded_when_it_alone_has_lost_a_link_and_has_nobody_on_its_side(
-    leader: dict[str, str], ours: dict[str, str], third: str, stranded: bool
+def test_leader_is_stranded_when_only_it_lost_a_link_and_it_has_no_peers(
+    leader_faults: dict[str, str], local_faults: dict[str, str], witness_state: str, stranded: bool
 ) -> None:
-    machine, command = Machine(), store_pb2.Command()
-    for name, lost, state in (("n1", leader, "Ready"), ("n2", ours, "Ready"), ("w", {}, third)):
+    machine, command = ClusterStateMachine(), store_pb2.Command()
+    for name, faults, state in (
+        ("n1", leader_faults, "Ready"),
+        ("n2", local_faults, "Ready"),
+        ("w", {}, witness_state),
+    ):
         node = command.mutations.add().put_spec.node
         node.metadata.name, node.status.state = name, state
-        node.status.networks.update(lost)
+        node.status.networks.update(faults)
     machine.apply(1, command.SerializeToString())
     assert is_stranded(machine, "n1", "n2", ["w"]) == stranded

@@ -9,213 +9,238 @@ from typing import cast
 import pytest
 
 from hasys.config import Member
-from hasys.lease.probing import Question, Way
-from hasys.model.networks import ONLY_SMALL
+from hasys.lease.probing import NetworkPath, ProbeRequest
+from hasys.model.networks import LARGE_PACKETS_LOST
 from hasys.store.hearing import (
-    FRESH,
-    SETTLED,
-    Hearing,
-    Leadership,
-    Word,
-    better_leader,
-    heard_from,
-    joined,
-    merged,
-    to_mend,
+    FAULT_DELAY_SECONDS,
+    REPORT_MAX_AGE_SECONDS,
+    PathReport,
+    ProbeTracker,
+    ReachabilityMonitor,
+    decode_reports,
+    find_better_leader,
+    find_path_faults,
+    merge_faults,
+    merge_reports,
 )
-from hasys.store.port import ChangingEngine, EngineStatus
-from hasys.store.ways import LostWays
+from hasys.store.port import EngineStatus, ReconfigurableEngine
+from hasys.store.ways import LostPaths
 
 MEMBERS = {
     name: Member(name, role, (f"10.77.0.{host}", f"10.78.0.{host}"))
     for host, (name, role) in enumerate({"n1": "Voter", "n2": "Voter", "w": "Witness"}.items(), start=1)
 }
-BOTH = (0, 1)
-SIZES = (False, True)
+BOTH_NETWORKS = (0, 1)
+BOTH_SIZES = (False, True)
 
 
-def lost(*stores: str, networks: tuple[int, ...] = BOTH, sizes: tuple[bool, ...] = SIZES) -> Word:
-    return Word(0.0, frozenset(Way(s, n, large) for s in stores for n in networks for large in sizes))
+def lost_paths(
+    *stores: str, networks: tuple[int, ...] = BOTH_NETWORKS, sizes: tuple[bool, ...] = BOTH_SIZES
+) -> PathReport:
+    return PathReport(0.0, frozenset(NetworkPath(s, n, large) for s in stores for n in networks for large in sizes))
 
 
-def leads(me: str, **cut: tuple[str, ...]) -> EngineStatus:
-    others = frozenset(MEMBERS.keys() - {me})
-    return EngineStatus("Leader", me, 1, 1, 1, tuple(MEMBERS), tuple(others), True, cut=cut, answering=others)
+def leader_status(leader: str, **cut: tuple[str, ...]) -> EngineStatus:
+    others = frozenset(MEMBERS.keys() - {leader})
+    return EngineStatus(
+        "Leader", leader, 1, 1, 1, tuple(MEMBERS), tuple(others), True, unreachable=cut, responsive=others
+    )
 
 
-WELL = {"n1": lost(), "n2": lost()}
-WITNESS_CLOSED = {"n1": lost("w"), "n2": lost("w")}
-N1_CLOSED = {"n1": lost(), "n2": lost("n1")}
-N1_HEARS_NOTHING = {"n1": lost("n2", "w"), "n2": lost()}
-N1_SMALL_ONLY = {"n1": lost("n2", "w", sizes=(True,)), "n2": lost("n1", sizes=(True,))}
+HEALTHY = {"n1": lost_paths(), "n2": lost_paths()}
+WITNESS_PORT_BLOCKED = {"n1": lost_paths("w"), "n2": lost_paths("w")}
+N1_PORT_BLOCKED = {"n1": lost_paths(), "n2": lost_paths("n1")}
+N1_RECEIVES_NOTHING = {"n1": lost_paths("n2", "w"), "n2": lost_paths()}
+N1_SMALL_PACKETS_ONLY = {"n1": lost_paths("n2", "w", sizes=(True,)), "n2": lost_paths("n1", sizes=(True,))}
 
 
 @pytest.mark.parametrize(
-    ("words", "leader", "better"),
+    ("reports", "leader", "better"),
     [
         ({}, "w", None),
-        (WELL, "w", None),
-        (WELL, "n1", None),
-        (WITNESS_CLOSED, "w", "n1"),
-        (WITNESS_CLOSED, "n1", None),
-        ({"n1": lost("w"), "n2": lost()}, "w", "n1"),  # closed for one of them
-        ({"n1": lost("w", networks=(0,)), "n2": lost("w", networks=(0,))}, "w", None),  # the other network carries
-        (N1_CLOSED, "n1", "n2"),
-        (N1_CLOSED, "n2", None),
-        (N1_CLOSED, "w", None),
-        (N1_HEARS_NOTHING, "w", "n1"),
-        (N1_HEARS_NOTHING, "n1", None),
-        (N1_SMALL_ONLY, "n1", "n2"),
-        (N1_SMALL_ONLY, "n2", None),
-        (N1_SMALL_ONLY, "w", None),
-        ({"n2": lost("w")}, "w", "n1"),  # n1 is off, its store is not: whoever hears n2 will do
+        (HEALTHY, "w", None),
+        (HEALTHY, "n1", None),
+        (WITNESS_PORT_BLOCKED, "w", "n1"),
+        (WITNESS_PORT_BLOCKED, "n1", None),
+        ({"n1": lost_paths("w"), "n2": lost_paths()}, "w", "n1"),  # closed for one of them
+        (
+            {"n1": lost_paths("w", networks=(0,)), "n2": lost_paths("w", networks=(0,))},
+            "w",
+            None,
+        ),  # the other network carries
+        (N1_PORT_BLOCKED, "n1", "n2"),
+        (N1_PORT_BLOCKED, "n2", None),
+        (N1_PORT_BLOCKED, "w", None),
+        (N1_RECEIVES_NOTHING, "w", "n1"),
+        (N1_RECEIVES_NOTHING, "n1", None),
+        (N1_SMALL_PACKETS_ONLY, "n1", "n2"),
+        (N1_SMALL_PACKETS_ONLY, "n2", None),
+        (N1_SMALL_PACKETS_ONLY, "w", None),
+        ({"n2": lost_paths("w")}, "w", "n1"),  # n1 is off, its store is not: whoever hears n2 will do
     ],
 )
-def test_the_lead_goes_to_who_is_heard_by_more_and_stays_there(
-    words: dict[str, Word], leader: str, better: str | None
+def test_leadership_moves_to_member_reachable_by_most_guards_and_is_stable(
+    reports: dict[str, PathReport], leader: str, better: str | None
 ) -> None:
-    assert better_leader(leader, MEMBERS.keys() - {leader}, words, MEMBERS) == better
+    assert find_better_leader(leader, MEMBERS.keys() - {leader}, reports, MEMBERS) == better
     if better is not None:
-        assert better_leader(better, MEMBERS.keys() - {better}, words, MEMBERS) is None
+        assert find_better_leader(better, MEMBERS.keys() - {better}, reports, MEMBERS) is None
 
 
 @pytest.mark.parametrize(
-    ("words", "leader", "cut", "told"),
+    ("reports", "leader", "cut", "expected"),
     [
-        (WELL, "n1", {}, {}),
-        (WITNESS_CLOSED, "n1", {}, {"w": {"10.77.0.3 UDP port 7413", "10.78.0.3 UDP port 7413"}}),
-        (N1_CLOSED, "w", {}, {"n1": {"10.77.0.1 UDP port 7413", "10.78.0.1 UDP port 7413"}}),
-        (N1_HEARS_NOTHING, "w", {}, {"n1": {"10.77.0.1 UDP port 7413", "10.78.0.1 UDP port 7413"}}),
+        (HEALTHY, "n1", {}, {}),
+        (WITNESS_PORT_BLOCKED, "n1", {}, {"w": {"10.77.0.3 UDP port 7413", "10.78.0.3 UDP port 7413"}}),
+        (N1_PORT_BLOCKED, "w", {}, {"n1": {"10.77.0.1 UDP port 7413", "10.78.0.1 UDP port 7413"}}),
+        (N1_RECEIVES_NOTHING, "w", {}, {"n1": {"10.77.0.1 UDP port 7413", "10.78.0.1 UDP port 7413"}}),
         (
-            {"n1": lost("w", networks=(1,)), "n2": lost("w", networks=(1,))},
+            {"n1": lost_paths("w", networks=(1,)), "n2": lost_paths("w", networks=(1,))},
             "n1",
             {},
             {"w": {"10.78.0.3 UDP port 7413"}},
         ),
-        (N1_SMALL_ONLY, "w", {}, {"n1": {ONLY_SMALL}}),
+        (N1_SMALL_PACKETS_ONLY, "w", {}, {"n1": {LARGE_PACKETS_LOST}}),
         (
-            {"n1": lost("n2", "w", networks=(0,), sizes=(True,)), "n2": lost("n1", networks=(0,), sizes=(True,))},
+            {
+                "n1": lost_paths("n2", "w", networks=(0,), sizes=(True,)),
+                "n2": lost_paths("n1", networks=(0,), sizes=(True,)),
+            },
             "w",
             {},
             {"n1": {"10.77.0.1 with large packets"}},
         ),
         # a network that consensus does not reach either is its own news
-        ({"n1": lost("w", networks=(1,)), "n2": lost("w", networks=(1,))}, "n1", {"w": ("10.78.0.3",)}, {}),
+        ({"n1": lost_paths("w", networks=(1,)), "n2": lost_paths("w", networks=(1,))}, "n1", {"w": ("10.78.0.3",)}, {}),
     ],
 )
-def test_what_is_to_be_mended_is_said_of_the_member_whose_fault_it_is(
-    words: dict[str, Word], leader: str, cut: dict[str, tuple[str, ...]], told: dict[str, set[str]]
+def test_path_fault_is_attributed_to_member_that_causes_it(
+    reports: dict[str, PathReport], leader: str, cut: dict[str, tuple[str, ...]], expected: dict[str, set[str]]
 ) -> None:
-    assert to_mend(words, MEMBERS, leads(leader, **cut), leader) == told
+    assert find_path_faults(reports, MEMBERS, leader_status(leader, **cut), leader) == expected
 
 
-def test_a_store_that_does_not_answer_the_leader_either_is_no_matter_of_ports() -> None:
-    status = EngineStatus("Leader", "n1", 1, 1, 1, tuple(MEMBERS), ("n2", "w"), True, answering=frozenset({"n2"}))
-    assert to_mend(WITNESS_CLOSED, MEMBERS, status, "n1") == {}
+def test_no_port_fault_for_store_that_is_unresponsive_to_leader() -> None:
+    status = EngineStatus("Leader", "n1", 1, 1, 1, tuple(MEMBERS), ("n2", "w"), True, responsive=frozenset({"n2"}))
+    assert find_path_faults(WITNESS_PORT_BLOCKED, MEMBERS, status, "n1") == {}
 
 
-def test_the_newest_word_counts_whoever_heard_it_and_an_old_one_does_not() -> None:
-    here, there = Hearing(), Hearing()
-    here.said(Question("n1", 1, Way("w", 0)), 100.0)
-    there.said(Question("n1", 2, Way("n2", 0), frozenset({Way("w", 0)})), 900.5)
-    words = merged(101.0, here.words(), heard_from(there.told(900.6), 101.0))
-    assert words == {"n1": Word(pytest.approx(100.9), frozenset({Way("w", 0)}))}
-    assert merged(100.9 + FRESH, words) == {}
-    assert heard_from(b"", 1.0) == heard_from(b"[1]", 1.0) == {}
+def test_newest_report_from_any_store_wins_and_old_reports_expire() -> None:
+    local, remote = ProbeTracker(), ProbeTracker()
+    local.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0)), 100.0)
+    remote.on_probe(ProbeRequest("n1", 2, NetworkPath("n2", 0), frozenset({NetworkPath("w", 0)})), 900.5)
+    reports = merge_reports(101.0, local.reports(), decode_reports(remote.encode_reports(900.6), 101.0))
+    assert reports == {"n1": PathReport(pytest.approx(100.9), frozenset({NetworkPath("w", 0)}))}
+    assert merge_reports(100.9 + REPORT_MAX_AGE_SECONDS, reports) == {}
+    assert decode_reports(b"", 1.0) == decode_reports(b"[1]", 1.0) == {}
 
 
-def test_who_was_cut_off_is_asked_what_it_hears_only_after_a_while() -> None:
-    hearing, cut = Hearing(), lost("n2", "w").lost
-    for at in (100.0, 100.5, 103.0, 103.9, 104.8, 105.0):
-        hearing.said(Question("n1", 1, Way("w", 0), cut), at)
-        assert hearing.words()["n1"].lost == (frozenset() if 103.0 <= at < 105.0 else cut)
+def test_lost_paths_of_reconnected_guard_are_ignored_at_first() -> None:
+    tracker, cut = ProbeTracker(), lost_paths("n2", "w").lost
+    for probe_time in (100.0, 100.5, 103.0, 103.9, 104.8, 105.0):
+        tracker.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0), cut), probe_time)
+        assert tracker.reports()["n1"].lost == (frozenset() if 103.0 <= probe_time < 105.0 else cut)
 
 
-def test_what_a_guard_says_once_alone_does_not_count() -> None:
+def test_loss_reported_only_once_is_ignored() -> None:
     """Cut off for a second it had no answer from anybody, and its first question on each network says so."""
-    hearing, cut = Hearing(), lost("n2", "w").lost
-    said = [(100.0, frozenset()), (101.0, cut), (101.001, cut), (101.1, frozenset()), (101.2, cut), (101.3, cut)]
+    tracker, cut = ProbeTracker(), lost_paths("n2", "w").lost
+    probes = [(100.0, frozenset()), (101.0, cut), (101.001, cut), (101.1, frozenset()), (101.2, cut), (101.3, cut)]
     counted = []
-    for at, words in said:
-        hearing.said(Question("n1", 1, Way("w", 0), words), at)
-        counted.append(hearing.words()["n1"].lost)
+    for probe_time, reported_lost in probes:
+        tracker.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0), reported_lost), probe_time)
+        counted.append(tracker.reports()["n1"].lost)
     assert counted == [frozenset()] * 5 + [cut]
 
 
-def test_a_store_is_deaf_once_guards_that_were_heard_are_heard_no_more() -> None:
-    hearing = Hearing()
-    assert not hearing.deaf(5.0)
-    hearing.said(Question("n1", 1, Way("w", 0)), 5.0)
-    assert not hearing.deaf(5.0 + FRESH - 0.1)
-    assert hearing.deaf(5.0 + FRESH)
+def test_store_is_isolated_once_known_guards_stop_probing() -> None:
+    tracker = ProbeTracker()
+    assert not tracker.is_isolated(5.0)
+    tracker.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0)), 5.0)
+    assert not tracker.is_isolated(5.0 + REPORT_MAX_AGE_SECONDS - 0.1)
+    assert tracker.is_isolated(5.0 + REPORT_MAX_AGE_SECONDS)
 
 
-class Engine:
+class FakeEngine:
     """Leads until it hands over."""
 
-    def __init__(self, told: dict[str, tuple[float, bytes]]) -> None:
-        self.told, self.handed, self.asked = told, list[str](), asyncio.Event()
+    def __init__(self, peer_reports: dict[str, tuple[float, bytes]]) -> None:
+        self.peer_reports, self.transfers, self.transfer_requested = peer_reports, list[str](), asyncio.Event()
 
-    def authority(self) -> object:
+    def leadership_proof(self) -> object:
         return object()
 
     def status(self) -> EngineStatus:
-        return replace(leads("w"), told=self.told)
+        return replace(leader_status("w"), peer_reports=self.peer_reports)
 
-    async def hand_over(self, to: str = "") -> None:
-        self.handed.append(to)
-        self.asked.set()
+    async def transfer_leadership(self, successor: str = "") -> None:
+        self.transfers.append(successor)
+        self.transfer_requested.set()
 
 
 @pytest.mark.anyio
 @pytest.mark.parametrize(
-    ("serving", "said", "after", "to"),
+    ("serving", "reports", "delay", "successor"),
     [
-        ({"n1"}, WITNESS_CLOSED, 0.0, "n1"),  # a lease ends soon
-        (set(), WITNESS_CLOSED, SETTLED, "n1"),  # nobody needs it now: perhaps it passes
-        ({"n1"}, {"n1": lost("w", sizes=(True,)), "n2": lost()}, SETTLED, "n2"),  # leases are small
+        ({"n1"}, WITNESS_PORT_BLOCKED, 0.0, "n1"),  # a lease ends soon
+        (set(), WITNESS_PORT_BLOCKED, FAULT_DELAY_SECONDS, "n1"),  # nobody needs it now: perhaps it passes
+        (
+            {"n1"},
+            {"n1": lost_paths("w", sizes=(True,)), "n2": lost_paths()},
+            FAULT_DELAY_SECONDS,
+            "n2",
+        ),  # leases are small
     ],
 )
-async def test_a_leader_hands_over_at_once_only_where_a_lease_depends_on_it_and_not_again_for_a_while(
-    serving: set[str], said: dict[str, Word], after: float, to: str
+async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
+    serving: set[str], reports: dict[str, PathReport], delay: float, successor: str
 ) -> None:
-    there = Hearing()
-    engine = Engine({})
-    leadership = Leadership(
-        "w", cast(ChangingEngine, engine), Hearing(), MEMBERS.values, moves=True, serving=lambda: serving
+    remote = ProbeTracker()
+    engine = FakeEngine({})
+    monitor = ReachabilityMonitor(
+        "w",
+        cast(ReconfigurableEngine, engine),
+        ProbeTracker(),
+        MEMBERS.values,
+        may_transfer=True,
+        get_serving=lambda: serving,
     )
-    handed: list[float] = []
+    transfer_times: list[float] = []
     for now in (tenth / 10 for tenth in range(1, 50)):
-        for guard, word in said.items():
-            there.said(Question(guard, 1, Way("n2", 0), word.lost), now)
-        engine.told = {"n2": (now, there.told(now))}
-        await leadership._look(now)
-        handed += [now] * (len(engine.handed) - len(handed))
-    assert handed == [pytest.approx(after + 0.15, abs=0.06)]  # at the second look, or the first after that time
-    assert engine.handed == [to]
+        for guard, report in reports.items():
+            remote.on_probe(ProbeRequest(guard, 1, NetworkPath("n2", 0), report.lost), now)
+        engine.peer_reports = {"n2": (now, remote.encode_reports(now))}
+        await monitor._check(now)
+        transfer_times += [now] * (len(engine.transfers) - len(transfer_times))
+    assert transfer_times == [pytest.approx(delay + 0.15, abs=0.06)]  # at the second look, or the first after that time
+    assert engine.transfers == [successor]
 
 
 @pytest.mark.anyio
-async def test_who_is_no_member_any_more_decides_nothing() -> None:
-    engine = Engine({})
-    leadership = Leadership("gone", cast(ChangingEngine, engine), Hearing(), MEMBERS.values, moves=True)
-    await leadership._look(1.0)
-    assert engine.handed == []
+async def test_removed_member_does_not_transfer_leadership() -> None:
+    engine = FakeEngine({})
+    monitor = ReachabilityMonitor(
+        "gone", cast(ReconfigurableEngine, engine), ProbeTracker(), MEMBERS.values, may_transfer=True
+    )
+    await monitor._check(1.0)
+    assert engine.transfers == []
 
 
-def test_of_an_address_that_is_gone_as_a_whole_no_port_is_named() -> None:
-    assert joined(["10.0.0.2"], ["10.0.0.2 UDP port 7413"]) == ("10.0.0.2",)
-    assert joined(["10.1.0.2"], ["10.0.0.2 UDP port 7413"]) == ("10.1.0.2", "10.0.0.2 UDP port 7413")
+def test_port_fault_is_omitted_when_whole_address_is_unreachable() -> None:
+    assert merge_faults(["10.0.0.2"], ["10.0.0.2 UDP port 7413"]) == ("10.0.0.2",)
+    assert merge_faults(["10.1.0.2"], ["10.0.0.2 UDP port 7413"]) == ("10.1.0.2", "10.0.0.2 UDP port 7413")
 
 
-def test_a_lost_way_is_told_with_its_beginning_once_it_has_lasted() -> None:
+def test_lasting_path_loss_is_reported_with_its_start_time() -> None:
     """Also by a member that has begun to lead meanwhile: it heard of it before."""
-    ways = LostWays(lambda: 1_700_000_000.5)
-    ways.take({"n1": lost("n2", networks=(1,))}, 10.0)
-    assert list(ways.of("n1")) == []
-    ways.take({"n1": lost("n2", "w", networks=(1,)), "n2": lost("w", networks=(0,), sizes=(True,))}, 11.5)
-    (view,) = ways.of("n1")
+    paths = LostPaths(lambda: 1_700_000_000.5)
+    paths.update({"n1": lost_paths("n2", networks=(1,))}, 10.0)
+    assert list(paths.from_node("n1")) == []
+    paths.update(
+        {"n1": lost_paths("n2", "w", networks=(1,)), "n2": lost_paths("w", networks=(0,), sizes=(True,))}, 11.5
+    )
+    (view,) = paths.from_node("n1")
     assert (view.node, view.network, view.large, view.since.seconds) == ("n2", 1, False, 1_700_000_000)
-    ways.take({"n1": lost(), "n2": lost("w", networks=(0,), sizes=(True,))}, 13.0)
-    assert list(ways.of("n1")) == []
-    assert [(view.node, view.large) for view in ways.of("n2")] == [("w", True)]
+    paths.update({"n1": lost_paths(), "n2": lost_paths("w", networks=(0,), sizes=(True,))}, 13.0)
+    assert list(paths.from_node("n1")) == []
+    assert [(view.node, view.large) for view in paths.from_node("n2")] == [("w", True)]

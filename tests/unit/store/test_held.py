@@ -8,14 +8,14 @@ import pytest
 
 from hasys.api.schema.kinds import wrap
 from hasys.model.errors import Refused
-from hasys.store.held import newest
+from hasys.store.held import select_newest
 from hasys.store.restore import Backup
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
 
 
-def state(held: str, version: int, *, age: float = 0.0) -> Backup:
+def held_backup(held: str, version: int, *, age: float = 0.0) -> Backup:
     """Of a cluster with three voters."""
     nodes = [pb.Node(metadata=pb.Metadata(name=name), spec=pb.NodeSpec(role="Voter")) for name in ("n1", "n2", "w")]
     data = store_pb2.Snapshot(index=version, objects=[wrap(node) for node in nodes]).SerializeToString()
@@ -24,29 +24,29 @@ def state(held: str, version: int, *, age: float = 0.0) -> Backup:
     return Backup(header, data)
 
 
-def test_the_newest_log_of_a_majority_has_everything() -> None:
-    assert newest([state("n1", 7), state("w", 9)]).header.held == "w"
+def test_newest_state_of_a_majority_is_selected() -> None:
+    assert select_newest([held_backup("n1", 7), held_backup("w", 9)]).header.held == "w"
 
 
-def test_of_etcd_every_member_must_have_been_held() -> None:
+def test_etcd_needs_states_of_all_members() -> None:
     """Who was held first has not read what the others wrote after that."""
-    assert newest([state(f"etcd:{name}", 7) for name in ("n1", "n2", "w")])
+    assert select_newest([held_backup(f"etcd:{name}", 7) for name in ("n1", "n2", "w")])
     with pytest.raises(Refused, match="give the files of n2, w too"):
-        newest([state("etcd:n1", 7)])
+        select_newest([held_backup("etcd:n1", 7)])
 
 
 @pytest.mark.parametrize(
-    ("backups", "said"),
+    ("backups", "message"),
     [
-        ([state("n1", 7)], "give the files of n2, w too"),
-        ([state("", 7), state("n1", 7)], "those of 'hasys store hold'"),
-        ([state("n1", 7, age=7200), state("n2", 7, age=7200)], "hold them again"),
+        ([held_backup("n1", 7)], "give the files of n2, w too"),
+        ([held_backup("", 7), held_backup("n1", 7)], "those of 'hasys store hold'"),
+        ([held_backup("n1", 7, age=7200), held_backup("n2", 7, age=7200)], "hold them again"),
     ],
 )
-def test_what_may_lack_something_is_refused(backups: list[Backup], said: str) -> None:
-    with pytest.raises(Refused, match=said):
-        newest(backups)
+def test_possibly_incomplete_states_are_refused(backups: list[Backup], message: str) -> None:
+    with pytest.raises(Refused, match=message):
+        select_newest(backups)
 
 
-def test_an_ordinary_backup_is_taken_as_ever() -> None:
-    assert newest([state("", 7, age=1e6)]).header.resource_version == 7
+def test_ordinary_backup_is_accepted_at_any_age() -> None:
+    assert select_newest([held_backup("", 7, age=1e6)]).header.resource_version == 7

@@ -8,20 +8,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.api.schema.flow import find_cycle
-from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, copy, resource
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, copy_object, resource_in
 from hasys.store import machine as machine_module
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation
 from tests.unit.store.build import delay, group, operation, vip
 
 names = st.sampled_from(["a", "b", "c"])
 groups = st.sampled_from(["web", "db"])
-afters = st.lists(names, max_size=2, unique=True)
+dependencies = st.lists(names, max_size=2, unique=True)
 specs = st.one_of(
     st.builds(group, groups, st.sampled_from(["n1", "n2"])),
-    st.builds(delay, names, groups, st.integers(1, 3), afters),
-    st.builds(vip, names, groups, st.sampled_from(["10.0.0.1/24", "10.0.0.1/16", "10.0.0.2/24"]), afters),
+    st.builds(delay, names, groups, st.integers(1, 3), dependencies),
+    st.builds(vip, names, groups, st.sampled_from(["10.0.0.1/24", "10.0.0.1/16", "10.0.0.2/24"]), dependencies),
     st.builds(operation, names),
 )
 refs = st.one_of(
@@ -42,9 +42,9 @@ def statuses(draw: st.DrawFn) -> Mutation:
     elif obj.HasField("operation"):
         obj.operation.status.state = draw(st.sampled_from(["Running", "Succeeded", "Failed"]))
     else:
-        part = resource(obj)
-        assert part is not None
-        part.status.CopyFrom(pb.ResourceStatus(node=node, epoch=epoch, gone=draw(st.booleans())))
+        resource = resource_in(obj)
+        assert resource is not None
+        resource.status.CopyFrom(pb.ResourceStatus(node=node, epoch=epoch, gone=draw(st.booleans())))
     return Mutation(put_status=obj)
 
 
@@ -59,7 +59,7 @@ commands = st.builds(
 )
 
 
-def check_invariants(machine: Machine) -> None:
+def check_invariants(machine: ClusterStateMachine) -> None:
     """What holds after every command."""
     objects = machine.list()
     addresses = Counter(obj.virtual_ip.spec.address.partition("/")[0] for obj in objects if obj.HasField("virtual_ip"))
@@ -68,41 +68,43 @@ def check_invariants(machine: Machine) -> None:
         members = machine.members_of(name)
         assert not members or machine.group(name) is not None
         assert max(Counter(ref.name for ref in members).values(), default=1) == 1
-        parts = [part for obj in members.values() if (part := resource(obj)) is not None]
-        staying = {
-            part.metadata.name: list(part.spec.after) for part in parts if not part.metadata.HasField("deleting")
+        resources = [resource for obj in members.values() if (resource := resource_in(obj)) is not None]
+        graph = {
+            resource.metadata.name: list(resource.spec.after)
+            for resource in resources
+            if not resource.metadata.HasField("deleting")
         }
-        assert all(other in staying for after in staying.values() for other in after)
-        assert find_cycle(staying) == []
+        assert all(other in graph for after in graph.values() for other in after)
+        assert find_cycle(graph) == []
 
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(commands, max_size=40), st.integers(0, 39))
-def test_a_restored_member_answers_and_ends_like_one_that_saw_everything(history: list[Command], cut: int) -> None:
-    whole, restored = Machine(), Machine()
-    kept = machine_module.EVENTS_KEPT, machine_module.OPERATIONS_KEPT
-    machine_module.EVENTS_KEPT, machine_module.OPERATIONS_KEPT = 3, 1
+def test_restored_member_matches_member_that_applied_every_command(history: list[Command], cut: int) -> None:
+    reference, restored = ClusterStateMachine(), ClusterStateMachine()
+    saved_limits = machine_module.MAX_EVENTS, machine_module.MAX_FINISHED_OPERATIONS
+    machine_module.MAX_EVENTS, machine_module.MAX_FINISHED_OPERATIONS = 3, 1
     try:
         for index, command in enumerate(history, start=1):
             data = command.SerializeToString()
-            answer = whole.apply(index, data)
+            outcome = reference.apply(index, data)
             if index <= cut:
-                restored.restore(index, whole.snapshot())
+                restored.restore(index, reference.snapshot())
             else:
-                assert restored.apply(index, data) == answer
-            check_invariants(whole)
+                assert restored.apply(index, data) == outcome
+            check_invariants(reference)
         if history:
-            assert restored.snapshot() == whole.snapshot()
+            assert restored.snapshot() == reference.snapshot()
     finally:
-        machine_module.EVENTS_KEPT, machine_module.OPERATIONS_KEPT = kept
+        machine_module.MAX_EVENTS, machine_module.MAX_FINISHED_OPERATIONS = saved_limits
 
 
 @settings(max_examples=50, deadline=None)
 @given(st.lists(commands, max_size=15))
 def test_stored_objects_are_replaced_and_never_mutated(history: list[Command]) -> None:
-    machine = Machine()
-    handed_out: list[tuple[pb.Object, pb.Object]] = []
+    machine = ClusterStateMachine()
+    returned: list[tuple[pb.Object, pb.Object]] = []
     for index, command in enumerate(history, start=1):
         machine.apply(index, command.SerializeToString())
-        handed_out += [(obj, copy(obj)) for obj in machine.list()]
-    assert all(obj == as_it_was for obj, as_it_was in handed_out)
+        returned += [(obj, copy_object(obj)) for obj in machine.list()]
+    assert all(obj == original for obj, original in returned)

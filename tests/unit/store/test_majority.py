@@ -7,37 +7,46 @@ import pytest
 from hasys.store.port import EngineStatus
 
 VOTERS = ("n1", "n2", "w")
-EACH = {"n2": frozenset({"n1", "w"}), "w": frozenset({"n1", "n2"})}
+FULL_MESH = {"n2": frozenset({"n1", "w"}), "w": frozenset({"n1", "n2"})}
 
 
-def status(answering: set[str], reached: dict[str, frozenset[str]]) -> EngineStatus:
+def status(responsive: set[str], connectivity: dict[str, frozenset[str]]) -> EngineStatus:
     return EngineStatus(
-        "Leader", "n1", 1, 1, 1, VOTERS, ("n2", "w"), True, answering=frozenset(answering), reached=reached
+        "Leader",
+        "n1",
+        1,
+        1,
+        1,
+        VOTERS,
+        ("n2", "w"),
+        True,
+        responsive=frozenset(responsive),
+        peer_connectivity=connectivity,
     )
 
 
 @pytest.mark.parametrize(
-    ("answering", "reached", "lost", "survives"),
+    ("responsive", "connectivity", "lost", "survives"),
     [
-        ({"n2", "w"}, EACH, "n1", True),
-        ({"n2", "w"}, EACH, "n2", True),
+        ({"n2", "w"}, FULL_MESH, "n1", True),
+        ({"n2", "w"}, FULL_MESH, "n2", True),
         ({"n2", "w"}, {}, "n1", True),  # members of an older version do not tell
-        ({"n2"}, EACH, "n1", False),  # connected, and silent
-        ({"n2"}, EACH, "n2", False),
-        ({"n2"}, EACH, "w", True),
-        ({"n2", "w"}, {**EACH, "n2": frozenset({"n1"})}, "n1", False),
-        ({"n2", "w"}, {**EACH, "w": frozenset({"n1"})}, "n1", False),
+        ({"n2"}, FULL_MESH, "n1", False),  # connected, and silent
+        ({"n2"}, FULL_MESH, "n2", False),
+        ({"n2"}, FULL_MESH, "w", True),
+        ({"n2", "w"}, {**FULL_MESH, "n2": frozenset({"n1"})}, "n1", False),
+        ({"n2", "w"}, {**FULL_MESH, "w": frozenset({"n1"})}, "n1", False),
         ({"n2", "w"}, {"w": frozenset({"n1"})}, "n1", False),
-        ({"n2", "w"}, {**EACH, "w": frozenset({"n1"})}, "n2", True),
+        ({"n2", "w"}, {**FULL_MESH, "w": frozenset({"n1"})}, "n2", True),
     ],
 )
-def test_who_is_left_must_reach_each_other(
-    answering: set[str], reached: dict[str, frozenset[str]], lost: str, survives: bool
+def test_remaining_voters_must_reach_each_other(
+    responsive: set[str], connectivity: dict[str, frozenset[str]], lost: str, survives: bool
 ) -> None:
-    assert status(answering, reached).majority_without("n1", lost) is survives
+    assert status(responsive, connectivity).has_quorum_without("n1", lost) is survives
 
 
-def test_a_member_that_does_not_lead_counts_whom_it_is_connected_to() -> None:
+def test_follower_counts_its_connected_peers() -> None:
     follower = EngineStatus("Follower", "n1", 1, 1, 1, VOTERS, ("n1",), True)
-    assert follower.majority_without("n2", "w")
-    assert not follower.majority_without("n2", "n1")
+    assert follower.has_quorum_without("n2", "w")
+    assert not follower.has_quorum_without("n2", "n1")

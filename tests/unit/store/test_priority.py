@@ -8,7 +8,7 @@ import sys
 
 from hasys.api.server.main import NICE
 
-_RUN = """
+_SCRIPT = """
 import asyncio, os
 from types import SimpleNamespace
 from hasys.config import Log
@@ -18,6 +18,6 @@ main.run(SimpleNamespace(name="n1", log=Log()))
 """
 
 
-def test_a_store_runs_before_ordinary_work_where_that_is_allowed_and_runs_anyway() -> None:
-    done = subprocess.run([sys.executable, "-c", _RUN], capture_output=True, text=True, check=True)
-    assert int(done.stdout) == (NICE if os.geteuid() == 0 else os.getpriority(os.PRIO_PROCESS, 0))
+def test_store_raises_its_priority_if_permitted_and_runs_regardless() -> None:
+    result = subprocess.run([sys.executable, "-c", _SCRIPT], capture_output=True, text=True, check=True)
+    assert int(result.stdout) == (NICE if os.geteuid() == 0 else os.getpriority(os.PRIO_PROCESS, 0))

@@ -13,13 +13,13 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused
-from hasys.model.records import JUMP
+from hasys.model.records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
-from hasys.store.machine import Machine
+from hasys.store.machine import ClusterStateMachine
 from hasys.store.raft.engine import RaftEngine
-from hasys.store.records import copies_of
-from hasys.store.restore import Backup, advanced, managers_in, read_backup, restore, write_backup
-from hasys.store.seed import seed
+from hasys.store.records import replica_record_of
+from hasys.store.restore import Backup, decode_backup, encode_backup, list_managers, prepare_state, restore
+from hasys.store.seed import sync_objects
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
@@ -44,128 +44,128 @@ def config(tmp_path: Path) -> NodeConfig:
     )  # fmt: skip
 
 
-def backup_of(config: NodeConfig) -> Backup:
+def make_backup(config: NodeConfig) -> Backup:
     """A store with one group that ran on n2."""
-    machine = Machine()
-    command = seed(config, machine)
+    machine = ClusterStateMachine()
+    command = sync_objects(config, machine)
     assert command is not None
     machine.apply(10, command.SerializeToString())
-    head = pb.Object()
-    head.group.metadata.name = "web"
-    head.group.spec.nodes.add(name="n2")
+    spec = pb.Object()
+    spec.group.metadata.name = "web"
+    spec.group.spec.nodes.add(name="n2")
     status = pb.Object()
-    status.CopyFrom(head)
+    status.CopyFrom(spec)
     status.group.status.assignment.node, status.group.status.assignment.epoch = "n2", EPOCH
-    copies = pb.Copies(system="7", primary="n2", partner="n1", line=4, number=5, generation=9)
-    status.group.status.copies["db"].CopyFrom(copies)
-    status.group.status.copies["data"].CopyFrom(copies)
+    record = pb.Copies(system="7", primary="n2", partner="n1", line=4, number=5, generation=9)
+    status.group.status.copies["db"].CopyFrom(record)
+    status.group.status.copies["data"].CopyFrom(record)
     volume = pb.Object()
     volume.replicated_volume.metadata.name, volume.replicated_volume.metadata.group = "data", "web"
     mutations = [
-        store_pb2.Mutation(put_spec=head),
+        store_pb2.Mutation(put_spec=spec),
         store_pb2.Mutation(put_status=status),
         store_pb2.Mutation(put_spec=volume),
     ]
-    answer = machine.apply(11, store_pb2.Command(id=secrets.token_hex(4), mutations=mutations).SerializeToString())
-    assert store_pb2.Outcome.FromString(answer).done
+    response = machine.apply(11, store_pb2.Command(id=secrets.token_hex(4), mutations=mutations).SerializeToString())
+    assert store_pb2.Outcome.FromString(response).done
     data = machine.snapshot()
     header = BackupHeader(cluster="demo", cluster_id="test-cluster", resource_version=11, term=TERM, size=len(data))
     return Backup(header, data)
 
 
-def test_a_web_manager_that_was_shut_out_since_is_not_back(config: NodeConfig) -> None:
-    backup = backup_of(config)
+def test_restore_drops_managers_because_they_may_have_been_revoked(config: NodeConfig) -> None:
+    backup = make_backup(config)
     state = store_pb2.Snapshot.FromString(backup.data)
     state.objects.add().manager.metadata.name = "office"
     backup = replace(backup, data=state.SerializeToString())
-    assert managers_in(backup) == ("office",)
-    assert not [one for one in advanced(backup, config).objects if one.HasField("manager")]
+    assert list_managers(backup) == ("office",)
+    assert not [obj for obj in prepare_state(backup, config).objects if obj.HasField("manager")]
 
 
-def test_a_backup_file_is_read_back_and_any_damage_is_noticed(config: NodeConfig) -> None:
-    backup = backup_of(config)
-    raw = write_backup(backup)
-    assert read_backup(raw) == backup
-    for at in (0, 9, 30, len(raw) // 2, len(raw) - 1):
+def test_backup_file_round_trips_and_damage_is_detected(config: NodeConfig) -> None:
+    backup = make_backup(config)
+    raw = encode_backup(backup)
+    assert decode_backup(raw) == backup
+    for offset in (0, 9, 30, len(raw) // 2, len(raw) - 1):
         with pytest.raises(Refused):
-            read_backup(raw[:at] + bytes([raw[at] ^ 1]) + raw[at + 1 :])
+            decode_backup(raw[:offset] + bytes([raw[offset] ^ 1]) + raw[offset + 1 :])
     for length in (0, 10, 50, len(raw) - 1):
         with pytest.raises(Refused):
-            read_backup(raw[:length])
+            decode_backup(raw[:length])
 
 
 @pytest.mark.anyio
-async def test_the_restored_member_leads_alone_and_everything_counts_as_newer(config: NodeConfig) -> None:
-    assert restore(config, backup_of(config)) == ("n2",)
-    machine = Machine()
+async def test_restored_member_leads_alone_with_higher_term_revision_and_epochs(config: NodeConfig) -> None:
+    assert restore(config, make_backup(config)) == ("n2",)
+    machine = ClusterStateMachine()
     engine = RaftEngine(config, PROFILES["default"], machine, data_dir=config.data_dir)
     changed = asyncio.Event()
     engine.on_change(changed.set)
     task = asyncio.create_task(engine.run())
     async with asyncio.timeout(10):
-        while engine.authority() is None:
+        while engine.leadership_proof() is None:
             changed.clear()
             await changed.wait()
     status = engine.status()
     assert (status.voters, engine.learners()) == (("n1",), frozenset({"n2"}))
-    assert status.term > TERM + JUMP
-    assert machine.revision >= 11 + JUMP
+    assert status.term > TERM + RECOVERY_JUMP
+    assert machine.revision >= 11 + RECOVERY_JUMP
     group = machine.group("web")
     assert group is not None
-    assert (group.status.assignment.node, group.status.assignment.epoch) == ("", EPOCH + JUMP)
-    copies = copies_of(group.status.copies["db"])
-    assert [copies.may_serve(node) for node in ("n1", "n2")] == [False, False], "another may have taken over since"
-    assert copies.giving_up("n1").may_serve("n1")
-    volume = copies_of(group.status.copies["data"])
-    assert volume.may_serve("n1"), "of a volume DRBD knows which copy is newer"
-    assert copies.number > 100, "no line of the lost future is given twice"
+    assert (group.status.assignment.node, group.status.assignment.epoch) == ("", EPOCH + RECOVERY_JUMP)
+    database = replica_record_of(group.status.copies["db"])
+    assert [database.can_serve(node) for node in ("n1", "n2")] == [False, False], "another may have taken over since"
+    assert database.force_primary("n1").can_serve("n1")
+    volume = replica_record_of(group.status.copies["data"])
+    assert volume.can_serve("n1"), "of a volume DRBD knows which copy is newer"
+    assert database.number > 100, "no line of the lost future is given twice"
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
 
 
-def test_what_an_operator_had_stopped_stays_stopped(config: NodeConfig) -> None:
-    backup = backup_of(config)
+def test_stopped_group_stays_stopped_after_restore(config: NodeConfig) -> None:
+    backup = make_backup(config)
     state = store_pb2.Snapshot.FromString(backup.data)
     group = next(obj.group for obj in state.objects if obj.HasField("group"))
     group.status.assignment.CopyFrom(pb.Assignment(epoch=EPOCH, stopped=True, cause="stop by kim", last_node="n2"))
-    restored = advanced(Backup(backup.header, state.SerializeToString()), config)
-    a = next(obj.group for obj in restored.objects if obj.HasField("group")).status.assignment
-    assert (a.node, a.stopped, a.cause) == ("", True, "stop by kim")
+    restored = prepare_state(Backup(backup.header, state.SerializeToString()), config)
+    assignment = next(obj.group for obj in restored.objects if obj.HasField("group")).status.assignment
+    assert (assignment.node, assignment.stopped, assignment.cause) == ("", True, "stop by kim")
 
 
-def test_a_folder_with_a_log_is_not_overwritten(config: NodeConfig) -> None:
-    restore(config, backup_of(config))
+def test_directory_with_existing_log_is_not_overwritten(config: NodeConfig) -> None:
+    restore(config, make_backup(config))
     before = {f.name: f.read_bytes() for f in config.data_dir.iterdir()}
     with pytest.raises(Refused, match="is not empty"):
-        restore(config, backup_of(config))
+        restore(config, make_backup(config))
     assert {f.name: f.read_bytes() for f in config.data_dir.iterdir()} == before
 
 
-def test_while_another_member_runs_nothing_is_restored(config: NodeConfig) -> None:
+def test_restore_is_refused_while_another_member_runs(config: NodeConfig) -> None:
     with (
         socket.create_server(("127.0.0.1", config.member("n2").raft_port)),
         pytest.raises(Refused, match="n2 still runs"),
     ):
-        restore(config, backup_of(config))
+        restore(config, make_backup(config))
     assert not config.data_dir.exists()
 
 
-def test_the_backup_of_another_cluster_is_refused(config: NodeConfig) -> None:
+def test_backup_of_another_cluster_is_refused(config: NodeConfig) -> None:
     with pytest.raises(Refused, match="another cluster"):
-        restore(replace(config, cluster_id="other"), backup_of(config))
+        restore(replace(config, cluster_id="other"), make_backup(config))
 
 
-def test_an_observer_has_nothing_to_restore(config: NodeConfig) -> None:
+def test_restore_is_refused_on_observer(config: NodeConfig) -> None:
     observer = replace(config.me, role="Observer")
     with pytest.raises(Refused, match="observer"):
-        restore(replace(config, members=(observer, config.member("n2"))), backup_of(config))
+        restore(replace(config, members=(observer, config.member("n2"))), make_backup(config))
 
 
-def unreadable(what: str) -> store_pb2.Snapshot:
+def unusable_state(defect: str) -> store_pb2.Snapshot:
     """A state of the right form that no store could start with."""
     state = store_pb2.Snapshot(index=5)
-    match what:
+    match defect:
         case "index":
             state.index = 2**64 - 1
         case "epoch":
@@ -180,11 +180,9 @@ def unreadable(what: str) -> store_pb2.Snapshot:
     return state
 
 
-@pytest.mark.parametrize("what", ["index", "epoch", "role", "kind", "floor"])
-def test_a_backup_with_the_right_checksum_that_no_store_could_start_with_is_refused_and_nothing_is_written(
-    config: NodeConfig, what: str
-) -> None:
-    backup = Backup(backup_of(config).header, unreadable(what).SerializeToString())
+@pytest.mark.parametrize("defect", ["index", "epoch", "role", "kind", "floor"])
+def test_unusable_backup_with_valid_checksum_is_refused_and_writes_nothing(config: NodeConfig, defect: str) -> None:
+    backup = Backup(make_backup(config).header, unusable_state(defect).SerializeToString())
     with pytest.raises(Refused, match="the backup's state cannot be read"):
-        restore(config, read_backup(write_backup(backup)))
+        restore(config, decode_backup(encode_backup(backup)))
     assert not config.data_dir.exists() or not list(config.data_dir.iterdir())

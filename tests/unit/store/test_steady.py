@@ -8,125 +8,129 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import convert
-from hasys.store.assigned import Assigned
-from hasys.store.status import StatusSource
+from hasys.store.assigned import AssignmentCache
+from hasys.store.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.unit.store.build import vip
-from tests.unit.store.test_controllers import Bench, bench, config
+from tests.unit.store.test_controllers import ControllerHarness, config, running_controllers
 
 pytestmark = pytest.mark.anyio
 
 
-def source(b: Bench) -> StatusSource:
+def status_builder(env: ControllerHarness) -> StatusBuilder:
     clock = asyncio.get_running_loop().time
-    return StatusSource(config(), b.machine, b.engine, b.leases, Assigned(b.machine), b.controllers, clock)
+    return StatusBuilder(
+        config(), env.machine, env.engine, env.leases, AssignmentCache(env.machine), env.controllers, clock
+    )
 
 
-async def test_whatever_happens_the_status_says_the_same_as_one_that_remembers_nothing() -> None:
-    async with bench() as b:
-        kept = source(b)
+async def test_cached_status_equals_uncached_status_after_every_change() -> None:
+    async with running_controllers() as env:
+        cached = status_builder(env)
 
         def groups() -> list[api.GroupView]:
-            anew = source(b)
-            anew.figures = kept.figures
-            found = list(kept().groups)
-            assert found == list(anew().groups)
-            return found
+            fresh = status_builder(env)
+            fresh.metrics = cached.metrics
+            views = list(cached().groups)
+            assert views == list(fresh().groups)
+            return views
 
-        await b.apply_group("web")
-        await b.apply_group("db", ("n2", "n1"))
-        await b.rest()
-        said = [groups()]
-        b.leases.holding["web"] = frozenset({"n1"})
-        said.append(groups())
-        await b.write(store_pb2.Mutation(put_spec=vip()))
-        said.append(groups())
-        await b.ask("op-1", pb.OperationSpec.Pause, group="web")
-        await b.rest()
-        said.append(groups())
-        kept.figures.put("n2", mpb.NodeFigures(seen=1))
-        said.append(groups())
-        b.leases.alive = {"n1"}
-        said.append(groups())
-        b.engine.elect(None)
-        said.append(groups())
-        b.engine.elect("n1")
-        await b.rest()
-        said.append(groups())
-        assert all(said[at] != said[at + 1] for at in (1, 2, 4, 5, 6)), "something was to be seen"
+        await env.apply_group("web")
+        await env.apply_group("db", ("n2", "n1"))
+        await env.settle()
+        snapshots = [groups()]
+        env.leases.holding["web"] = frozenset({"n1"})
+        snapshots.append(groups())
+        await env.write(store_pb2.Mutation(put_spec=vip()))
+        snapshots.append(groups())
+        await env.create_operation("op-1", pb.OperationSpec.Pause, group="web")
+        await env.settle()
+        snapshots.append(groups())
+        cached.metrics.put("n2", mpb.NodeFigures(seen=1))
+        snapshots.append(groups())
+        env.leases.alive = {"n1"}
+        snapshots.append(groups())
+        env.engine.elect(None)
+        snapshots.append(groups())
+        env.engine.elect("n1")
+        await env.settle()
+        snapshots.append(groups())
+        assert all(snapshots[step] != snapshots[step + 1] for step in (1, 2, 4, 5, 6)), "something was to be seen"
 
 
-async def test_what_grows_old_by_itself_does_so_in_the_status(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_time_dependent_fields_age_in_cached_status(monkeypatch: pytest.MonkeyPatch) -> None:
     """The copy at another site, and a drill that should have been."""
-    async with bench() as b:
-        began = convert.now().seconds
-        await b.apply_group("web")
-        stored = b.machine.group("web")
+    async with running_controllers() as env:
+        started_at = convert.now().seconds
+        await env.apply_group("web")
+        stored = env.machine.group("web")
         assert stored is not None
         group, files = pb.Object(), pb.Object()
         group.group.CopyFrom(stored)
         group.group.spec.drill.every.seconds = 100
         files.replicated_directory.metadata.name, files.replicated_directory.metadata.group = "data", "web"
-        there = pb.OtherCopy(far=True, until=Timestamp(seconds=began))
-        writer = pb.CopyStatus(state="Writing", directory=pb.DirectoryCopy(others={"n2": there}))
-        files.replicated_directory.status.copies["n1"].CopyFrom(writer)
-        await b.write(store_pb2.Mutation(put_spec=group), store_pb2.Mutation(put_spec=files))
-        await b.rest()
-        group.group.status.CopyFrom(b.status())
-        group.group.status.drill.began.seconds = began
+        remote = pb.OtherCopy(far=True, until=Timestamp(seconds=started_at))
+        primary = pb.CopyStatus(state="Writing", directory=pb.DirectoryCopy(others={"n2": remote}))
+        files.replicated_directory.status.copies["n1"].CopyFrom(primary)
+        await env.write(store_pb2.Mutation(put_spec=group), store_pb2.Mutation(put_spec=files))
+        await env.settle()
+        group.group.status.CopyFrom(env.status())
+        group.group.status.drill.began.seconds = started_at
         group.group.status.directories.CopyFrom(pb.CopySet(writer="n1", members={"n1": "a"}, generation=3))
-        await b.write(store_pb2.Mutation(put_status=group), store_pb2.Mutation(put_status=files))
-        await b.rest()
-        kept = source(b)
+        await env.write(store_pb2.Mutation(put_status=group), store_pb2.Mutation(put_status=files))
+        await env.settle()
+        cached = status_builder(env)
 
-        def after(seconds: int) -> tuple[int, bool]:
-            monkeypatch.setattr(convert, "now", lambda: Timestamp(seconds=began + seconds))
-            (web,) = kept().groups
-            (copy,) = (copy for copy in web.resources[0].copies if copy.node == "n2")
-            return copy.age.seconds, web.drill_overdue
+        def status_after(seconds: int) -> tuple[int, bool]:
+            monkeypatch.setattr(convert, "now", lambda: Timestamp(seconds=started_at + seconds))
+            (web,) = cached().groups
+            (replica,) = (replica for replica in web.resources[0].copies if replica.node == "n2")
+            return replica.age.seconds, web.drill_overdue
 
-        assert [after(seconds) for seconds in (0, 9, 10, 35, 205)] == [
+        assert [status_after(seconds) for seconds in (0, 9, 10, 35, 205)] == [
             (0, False), (0, False), (10, False), (30, False), (200, True)
         ]  # fmt: skip
 
 
-async def test_a_group_that_is_as_it_was_is_not_worked_out_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with bench() as b:
-        await b.apply_group("web")
-        await b.apply_group("db")
-        await b.rest()
-        kept = source(b)
-        kept()
-        worked: list[str] = []
-        say = kept._steady._say
-        monkeypatch.setattr(kept._steady, "_say", lambda g, *rest: worked.append(g.metadata.name) or say(g, *rest))
-        kept()
-        assert worked == []
-        await b.write(store_pb2.Mutation(put_spec=vip()))
-        kept()
-        assert worked == ["web"]
+async def test_unchanged_group_is_not_rebuilt(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_controllers() as env:
+        await env.apply_group("web")
+        await env.apply_group("db")
+        await env.settle()
+        cached = status_builder(env)
+        cached()
+        rebuilt: list[str] = []
+        build = cached._cache._build
+        monkeypatch.setattr(
+            cached._cache, "_build", lambda g, *rest: rebuilt.append(g.metadata.name) or build(g, *rest)
+        )
+        cached()
+        assert rebuilt == []
+        await env.write(store_pb2.Mutation(put_spec=vip()))
+        cached()
+        assert rebuilt == ["web"]
 
 
-async def test_the_overview_has_addresses_and_labels_of_groups_and_the_end_of_certificates() -> None:
-    async with bench() as b:
-        await b.apply_group("web")
-        labelled = pb.Object()
-        stored = b.machine.group("web")
+async def test_status_has_group_addresses_labels_and_certificate_expiry() -> None:
+    async with running_controllers() as env:
+        await env.apply_group("web")
+        labeled = pb.Object()
+        stored = env.machine.group("web")
         assert stored is not None
-        labelled.group.CopyFrom(stored)
-        labelled.group.metadata.labels["team"] = "shop"
+        labeled.group.CopyFrom(stored)
+        labeled.group.metadata.labels["team"] = "shop"
         node = pb.Object(node=pb.Node(metadata=pb.Metadata(name="n1")))
         node.node.status.certificate_ends.seconds = 9
-        await b.rest()
-        await b.write(
-            store_pb2.Mutation(put_spec=labelled),
+        await env.settle()
+        await env.write(
+            store_pb2.Mutation(put_spec=labeled),
             store_pb2.Mutation(put_spec=vip(address="10.77.0.100/24")),
             store_pb2.Mutation(put_status=node),
         )
-        status = source(b)()
+        status = status_builder(env)()
         (web,) = status.groups
         assert (list(web.addresses), dict(web.labels)) == (["10.77.0.100"], {"team": "shop"})
         assert status.nodes[0].certificate_ends.seconds == 9

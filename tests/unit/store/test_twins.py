@@ -5,51 +5,51 @@ from __future__ import annotations
 import pytest
 
 from hasys.lease.wire import KeepAlive
-from hasys.store.twins import MEMORY, Twins
+from hasys.store.twins import EXPIRY_SECONDS, DuplicateDetector
 from tests.proofs import proves
 
 
-def said(boot: str, seq: int) -> KeepAlive:
+def keepalive(boot: str, seq: int) -> KeepAlive:
     return KeepAlive("demo", "n1", boot, seq, seq, None, None)
 
 
-def told(boots: str) -> frozenset[str]:
-    twins = Twins()
-    for at, boot in enumerate(boots):
-        twins.listens(said(boot, at), at / 10, passed_on=False)
-    return twins.found(len(boots) / 10)
+def duplicates_after(boots: str) -> frozenset[str]:
+    detector = DuplicateDetector()
+    for tick, boot in enumerate(boots):
+        detector.accept_keepalive(keepalive(boot, tick), tick / 10, relayed=False)
+    return detector.duplicated_nodes(len(boots) / 10)
 
 
 @pytest.mark.parametrize("boots", ["aaaa", "aabbbb", "abcdefghijklmnop", "aabaabbb"])
-def test_a_guard_that_is_started_again_is_one(boots: str) -> None:
-    assert told(boots) == frozenset()
+def test_restarted_guard_is_not_a_duplicate(boots: str) -> None:
+    assert duplicates_after(boots) == frozenset()
 
 
 @proves("T56")
 @pytest.mark.parametrize("boots", ["abababab", "aaabbaaabbbaab", "abcabcabc"])
-def test_guards_that_speak_in_turn_are_two(boots: str) -> None:
-    assert told(boots) == {"n1"}
+def test_alternating_boot_ids_are_detected_as_duplicate(boots: str) -> None:
+    assert duplicates_after(boots) == {"n1"}
 
 
-def test_copies_of_old_keepalives_are_no_second_guard() -> None:
-    twins = Twins()
-    for at in range(20):
-        twins.listens(said("a", 5) if at % 2 else said("b", at), at / 10, passed_on=False)
-    assert not twins.found(2.0)
+def test_replayed_old_keepalives_are_not_a_duplicate() -> None:
+    detector = DuplicateDetector()
+    for tick in range(20):
+        detector.accept_keepalive(keepalive("a", 5) if tick % 2 else keepalive("b", tick), tick / 10, relayed=False)
+    assert not detector.duplicated_nodes(2.0)
 
 
-def test_it_is_one_again_when_the_other_is_silent() -> None:
-    twins = Twins()
-    for at in range(10):
-        twins.listens(said("ab"[at % 2], at), float(at), passed_on=False)
-    for at in range(10, 60):
-        twins.listens(said("a", at), float(at), passed_on=False)
-    assert twins.found(9 + MEMORY - 1)
-    assert not twins.found(12 + MEMORY)
+def test_duplicate_expires_after_second_guard_stops_sending() -> None:
+    detector = DuplicateDetector()
+    for tick in range(10):
+        detector.accept_keepalive(keepalive("ab"[tick % 2], tick), float(tick), relayed=False)
+    for tick in range(10, 60):
+        detector.accept_keepalive(keepalive("a", tick), float(tick), relayed=False)
+    assert detector.duplicated_nodes(9 + EXPIRY_SECONDS - 1)
+    assert not detector.duplicated_nodes(12 + EXPIRY_SECONDS)
 
 
-def test_what_another_store_passes_on_for_our_own_guard_is_of_a_double() -> None:
-    twins = Twins("n1")
-    assert twins.listens(said("a", 1), 0.0, passed_on=False)
-    assert not twins.listens(said("b", 1), 0.1, passed_on=True)
-    assert Twins("n2").listens(said("a", 1), 0.0, passed_on=True)
+def test_relayed_keepalive_for_local_node_is_rejected_as_duplicate() -> None:
+    detector = DuplicateDetector("n1")
+    assert detector.accept_keepalive(keepalive("a", 1), 0.0, relayed=False)
+    assert not detector.accept_keepalive(keepalive("b", 1), 0.1, relayed=True)
+    assert DuplicateDetector("n2").accept_keepalive(keepalive("a", 1), 0.0, relayed=True)

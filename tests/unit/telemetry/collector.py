@@ -12,7 +12,7 @@ from opentelemetry.proto.collector.metrics.v1 import metrics_service_pb2, metric
 from opentelemetry.proto.collector.trace.v1 import trace_service_pb2, trace_service_pb2_grpc
 
 
-class _Metrics(metrics_service_pb2_grpc.MetricsServiceServicer):
+class _MetricsService(metrics_service_pb2_grpc.MetricsServiceServicer):
     def __init__(self, collector: Collector) -> None:
         self._collector = collector
 
@@ -21,7 +21,7 @@ class _Metrics(metrics_service_pb2_grpc.MetricsServiceServicer):
         return metrics_service_pb2.ExportMetricsServiceResponse()
 
 
-class _Traces(trace_service_pb2_grpc.TraceServiceServicer):
+class _TraceService(trace_service_pb2_grpc.TraceServiceServicer):
     def __init__(self, collector: Collector) -> None:
         self._collector = collector
 
@@ -38,7 +38,7 @@ class Collector:
         self.traces: list[Any] = []
         self.endpoint = ""
 
-    def latest(self) -> dict[str, Any]:
+    def latest_metrics(self) -> dict[str, Any]:
         """The metrics of the last export, by name."""
         return {m.name: m for r in self.metrics[-1].resource_metrics for s in r.scope_metrics for m in s.metrics}
 
@@ -47,14 +47,14 @@ class Collector:
 
 
 @contextmanager
-def collecting() -> Iterator[Collector]:
+def running_collector() -> Iterator[Collector]:
     """A collector on a port of the loopback interface."""
     collector = Collector()
     server = grpc.server(ThreadPoolExecutor(2))
     register: Any = metrics_service_pb2_grpc.add_MetricsServiceServicer_to_server  # untyped
-    register(_Metrics(collector), server)
+    register(_MetricsService(collector), server)
     register = trace_service_pb2_grpc.add_TraceServiceServicer_to_server
-    register(_Traces(collector), server)
+    register(_TraceService(collector), server)
     collector.endpoint = f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     server.start()
     try:

@@ -10,7 +10,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 
-def status() -> api.StatusResponse:
+def sample_status() -> api.StatusResponse:
     """Two nodes and a witness, one group with everything that can be told."""
     cluster = api.ClusterView(name="demo", leader="n2", term=4, quorum=True, voters=3)
     times = {"median": 0.002, "p90": 0.004, "p99": 0.01, "longest": 0.05}

@@ -37,7 +37,7 @@ BOOT_MODULES = (
 )  # fmt: skip
 """The modules that the initramfs loads, unless they are built into the kernel."""
 _XZ_MAGIC = b"\xfd7zXZ\x00"
-_TIMEOUT = 1800.0
+_TIMEOUT_SECONDS = 1800.0
 
 
 def ensure(directory: Path) -> None:
@@ -59,7 +59,7 @@ def ensure(directory: Path) -> None:
 
 def _build_root(root: Path) -> None:
     run("mmdebstrap", "--quiet", "--variant=apt", f"--include={','.join(PACKAGES)}", SUITE, str(root), feed="",
-        timeout=_TIMEOUT)  # fmt: skip
+        timeout=_TIMEOUT_SECONDS)  # fmt: skip
     for unused in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale"):
         shutil.rmtree(root / unused, ignore_errors=True)
     (root / "vml").mkdir()
@@ -69,27 +69,29 @@ def _build_root(root: Path) -> None:
 
 def _unpack(package: str, downloads: Path) -> Path:
     """Download and unpack a Debian package without installing it, and return the directory with its files."""
-    run("env", "-C", str(downloads), "apt-get", "download", "-qq", package, timeout=_TIMEOUT)
+    run("env", "-C", str(downloads), "apt-get", "download", "-qq", package, timeout=_TIMEOUT_SECONDS)
     (archive,) = downloads.glob(f"{package}_*.deb")
-    run("dpkg-deb", "-x", str(archive), str(downloads / package), timeout=_TIMEOUT)
+    run("dpkg-deb", "-x", str(archive), str(downloads / package), timeout=_TIMEOUT_SECONDS)
     return downloads / package
 
 
 def _install_kernel(directory: Path, downloads: Path) -> Path:
     """Write ``vmlinux``, copy the modules into the root file system, and return their directory."""
-    version = re.findall(r"linux-image-(\d\S+)", run("apt-cache", "depends", KERNEL_PACKAGE, timeout=_TIMEOUT))[0]
+    version = re.findall(r"linux-image-(\d\S+)", run("apt-cache", "depends", KERNEL_PACKAGE, timeout=_TIMEOUT_SECONDS))[
+        0
+    ]
     unpacked = _unpack(f"linux-image-{version}", downloads)
     compressed = (unpacked / "boot" / f"vmlinuz-{version}").read_bytes()
     # QEMU boots a plain ELF kernel directly. Under emulation, that saves seconds of decompression at every boot.
     (directory / "vmlinux").write_bytes(lzma.LZMADecompressor().decompress(compressed[compressed.index(_XZ_MAGIC) :]))
     source, target = unpacked / "lib/modules" / version, directory / "root/usr/lib/modules" / version
     target.mkdir(parents=True)
-    wanted = [*source.glob("modules.*"), *(source / "kernel" / part for part in MODULES)]
-    for path in filter(Path.exists, wanted):
+    selected = [*source.glob("modules.*"), *(source / "kernel" / part for part in MODULES)]
+    for path in filter(Path.exists, selected):
         moved = target / path.relative_to(source)
         moved.parent.mkdir(parents=True, exist_ok=True)
         path.rename(moved)
-    run("chroot", str(directory / "root"), "depmod", version, timeout=_TIMEOUT)
+    run("chroot", str(directory / "root"), "depmod", version, timeout=_TIMEOUT_SECONDS)
     return target
 
 

@@ -32,10 +32,10 @@ def probe(image: Path) -> str:
         return "tcg"
     command = [*QEMU, *ACCELERATORS["kvm"], "-m", "256", "-serial", "stdio", "-no-reboot", *_boot(image, ["vml.probe"])]
     try:
-        done = subprocess.run(command, input=b"", capture_output=True, timeout=_PROBE_TIMEOUT, check=False)
+        result = subprocess.run(command, input=b"", capture_output=True, timeout=_PROBE_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
         return "tcg"
-    return "kvm" if b"VML-PROBE-OK" in done.stdout else "tcg"
+    return "kvm" if b"VML-PROBE-OK" in result.stdout else "tcg"
 
 
 def _boot(image: Path, options: Sequence[str]) -> list[str]:

@@ -6,13 +6,13 @@ import ssl
 from collections.abc import Callable
 
 from hasys.manager.telling.ways import heartbeat, mail, service, syslog, trap, webhook
-from hasys.manager.telling.ways.answers import NotSent
+from hasys.manager.telling.ways.answers import SendError
 from hasys.manager.telling.wording import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
-__all__ = ["NotSent", "send"]
+__all__ = ["SendError", "send"]
 
-_WAYS: dict[str, Callable[[pb.Contact, Message], str]] = {
+_CHANNELS: dict[str, Callable[[pb.Contact, Message], str]] = {
     "mail": mail.send,
     "service": service.send,
     "webhook": webhook.send,
@@ -23,14 +23,14 @@ _WAYS: dict[str, Callable[[pb.Contact, Message], str]] = {
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """Returns what the other side said. Raises :class:`NotSent` with it, or with why there is no answer."""
+    """Returns what the other side said. Raises :class:`SendError` with it, or with why there is no answer."""
     try:
-        return _WAYS[contact.WhichOneof("way") or ""](contact, message)
+        return _CHANNELS[contact.WhichOneof("way") or ""](contact, message)
     except ssl.SSLCertVerificationError as error:
-        raise NotSent(f"certificate refused: {error.verify_message}") from None
+        raise SendError(f"certificate refused: {error.verify_message}") from None
     except TimeoutError:
-        raise NotSent("no answer in time") from None
+        raise SendError("no answer in time") from None
     except OSError as error:
-        raise NotSent(error.strerror or str(error) or type(error).__name__) from None
+        raise SendError(error.strerror or str(error) or type(error).__name__) from None
     except ValueError as error:  # an address that cannot be written there
-        raise NotSent(str(error)) from None
+        raise SendError(str(error)) from None

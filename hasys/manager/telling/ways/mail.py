@@ -11,61 +11,73 @@ from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import format_datetime, getaddresses
 
-from hasys.manager.telling.ways.answers import PATIENCE, NotSent, PartlySent, said, tls
+from hasys.manager.telling.ways.answers import (
+    TIMEOUT_SECONDS,
+    PartialSendError,
+    SendError,
+    create_tls_context,
+    format_response,
+)
 from hasys.manager.telling.wording import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
-PORTS = {"starttls": 587, "tls": 465, "none": 25}
+DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 
 
-class _Listening(smtplib.SMTP):
+class _RecordingSmtp(smtplib.SMTP):
     """Keeps what the server says when it takes a message."""
 
-    taken = b""
+    data_response = b""
 
     def data(self, msg: object) -> tuple[int, bytes]:
-        code, self.taken = super().data(msg)  # type: ignore[arg-type]
-        return code, self.taken
+        code, self.data_response = super().data(msg)  # type: ignore[arg-type]
+        return code, self.data_response
 
 
-class _ListeningTls(_Listening, smtplib.SMTP_SSL):
+class _RecordingSmtpSsl(_RecordingSmtp, smtplib.SMTP_SSL):
     """The same, with TLS from the first byte."""
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    """Send to all recipients at once. Raises ``PartlySent`` if the server defers some, for example by greylisting.
+    """Send to all recipients at once. Raises ``PartialSendError`` if the server defers some, for example by greylisting.
 
     A permanent rejection of some recipients is part of the answer.
     """
-    way = contact.mail
-    recipients = [one.addr_spec for one in _addresses(way.recipients) if one.addr_spec not in message.finished]
+    channel = contact.mail
+    recipients = [
+        recipient.addr_spec
+        for recipient in _parse_addresses(channel.recipients)
+        if recipient.addr_spec not in message.finished_recipients
+    ]
     if not recipients:
         return "the remaining recipients were removed from the contact"
-    port = way.port or PORTS[way.security]
-    here = socket.gethostname()
-    here = here if here and here.isascii() else "localhost"
-    context = None if way.security == "none" else tls(contact.authority)
+    port = channel.port or DEFAULT_PORTS[channel.security]
+    local_host = socket.gethostname()
+    local_host = local_host if local_host and local_host.isascii() else "localhost"
+    context = None if channel.security == "none" else create_tls_context(contact.authority)
     try:
-        if way.security == "tls":
-            server: _Listening = _ListeningTls(way.server, port, here, timeout=PATIENCE, context=context)
+        if channel.security == "tls":
+            server: _RecordingSmtp = _RecordingSmtpSsl(
+                channel.server, port, local_host, timeout=TIMEOUT_SECONDS, context=context
+            )
         else:
-            server = _Listening(way.server, port, here, timeout=PATIENCE)
+            server = _RecordingSmtp(channel.server, port, local_host, timeout=TIMEOUT_SECONDS)
         with server:
-            if way.security == "starttls":
+            if channel.security == "starttls":
                 server.starttls(context=context)
-            if way.user:
-                _login(server, way.user, way.password.value)
-            refused = server.send_message(written(contact, message), to_addrs=recipients)
+            if channel.user:
+                _login(server, channel.user, channel.password.value)
+            refused = server.send_message(build_email(contact, message), to_addrs=recipients)
     except smtplib.SMTPRecipientsRefused as error:
-        raise NotSent("; ".join(_refusals(error.recipients))) from None
+        raise SendError("; ".join(_format_rejections(error.recipients))) from None
     except smtplib.SMTPResponseException as error:
-        raise NotSent(f"{error.smtp_code} {said(error.smtp_error)}") from None
+        raise SendError(f"{error.smtp_code} {format_response(error.smtp_error)}") from None
     except smtplib.SMTPException as error:
-        raise NotSent(said(str(error))) from None
-    answer = "; ".join((said(server.taken), *_refusals(refused)))
+        raise SendError(format_response(str(error))) from None
+    response = "; ".join((format_response(server.data_response), *_format_rejections(refused)))
     if deferred := {address for address, (code, _) in refused.items() if 400 <= code < 500}:
-        raise PartlySent(answer, message.finished | (set(recipients) - deferred))
-    return answer
+        raise PartialSendError(response, message.finished_recipients | (set(recipients) - deferred))
+    return response
 
 
 def _login(server: smtplib.SMTP, user: str, password: str) -> None:
@@ -74,32 +86,32 @@ def _login(server: smtplib.SMTP, user: str, password: str) -> None:
         server.login(user, password)
         return
     server.ehlo_or_helo_if_needed()
-    both = base64.b64encode(f"\0{user}\0{password}".encode()).decode()
-    code, text = server.docmd("AUTH", f"PLAIN {both}")
+    credentials = base64.b64encode(f"\0{user}\0{password}".encode()).decode()
+    code, text = server.docmd("AUTH", f"PLAIN {credentials}")
     if code != 235:
         raise smtplib.SMTPAuthenticationError(code, text)
 
 
-def written(contact: pb.Contact, message: Message) -> EmailMessage:
+def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
     """Plain text: nothing in it can be taken for a page, and every phone shows it."""
-    made = EmailMessage(policy=SMTP)
-    made["From"] = _addresses([contact.mail.sender])
-    made["To"] = _addresses(contact.mail.recipients)
-    made["Subject"] = message.subject
-    made["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
-    made["Message-ID"] = f"<{message.id}@hasys.invalid>"
-    made["Auto-Submitted"] = "auto-generated"  # so that nobody's holiday answers
-    if message.grade == "Critical":
-        made["Importance"] = "high"
-    made.set_content(message.text, cte="quoted-printable" if message.text.isascii() else "base64")
-    return made
+    mail = EmailMessage(policy=SMTP)
+    mail["From"] = _parse_addresses([contact.mail.sender])
+    mail["To"] = _parse_addresses(contact.mail.recipients)
+    mail["Subject"] = message.subject
+    mail["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
+    mail["Message-ID"] = f"<{message.id}@hasys.invalid>"
+    mail["Auto-Submitted"] = "auto-generated"  # so that nobody's holiday answers
+    if message.severity == "Critical":
+        mail["Importance"] = "high"
+    mail.set_content(message.text, cte="quoted-printable" if message.text.isascii() else "base64")
+    return mail
 
 
-def _addresses(texts: object) -> tuple[Address, ...]:
+def _parse_addresses(texts: object) -> tuple[Address, ...]:
     """``Kim <kim@example.com>`` or the address alone. Raises ``ValueError``."""
-    found = getaddresses([str(text) for text in texts])  # type: ignore[attr-defined]
-    return tuple(Address(name, addr_spec=address) for name, address in found)
+    pairs = getaddresses([str(text) for text in texts])  # type: ignore[attr-defined]
+    return tuple(Address(name, addr_spec=address) for name, address in pairs)
 
 
-def _refusals(refused: dict[str, tuple[int, bytes]]) -> list[str]:
-    return [f"{address}: {code} {said(text)}" for address, (code, text) in refused.items()]
+def _format_rejections(refused: dict[str, tuple[int, bytes]]) -> list[str]:
+    return [f"{address}: {code} {format_response(text)}" for address, (code, text) in refused.items()]

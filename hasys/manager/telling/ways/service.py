@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from hasys.manager.telling.ways.answers import NotSent, said
+from hasys.manager.telling.ways.answers import SendError, format_response
 from hasys.manager.telling.wording import Message
-from hasys.manager.trust import system_authorities
+from hasys.manager.trust import system_ca_bundle
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.syscalls import memfd_create
@@ -18,38 +18,38 @@ from hasys.syscalls import memfd_create
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)
 logger.propagate = False  # each answer is told on the page
-_SHORT = 1000
+_MIN_FULL_TEXT_LIMIT = 1000
 """A service that takes fewer characters gets the brief text."""
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    service = _service(contact.service.url.value)
-    short = service.body_maxlen < _SHORT
-    log = _Log()
-    logger.addHandler(log)
+    service = _create_service(contact.service.url.value)
+    use_brief = service.body_maxlen < _MIN_FULL_TEXT_LIMIT
+    capture = _ThreadLogCapture()
+    logger.addHandler(capture)
     try:
-        with _authorities(contact) as verify:
+        with _verify_argument(contact) as verify:
             if service.verify_certificate:  # the services of Apprise pass this attribute on to requests
                 service.verify_certificate = verify
             sent = service.notify(
-                body=message.brief if short else message.text,
-                title="" if short else message.subject,
-                notify_type={"Critical": "failure", "Warning": "warning"}.get(message.grade, "info"),
+                body=message.brief if use_brief else message.text,
+                title="" if use_brief else message.subject,
+                notify_type={"Critical": "failure", "Warning": "warning"}.get(message.severity, "info"),
                 overflow="truncate",
             )
     finally:
-        logger.removeHandler(log)
-    answer = said(" ".join(log.lines))
+        logger.removeHandler(capture)
+    response = format_response(" ".join(capture.lines))
     if not sent:
-        raise NotSent(answer or f"{service.service_name} did not take it")
-    return answer or f"{service.service_name} took it"
+        raise SendError(response or f"{service.service_name} did not take it")
+    return response or f"{service.service_name} took it"
 
 
 @contextmanager
-def _authorities(contact: pb.Contact) -> Iterator[str | bool]:
+def _verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
     """Provide the ``verify`` argument of requests, which takes a CA only as a file."""
     if not contact.authority:
-        yield system_authorities()
+        yield system_ca_bundle()
         return
     with open(memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
         file.write(contact.authority)
@@ -57,32 +57,32 @@ def _authorities(contact: pb.Contact) -> Iterator[str | bool]:
         yield f"/proc/self/fd/{file.fileno()}"
 
 
-class _Log(logging.Handler):
+class _ThreadLogCapture(logging.Handler):
     """What Apprise says of the answer, which it tells in no other way. Other threads send at the same time."""
 
     def __init__(self) -> None:
         super().__init__(logging.INFO)
         self.lines: list[str] = []
-        self._own = threading.get_ident()
+        self._thread_id = threading.get_ident()
 
     def emit(self, record: logging.LogRecord) -> None:
-        if record.thread == self._own:
+        if record.thread == self._thread_id:
             self.lines.append(record.getMessage())
 
 
-def name_of(url: str) -> str:
+def service_name(url: str) -> str:
     """Of the service: all of the URL that may be shown. Raises ``Refused`` for one that Apprise does not know."""
-    return str(_service(url).service_name)
+    return str(_create_service(url).service_name)
 
 
-def _service(url: str) -> Any:
+def _create_service(url: str) -> Any:
     import apprise  # half a second that a manager without such a contact does not spend
 
     asset = apprise.AppriseAsset(app_id="hasys", app_desc="hasys", http_redirects=False, async_mode=False)
-    made = apprise.Apprise.instantiate(url, asset=asset)
-    if made is None:
+    plugin = apprise.Apprise.instantiate(url, asset=asset)
+    if plugin is None:
         raise Refused("url: Apprise does not know such a service: see https://appriseit.com/services")
-    if any(isinstance(part, apprise.AppriseAttachment) and len(part) for part in vars(made).values()):
+    if any(isinstance(value, apprise.AppriseAttachment) and len(value) for value in vars(plugin).values()):
         raise Refused("url: it names a file: the manager sends no file of its machine anywhere")
-    made.redirects = False  # also where the URL asks for it
-    return made
+    plugin.redirects = False  # also where the URL asks for it
+    return plugin

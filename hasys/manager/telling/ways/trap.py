@@ -10,56 +10,56 @@ from collections.abc import Iterator
 from hasys.manager.telling.wording import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
-PORT = 162
-ROOT = (1, 3, 6, 1, 4, 1, 8072, 9999, 9999, 7443)
+DEFAULT_PORT = 162
+ROOT_OID = (1, 3, 6, 1, 4, 1, 8072, 9999, 9999, 7443)
 """Below the place of Net-SNMP for those who have no number of their own."""
-EVENT = (*ROOT, 0, 1)
-GRADES = {"Normal": 1, "Warning": 2, "Critical": 3}
-_UP_TIME, _TRAP = (1, 3, 6, 1, 2, 1, 1, 3, 0), (1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0)
-_INTEGER, _TEXT, _NAME, _SEQUENCE, _TICKS, _TRAP_V2 = 0x02, 0x04, 0x06, 0x30, 0x43, 0xA7
+EVENT_OID = (*ROOT_OID, 0, 1)
+SEVERITY_VALUES = {"Normal": 1, "Warning": 2, "Critical": 3}
+_SYS_UPTIME_OID, _SNMP_TRAP_OID = (1, 3, 6, 1, 2, 1, 1, 3, 0), (1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0)
+_INTEGER, _OCTET_STRING, _OBJECT_ID, _SEQUENCE, _TIME_TICKS, _TRAP_V2 = 0x02, 0x04, 0x06, 0x30, 0x43, 0xA7
 _VERSION_2C = 1
-_LONGEST = 255
+_MAX_STRING_BYTES = 255
 """Bytes of a text."""
-_number = itertools.count(1)
+_request_ids = itertools.count(1)
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    way = contact.trap
-    address = (way.server, way.port or PORT)
+    channel = contact.trap
+    address = (channel.server, channel.port or DEFAULT_PORT)
     family = socket.getaddrinfo(*address, type=socket.SOCK_DGRAM)[0][0]
-    with socket.socket(family, socket.SOCK_DGRAM) as datagrams:
-        for trap in traps(message, way.community.value or "public"):
-            datagrams.sendto(trap, address)
+    with socket.socket(family, socket.SOCK_DGRAM) as udp:
+        for trap in build_traps(message, channel.community.value or "public"):
+            udp.sendto(trap, address)
     return "sent: nobody answers to a trap"
 
 
-def traps(message: Message, community: str) -> Iterator[bytes]:
+def build_traps(message: Message, community: str) -> Iterator[bytes]:
     """Of its events; a message about none is one trap."""
     for incident in message.incidents:
         for event in incident.events:
-            place = (incident.cluster_name, event.regarding.group or incident.group, event.node)
-            yield encode(community, event.type, (*place, event.reason, event.message))
+            location = (incident.cluster_name, event.regarding.group or incident.group, event.node)
+            yield encode_trap(community, event.type, (*location, event.reason, event.message))
     if not message.incidents:
-        yield encode(community, message.grade, ("", "", "", "", message.subject))
+        yield encode_trap(community, message.severity, ("", "", "", "", message.subject))
 
 
-def encode(community: str, grade: str, texts: tuple[str, ...]) -> bytes:
+def encode_trap(community: str, severity: str, texts: tuple[str, ...]) -> bytes:
     """``texts``: cluster, group, node, reason, message."""
     ticks = int(time.monotonic() * 100) % 2**32
     values = [
-        (_UP_TIME, _part(_TICKS, _integer(ticks))),
-        (_TRAP, _object(EVENT)),
-        ((*ROOT, 1, 1, 0), _part(_INTEGER, _integer(GRADES.get(grade, 3)))),
-        *(((*ROOT, 1, number, 0), _text(text)) for number, text in enumerate(texts, 2)),
+        (_SYS_UPTIME_OID, _tlv(_TIME_TICKS, _integer_bytes(ticks))),
+        (_SNMP_TRAP_OID, _encode_oid(EVENT_OID)),
+        ((*ROOT_OID, 1, 1, 0), _tlv(_INTEGER, _integer_bytes(SEVERITY_VALUES.get(severity, 3)))),
+        *(((*ROOT_OID, 1, number, 0), _encode_string(text)) for number, text in enumerate(texts, 2)),
     ]
-    bindings = _part(_SEQUENCE, b"".join(_part(_SEQUENCE, _object(name) + value) for name, value in values))
-    numbers = (next(_number) % 2**31, 0, 0)  # of the request; no error, at no place
-    trap = _part(_TRAP_V2, b"".join(_part(_INTEGER, _integer(number)) for number in numbers) + bindings)
-    return _part(_SEQUENCE, _part(_INTEGER, _integer(_VERSION_2C)) + _part(_TEXT, community.encode()) + trap)
+    bindings = _tlv(_SEQUENCE, b"".join(_tlv(_SEQUENCE, _encode_oid(oid) + value) for oid, value in values))
+    header = (next(_request_ids) % 2**31, 0, 0)  # of the request; no error, at no place
+    trap = _tlv(_TRAP_V2, b"".join(_tlv(_INTEGER, _integer_bytes(number)) for number in header) + bindings)
+    return _tlv(_SEQUENCE, _tlv(_INTEGER, _integer_bytes(_VERSION_2C)) + _tlv(_OCTET_STRING, community.encode()) + trap)
 
 
 # ------------------------------------------------------------ BER
-def _part(tag: int, content: bytes) -> bytes:
+def _tlv(tag: int, content: bytes) -> bytes:
     size = len(content)
     if size < 0x80:
         return bytes((tag, size)) + content
@@ -67,21 +67,21 @@ def _part(tag: int, content: bytes) -> bytes:
     return bytes((tag, 0x80 | len(length))) + length + content
 
 
-def _integer(value: int) -> bytes:
+def _integer_bytes(value: int) -> bytes:
     """With a bit for the sign: without it a large number would be negative."""
     return value.to_bytes(value.bit_length() // 8 + 1, "big")
 
 
-def _text(value: str) -> bytes:
-    return _part(_TEXT, value.encode("utf-8", "replace")[:_LONGEST].decode("utf-8", "ignore").encode())
+def _encode_string(value: str) -> bytes:
+    return _tlv(_OCTET_STRING, value.encode("utf-8", "replace")[:_MAX_STRING_BYTES].decode("utf-8", "ignore").encode())
 
 
-def _object(name: tuple[int, ...]) -> bytes:
+def _encode_oid(oid: tuple[int, ...]) -> bytes:
     """The first two numbers share a byte; each other one has seven bits in a byte."""
-    coded = bytearray((name[0] * 40 + name[1],))
-    for number in name[2:]:
-        groups = [number & 0x7F]
-        while number := number >> 7:
-            groups.append(0x80 | number & 0x7F)
-        coded += bytes(reversed(groups))
-    return _part(_NAME, bytes(coded))
+    encoded = bytearray((oid[0] * 40 + oid[1],))
+    for arc in oid[2:]:
+        groups = [arc & 0x7F]
+        while arc := arc >> 7:
+            groups.append(0x80 | arc & 0x7F)
+        encoded += bytes(reversed(groups))
+    return _tlv(_OBJECT_ID, bytes(encoded))

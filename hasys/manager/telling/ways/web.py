@@ -6,37 +6,45 @@ import http.client
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from hasys.manager.telling.ways.answers import PATIENCE, NotSent, said, tls
+from hasys.manager.telling.ways.answers import TIMEOUT_SECONDS, SendError, create_tls_context, format_response
 from hasys.model.errors import Refused
 
-_READ = 2000
+_MAX_BODY_BYTES = 2000
 """Bytes of an answer that are looked at."""
 
 
-def ask(method: str, url: str, authority: str, body: bytes = b"", headers: Mapping[str, str] | None = None) -> str:
-    """Returns status and answer. Raises ``NotSent`` for each status but 2xx."""
+def send_request(
+    method: str, url: str, ca_pem: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+) -> str:
+    """Returns status and answer. Raises ``SendError`` for each status but 2xx."""
     parts = urlsplit(url)
-    host = parts.hostname or ""
-    connection = http.client.HTTPConnection(host, parts.port, timeout=PATIENCE)
+    hostname = parts.hostname or ""
+    connection = http.client.HTTPConnection(hostname, parts.port, timeout=TIMEOUT_SECONDS)
     if parts.scheme == "https":
-        connection = http.client.HTTPSConnection(host, parts.port, timeout=PATIENCE, context=tls(authority))
+        connection = http.client.HTTPSConnection(
+            hostname, parts.port, timeout=TIMEOUT_SECONDS, context=create_tls_context(ca_pem)
+        )
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     try:
         connection.request(method, target, body or None, {"User-Agent": "hasys-manager", **(headers or {})})
-        with connection.getresponse() as answer:
-            text = f"{answer.status} {answer.reason}: {said(answer.read1(_READ))}".rstrip(": ")
+        with connection.getresponse() as response:
+            text = f"{response.status} {response.reason}: {format_response(response.read1(_MAX_BODY_BYTES))}".rstrip(
+                ": "
+            )
     except http.client.HTTPException as error:
-        raise NotSent(f"no answer of a web server: {error or type(error).__name__}") from None
+        raise SendError(f"no answer of a web server: {error or type(error).__name__}") from None
     finally:
         connection.close()
-    if 300 <= answer.status < 400:
-        raise NotSent(f"{text}: it refers to {said(answer.getheader('Location', 'nothing'))}: give that address")
-    if not 200 <= answer.status < 300:
-        raise NotSent(text)
+    if 300 <= response.status < 400:
+        raise SendError(
+            f"{text}: it refers to {format_response(response.getheader('Location', 'nothing'))}: give that address"
+        )
+    if not 200 <= response.status < 300:
+        raise SendError(text)
     return text
 
 
-def check(url: str) -> None:
+def check_url(url: str) -> None:
     """Raises ``Refused``."""
     try:
         parts = urlsplit(url)
@@ -49,7 +57,7 @@ def check(url: str) -> None:
         raise Refused("url: a name or password in it is not sent: leave it out")
 
 
-def host(url: str) -> str:
+def url_origin(url: str) -> str:
     """The part of a URL that may be shown: the rest is often a password."""
     parts = urlsplit(url)
     return f"{parts.scheme}://{parts.netloc}"

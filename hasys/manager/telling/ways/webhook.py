@@ -11,45 +11,45 @@ from typing import Any
 
 from google.protobuf.json_format import MessageToDict
 
-from hasys.manager.telling.ways.web import ask
+from hasys.manager.telling.ways.web import send_request
 from hasys.manager.telling.wording import Message
 from hasys.manager.v1 import manager_pb2 as pb
 
-_PREFIX = "whsec_"
+_SECRET_PREFIX = "whsec_"
 
 
 def send(contact: pb.Contact, message: Message) -> str:
     """The id is the same when a message is sent again."""
-    body = json.dumps(content(message), ensure_ascii=False, separators=(",", ":")).encode("utf-8", "replace")
-    moment = str(int(message.created))
-    headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": moment}
+    body = json.dumps(build_payload(message), ensure_ascii=False, separators=(",", ":")).encode("utf-8", "replace")
+    timestamp = str(int(message.created))
+    headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": timestamp}
     if contact.webhook.key.value:
-        headers["webhook-signature"] = signature(contact.webhook.key.value, message.id, moment, body)
-    return ask("POST", contact.webhook.url.value, contact.authority, body, headers)
+        headers["webhook-signature"] = sign(contact.webhook.key.value, message.id, timestamp, body)
+    return send_request("POST", contact.webhook.url.value, contact.authority, body, headers)
 
 
-def content(message: Message) -> dict[str, Any]:
+def build_payload(message: Message) -> dict[str, Any]:
     """What is sent. ``text`` is what chat servers show."""
     return {
         "id": message.id,
-        "grade": message.grade,
+        "grade": message.severity,
         "subject": message.subject,
         "text": message.text,
         "incidents": [MessageToDict(incident) for incident in message.incidents],
     }
 
 
-def signature(key: str, identity: str, moment: str, body: bytes) -> str:
+def sign(key: str, message_id: str, timestamp: str, body: bytes) -> str:
     """``v1,`` and the HMAC-SHA256 of id, time and body."""
-    made = hmac.digest(secret(key), b".".join((identity.encode(), moment.encode(), body)), hashlib.sha256)
-    return f"v1,{base64.b64encode(made).decode()}"
+    mac = hmac.digest(decode_secret(key), b".".join((message_id.encode(), timestamp.encode(), body)), hashlib.sha256)
+    return f"v1,{base64.b64encode(mac).decode()}"
 
 
-def secret(key: str) -> bytes:
+def decode_secret(key: str) -> bytes:
     """``whsec_`` and Base64, as other products write it; any other text counts as it is."""
-    if key.startswith(_PREFIX):
+    if key.startswith(_SECRET_PREFIX):
         try:
-            return base64.b64decode(key.removeprefix(_PREFIX), validate=True)
+            return base64.b64decode(key.removeprefix(_SECRET_PREFIX), validate=True)
         except binascii.Error:
             pass
     return key.encode()

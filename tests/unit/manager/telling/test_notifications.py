@@ -9,20 +9,20 @@ import pytest
 import sqlalchemy as sa
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.accounts import Person
-from hasys.manager.calls import Asker
+from hasys.manager.accounts import User
+from hasys.manager.calls import Requester
 from hasys.manager.database import Database
 from hasys.manager.services.notifications import Notifications
-from hasys.manager.telling.contacts import check, keep_secrets, shown
+from hasys.manager.telling.contacts import check_contact, restore_secrets, without_secrets
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from tests.unit.manager.telling.happenings import event, failover
-from tests.unit.manager.telling.world import World, mail
+from tests.unit.manager.telling.world import NotificationHarness, mail_contact
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:'imghdr'")]  # a library of Apprise
-ADMINISTRATOR = Asker("192.0.2.1", person=Person("root", administrator=True))
-KIM, LEE = Asker("192.0.2.2", person=Person("kim")), Asker("192.0.2.3", person=Person("lee"))
+ADMINISTRATOR = Requester("192.0.2.1", user=User("root", administrator=True))
+KIM, LEE = Requester("192.0.2.2", user=User("kim")), Requester("192.0.2.3", user=User("lee"))
 SECRET = "swordfish"
 
 
@@ -32,74 +32,78 @@ def anyio_backend() -> str:
 
 
 @pytest.fixture
-async def world(database: Database, tmp_path: Path) -> World:
-    made = World(database, tmp_path)
-    await made.start()
-    made.clusters[0].show(api.GroupView(name="web"), api.GroupView(name="db"))
-    return made
+async def harness(database: Database, tmp_path: Path) -> NotificationHarness:
+    result = NotificationHarness(database, tmp_path)
+    await result.start()
+    result.clusters[0].set_groups(api.GroupView(name="web"), api.GroupView(name="db"))
+    return result
 
 
 @pytest.fixture
-def service(world: World) -> Notifications:
-    async def operates(asker: Asker, cluster: str, group: str) -> bool:
-        return (asker.name, cluster, group) == ("kim", "c1", "web")
+def service(harness: NotificationHarness) -> Notifications:
+    async def can_operate(requester: Requester, cluster: str, group: str) -> bool:
+        return (requester.name, cluster, group) == ("kim", "c1", "web")
 
-    class Found(list):  # type: ignore[type-arg]
+    class FakeClusters(list):  # type: ignore[type-arg]
         def find(self, key: str) -> object:
-            return next(one for one in self if one.id == key)
+            return next(cluster for cluster in self if cluster.id == key)
 
-    class Log:
-        async def note(self, person: str, what: str, address: str) -> None:
-            assert SECRET not in what
+    class FakeAuditLog:
+        async def audit(self, user: str, action: str, address: str) -> None:
+            assert SECRET not in action
 
-    clusters = Found(world.clusters)
-    return Notifications(world.teller, clusters, Log(), lambda asker: lambda cluster, news: True, operates)  # type: ignore[arg-type]
-
-
-def _new(**way: object) -> pb.Contact:
-    made = mail("")
-    made.name = "Night shift"
-    made.time_zone = "Asia/Seoul"
-    made.mail.user, made.mail.password.value = "hasys", SECRET
-    for name, value in way.items():
-        setattr(made.mail, name, value)
-    return made
+    clusters = FakeClusters(harness.clusters)
+    return Notifications(
+        harness.dispatcher, clusters, FakeAuditLog(), lambda requester: lambda cluster, news: True, can_operate
+    )  # type: ignore[arg-type]
 
 
-async def test_a_new_contact_gets_warnings_at_any_hour(service: Notifications, world: World) -> None:
-    await service.put_contact(_new(), ADMINISTRATOR)
-    await world.tell(event("GroupPaused", world.now))  # at 21:00 in Seoul
-    await world.pass_time(60)
-    assert world.subjects() == []
+def _new_contact(**mail_fields: object) -> pb.Contact:
+    contact = mail_contact("")
+    contact.name = "Night shift"
+    contact.time_zone = "Asia/Seoul"
+    contact.mail.user, contact.mail.password.value = "hasys", SECRET
+    for name, value in mail_fields.items():
+        setattr(contact.mail, name, value)
+    return contact
+
+
+async def test_new_contact_receives_warnings_at_any_hour(service: Notifications, harness: NotificationHarness) -> None:
+    await service.put_contact(_new_contact(), ADMINISTRATOR)
+    await harness.publish(event("GroupPaused", harness.now))  # at 21:00 in Seoul
+    await harness.advance(60)
+    assert harness.take_subjects() == []
     for events in (
-        [event("NodeLost", world.now)], failover(world.now), [event("RedundancyLost", world.now, "db")],
-        [event("GroupFailed", world.now)],
+        [event("NodeLost", harness.now)], failover(harness.now), [event("RedundancyLost", harness.now, "db")],
+        [event("GroupFailed", harness.now)],
     ):  # fmt: skip
-        await world.tell(*events)
-        await world.pass_time(10)
-        assert len(world.subjects()) == 1
+        await harness.publish(*events)
+        await harness.advance(10)
+        assert len(harness.take_subjects()) == 1
 
 
-async def test_a_secret_goes_in_and_never_comes_out(service: Notifications, world: World, database: Database) -> None:
-    settings = await service.put_contact(_new(), ADMINISTRATOR)
+async def test_secret_is_stored_encrypted_and_never_returned(
+    service: Notifications, harness: NotificationHarness, database: Database
+) -> None:
+    settings = await service.put_contact(_new_contact(), ADMINISTRATOR)
     (contact,) = settings.contacts
     assert SECRET not in str(settings)
     assert contact.mail.password.known
-    stored = await database.do(lambda c: str(c.execute(sa.text("SELECT body, secrets FROM contacts")).all()))
+    stored = await database.transact(lambda c: str(c.execute(sa.text("SELECT body, secrets FROM contacts")).all()))
     assert SECRET not in stored
     contact.name = "Day shift"
     await service.put_contact(contact, ADMINISTRATOR)
-    await world.start()
-    assert world.book.contacts[contact.id].mail.password.value == SECRET
+    await harness.start()
+    assert harness.store.contacts[contact.id].mail.password.value == SECRET
 
 
 @pytest.mark.parametrize(
     "change", [{"server": "elsewhere.example"}, {"port": 2525}, {"security": "none", "user": ""}], ids=str
 )
-async def test_a_secret_is_not_sent_to_another_server_than_it_was_given_for(
-    service: Notifications, world: World, change: dict[str, object]
+async def test_stored_password_is_not_reused_when_mail_server_changes(
+    service: Notifications, harness: NotificationHarness, change: dict[str, object]
 ) -> None:
-    (contact,) = (await service.put_contact(_new(), ADMINISTRATOR)).contacts
+    (contact,) = (await service.put_contact(_new_contact(), ADMINISTRATOR)).contacts
     for name, value in change.items():
         setattr(contact.mail, name, value)
     with pytest.raises(Refused, match="password: give it again"):
@@ -109,7 +113,7 @@ async def test_a_secret_is_not_sent_to_another_server_than_it_was_given_for(
         assert (await service.test(contact, ADMINISTRATOR)).sent
 
 
-async def test_a_new_url_needs_its_key_again(service: Notifications) -> None:
+async def test_webhook_key_is_required_again_when_url_changes(service: Notifications) -> None:
     hook = pb.Webhook(url=pb.Secret(value="https://a.example/x"), key=pb.Secret(value=SECRET))
     settings = await service.put_contact(pb.Contact(name="hook", language="ko", webhook=hook), ADMINISTRATOR)
     (contact,) = settings.contacts
@@ -119,50 +123,52 @@ async def test_a_new_url_needs_its_key_again(service: Notifications) -> None:
         await service.put_contact(contact, ADMINISTRATOR)
 
 
-async def test_the_test_button_says_what_the_other_side_says(service: Notifications, world: World) -> None:
-    answer = await service.test(_new(), ADMINISTRATOR)
-    assert (answer.sent, answer.answer) == (True, "250 OK")
-    world.refusal = "535 5.7.8 wrong password"
-    answer = await service.test(_new(), ADMINISTRATOR)
-    assert (answer.sent, answer.answer) == (False, "535 5.7.8 wrong password")
+async def test_contact_test_returns_server_response(service: Notifications, harness: NotificationHarness) -> None:
+    response = await service.test(_new_contact(), ADMINISTRATOR)
+    assert (response.sent, response.answer) == (True, "250 OK")
+    harness.send_error = "535 5.7.8 wrong password"
+    response = await service.test(_new_contact(), ADMINISTRATOR)
+    assert (response.sent, response.answer) == (False, "535 5.7.8 wrong password")
 
 
-async def test_a_contact_that_was_mended_gets_at_once_what_waited(service: Notifications, world: World) -> None:
-    (contact,) = (await service.put_contact(_new(), ADMINISTRATOR)).contacts
-    world.refusal = "535 wrong password"
-    await world.tell(event("GroupFailed", world.now))
-    await world.pass_time(7200, 10)
-    (shown_now,) = (await service.get(pb.GetNotificationsRequest(), ADMINISTRATOR)).contacts
-    assert shown_now.trouble == "535 wrong password"
-    world.refusal = ""
+async def test_pending_messages_are_sent_immediately_when_contact_is_fixed(
+    service: Notifications, harness: NotificationHarness
+) -> None:
+    (contact,) = (await service.put_contact(_new_contact(), ADMINISTRATOR)).contacts
+    harness.send_error = "535 wrong password"
+    await harness.publish(event("GroupFailed", harness.now))
+    await harness.advance(7200, 10)
+    (listed,) = (await service.get(pb.GetNotificationsRequest(), ADMINISTRATOR)).contacts
+    assert listed.trouble == "535 wrong password"
+    harness.send_error = ""
     contact.mail.password.value = "right"
     await service.put_contact(contact, ADMINISTRATOR)
-    await world.pass_time(1)
-    assert len(world.subjects()) == 1
+    await harness.advance(1)
+    assert len(harness.take_subjects()) == 1
 
 
-def _wrong(change: Callable[[pb.Contact], object]) -> pb.Contact:
-    made = _new()
-    change(made)
-    return made
+def _invalid_contact(change: Callable[[pb.Contact], object]) -> pb.Contact:
+    contact = _new_contact()
+    change(contact)
+    return contact
 
 
 @pytest.mark.parametrize(
-    ("contact", "says"),
+    ("contact", "expected_error"),
     [
-        (_wrong(lambda c: setattr(c, "name", "two\nlines")), "name: "),
-        (_wrong(lambda c: setattr(c, "language", "de")), "ko or en"),
-        (_wrong(lambda c: setattr(c, "daily", "at noon")), "like 08:00"),
-        (_wrong(lambda c: setattr(c, "page", "manager:7443")), "like https://HOST/PATH"),
-        (_wrong(lambda c: setattr(c, "authority", "none")), "PEM"),
-        (_wrong(lambda c: c.ClearField("mail")), "say how"),
-        (_new(security="none"), "give starttls or tls"),
-        (_new(server="mail.example/x"), "server: "),
-        (_new(port=70000), "port: "),
-        (_new(sender="hasys"), "sender: 'hasys' is no address"),
-        (_wrong(lambda c: c.mail.recipients.append("a@b.example\r\nBcc: c@d.example")), "is no address"),
-        (_wrong(lambda c: c.mail.recipients.append("a@b.example, c@d.example")), "is no address"),
-        (_wrong(lambda c: c.mail.ClearField("recipients")), "recipients: "),
+        (_invalid_contact(lambda c: setattr(c, "name", "two\nlines")), "name: "),
+        (_invalid_contact(lambda c: setattr(c, "language", "de")), "ko or en"),
+        (_invalid_contact(lambda c: setattr(c, "daily", "at noon")), "like 08:00"),
+        (_invalid_contact(lambda c: setattr(c, "page", "manager:7443")), "like https://HOST/PATH"),
+        (_invalid_contact(lambda c: setattr(c, "authority", "none")), "PEM"),
+        (_invalid_contact(lambda c: c.ClearField("mail")), "say how"),
+        (_new_contact(security="none"), "give starttls or tls"),
+        (_new_contact(server="mail.example/x"), "server: "),
+        (_new_contact(port=70000), "port: "),
+        (_new_contact(sender="hasys"), "sender: 'hasys' is no address"),
+        (_invalid_contact(lambda c: c.mail.recipients.append("a@b.example\r\nBcc: c@d.example")), "is no address"),
+        (_invalid_contact(lambda c: c.mail.recipients.append("a@b.example, c@d.example")), "is no address"),
+        (_invalid_contact(lambda c: c.mail.ClearField("recipients")), "recipients: "),
         (pb.Contact(name="x", language="ko", syslog=pb.Syslog(server="x", protocol="http")), "protocol: "),
         (pb.Contact(name="x", language="ko", webhook=pb.Webhook(url=pb.Secret(value="file:///etc/passwd"))), "url: "),
         (pb.Contact(name="x", language="ko", service=pb.Service(url=pb.Secret(value="no-such://x"))), "Apprise"),
@@ -178,18 +184,20 @@ def _wrong(change: Callable[[pb.Contact], object]) -> pb.Contact:
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_contact_that_cannot_be_told_is_refused_with_what_is_wrong(contact: pb.Contact, says: str) -> None:
-    def take() -> None:
-        keep_secrets(contact, None)
-        check(contact)
+def test_invalid_contact_is_refused_with_reason(contact: pb.Contact, expected_error: str) -> None:
+    def validate() -> None:
+        restore_secrets(contact, None)
+        check_contact(contact)
 
-    with pytest.raises(Refused, match=says):
-        take()
+    with pytest.raises(Refused, match=expected_error):
+        validate()
 
 
-async def test_a_deleted_contact_takes_its_own_rules_along(service: Notifications, world: World) -> None:
-    (first,) = (await service.put_contact(_new(), ADMINISTRATOR)).contacts
-    world.book.put_contact(mail("other"))
+async def test_deleting_contact_deletes_rules_that_have_no_other_contact(
+    service: Notifications, harness: NotificationHarness
+) -> None:
+    (first,) = (await service.put_contact(_new_contact(), ADMINISTRATOR)).contacts
+    harness.store.put_contact(mail_contact("other"))
     await service.put_rule(pb.Rule(contacts=[first.id, "other"], grade="Normal"), ADMINISTRATOR)
     settings = await service.delete_contact(pb.DeleteContactRequest(id=first.id), ADMINISTRATOR)
     assert [(list(rule.contacts), rule.grade) for rule in settings.rules] == [(["other"], "Normal")]
@@ -198,37 +206,39 @@ async def test_a_deleted_contact_takes_its_own_rules_along(service: Notification
 
 
 # ------------------------------------------------------------ silences
-def _silence(world: World, cluster: str, group: str, seconds: float = 3600) -> pb.SilenceEntry:
-    made = pb.SilenceEntry(cluster=cluster, group=group, reason="점검")
-    made.until.FromSeconds(int(world.now + seconds))
-    return made
+def _silence(world: NotificationHarness, cluster: str, group: str, seconds: float = 3600) -> pb.SilenceEntry:
+    entry = pb.SilenceEntry(cluster=cluster, group=group, reason="점검")
+    entry.until.FromSeconds(int(world.now + seconds))
+    return entry
 
 
-async def test_whoever_operates_a_group_may_silence_it_and_nothing_else(service: Notifications, world: World) -> None:
-    answer = await service.silence(_silence(world, "c1", "web"), KIM)
-    (entry,) = answer.silences
+async def test_operator_can_silence_only_own_group(service: Notifications, harness: NotificationHarness) -> None:
+    response = await service.silence(_silence(harness, "c1", "web"), KIM)
+    (entry,) = response.silences
     assert (entry.person, entry.reason) == ("kim", "점검")
-    for asker, cluster, group in ((KIM, "c1", "db"), (KIM, "c1", ""), (KIM, "", "web"), (LEE, "c1", "web")):
+    for requester, cluster, group in ((KIM, "c1", "db"), (KIM, "c1", ""), (KIM, "", "web"), (LEE, "c1", "web")):
         with pytest.raises(Denied):
-            await service.silence(_silence(world, cluster, group), asker)
+            await service.silence(_silence(harness, cluster, group), requester)
     with pytest.raises(Denied):
         await service.end_silence(pb.EndSilenceRequest(id=entry.id), LEE)
-    widened = _silence(world, "c1", "web")
-    widened.id = (await service.silence(_silence(world, "c1", ""), ADMINISTRATOR)).silences[-1].id
+    widened = _silence(harness, "c1", "web")
+    widened.id = (await service.silence(_silence(harness, "c1", ""), ADMINISTRATOR)).silences[-1].id
     with pytest.raises(Denied):
         await service.silence(widened, KIM)
     assert len((await service.end_silence(pb.EndSilenceRequest(id=entry.id), KIM)).silences) == 1
 
 
 @pytest.mark.parametrize("seconds", [-1, 367 * 86400])
-async def test_a_silence_has_an_end(service: Notifications, world: World, seconds: float) -> None:
+async def test_silence_is_refused_when_end_is_past_or_too_far_ahead(
+    service: Notifications, harness: NotificationHarness, seconds: float
+) -> None:
     with pytest.raises(Refused, match="until"):
-        await service.silence(_silence(world, "c1", "", seconds), ADMINISTRATOR)
+        await service.silence(_silence(harness, "c1", "", seconds), ADMINISTRATOR)
 
 
-def test_a_contact_is_shown_as_it_is_but_for_its_secrets() -> None:
-    contact = _new()
-    seen = shown(contact)
-    assert (seen.mail.password.value, seen.mail.password.known) == ("", True)
-    seen.mail.password.CopyFrom(contact.mail.password)
-    assert seen == contact
+def test_without_secrets_removes_only_secrets() -> None:
+    contact = _new_contact()
+    redacted = without_secrets(contact)
+    assert (redacted.mail.password.value, redacted.mail.password.known) == ("", True)
+    redacted.mail.password.CopyFrom(contact.mail.password)
+    assert redacted == contact

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.manager.telling.rules import check, is_open, is_silent, matches, readers
+from hasys.manager.telling.rules import check_rule, is_rule_active, is_silenced, rule_matches, select_contacts
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from tests.proofs import proves
@@ -14,12 +14,12 @@ HOUR = 3600.0
 pytestmark = proves("F6")
 
 
-def _rule(**parts: object) -> pb.Rule:
-    return pb.Rule(**{"contacts": ["kim"], "grade": "Warning", **parts})  # type: ignore[arg-type]
+def _rule(**fields: object) -> pb.Rule:
+    return pb.Rule(**{"contacts": ["kim"], "grade": "Warning", **fields})  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("rule", "told"),
+    ("rule", "matches"),
     [
         (_rule(), True),
         (_rule(off=True), False),
@@ -34,18 +34,18 @@ def _rule(**parts: object) -> pb.Rule:
         (_rule(groups=["db"], labels=["hasys.business-group=paint"]), True),
     ],
 )
-def test_a_rule_tells_what_it_names(rule: pb.Rule, told: bool) -> None:
-    found = incident(event("ResourceFailed"), labels={"hasys.business-group": "paint"})
-    assert matches(rule, found) is told
+def test_rule_matches_by_severity_cluster_group_and_label(rule: pb.Rule, matches: bool) -> None:
+    failure = incident(event("ResourceFailed"), labels={"hasys.business-group": "paint"})
+    assert rule_matches(rule, failure) is matches
 
 
-def test_what_concerns_no_group_is_for_rules_without_groups() -> None:
+def test_node_incident_matches_only_rules_without_groups() -> None:
     lost = incident(event("NodeLost"))
-    assert readers([_rule(), _rule(contacts=["lee"], groups=["web"])], lost) == {"kim"}
+    assert select_contacts([_rule(), _rule(contacts=["lee"], groups=["web"])], lost) == {"kim"}
 
 
 @pytest.mark.parametrize(
-    ("hours", "open_at", "closed_at"),
+    ("hours", "active_hours", "inactive_hours"),
     [
         (pb.Hours(begin="08:00", end="18:00"), [8, 17.99], [7.99, 18, 23]),
         (pb.Hours(begin="22:00", end="06:00"), [22, 23.5, 24 + 5.9], [21.9, 24 + 6, 12]),
@@ -54,34 +54,34 @@ def test_what_concerns_no_group_is_for_rules_without_groups() -> None:
         (pb.Hours(begin="08:00", end="18:00", time_zone="Asia/Seoul"), [-1, 8.9], [9, 17]),
     ],
 )
-def test_hours_are_those_of_the_rules_own_zone_and_may_pass_midnight(
-    hours: pb.Hours, open_at: list[float], closed_at: list[float]
+def test_rule_hours_use_rule_time_zone_and_can_span_midnight(
+    hours: pb.Hours, active_hours: list[float], inactive_hours: list[float]
 ) -> None:
     rule = _rule(hours=hours)
-    check(rule)
-    assert [hour for hour in open_at if not is_open(rule, MONDAY + hour * HOUR)] == []
-    assert [hour for hour in closed_at if is_open(rule, MONDAY + hour * HOUR)] == []
+    check_rule(rule)
+    assert [hour for hour in active_hours if not is_rule_active(rule, MONDAY + hour * HOUR)] == []
+    assert [hour for hour in inactive_hours if is_rule_active(rule, MONDAY + hour * HOUR)] == []
 
 
-def test_a_zone_that_this_machine_does_not_know_keeps_no_message_back() -> None:
-    assert is_open(_rule(hours=pb.Hours(begin="08:00", end="18:00", time_zone="Mars/Base")), MONDAY + 9 * HOUR)
+def test_rule_stays_usable_when_time_zone_is_unknown_on_host() -> None:
+    assert is_rule_active(_rule(hours=pb.Hours(begin="08:00", end="18:00", time_zone="Mars/Base")), MONDAY + 9 * HOUR)
 
 
-def test_a_silence_covers_its_group_until_its_end() -> None:
+def test_silence_covers_its_scope_until_it_expires() -> None:
     web, lost = incident(event("GroupFailed")), incident(event("NodeLost"))
     entry = pb.SilenceEntry(cluster="c1", group="web")
     entry.until.FromSeconds(int(MONDAY + HOUR))
-    assert is_silent([entry], web, MONDAY)
-    assert not is_silent([entry], lost, MONDAY)
-    assert not is_silent([entry], web, MONDAY + HOUR)
+    assert is_silenced([entry], web, MONDAY)
+    assert not is_silenced([entry], lost, MONDAY)
+    assert not is_silenced([entry], web, MONDAY + HOUR)
     entry.group = ""
-    assert is_silent([entry], lost, MONDAY)
+    assert is_silenced([entry], lost, MONDAY)
     entry.cluster = "c2"
-    assert not is_silent([entry], lost, MONDAY)
+    assert not is_silenced([entry], lost, MONDAY)
 
 
 @pytest.mark.parametrize(
-    ("rule", "says"),
+    ("rule", "expected_error"),
     [
         (_rule(contacts=[]), "contacts"),
         (_rule(grade="Loud"), "Normal, Warning or Critical"),
@@ -94,6 +94,6 @@ def test_a_silence_covers_its_group_until_its_end() -> None:
         (_rule(hours=pb.Hours(days=[0])), "Monday"),
     ],
 )
-def test_a_rule_that_could_never_tell_is_refused_with_what_is_wrong(rule: pb.Rule, says: str) -> None:
-    with pytest.raises(Refused, match=says):
-        check(rule)
+def test_invalid_rule_is_refused_with_reason(rule: pb.Rule, expected_error: str) -> None:
+    with pytest.raises(Refused, match=expected_error):
+        check_rule(rule)

@@ -17,22 +17,22 @@ import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 from hasys.manager.database import Database
-from hasys.manager.home import Home
-from hasys.manager.telling.teller import by_thread
-from hasys.manager.telling.ways import NotSent, trap
-from hasys.manager.telling.ways.webhook import signature
-from hasys.manager.telling.wording import Message, Writer
+from hasys.manager.home import DataDirectory
+from hasys.manager.telling.teller import send_in_thread
+from hasys.manager.telling.ways import SendError, trap
+from hasys.manager.telling.ways.webhook import sign
+from hasys.manager.telling.wording import Message, MessageFormatter
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.proofs import proves
 from tests.unit.manager.telling.happenings import event, failover, incident
-from tests.unit.manager.telling.world import NOON, World
+from tests.unit.manager.telling.world import NOON, NotificationHarness
 
 pytestmark = [
     pytest.mark.anyio,
     proves("F7", "F15"),
     pytest.mark.filterwarnings("ignore:'imghdr'"),  # a library of Apprise
 ]
-HERE = "127.0.0.1"
+LOOPBACK = "127.0.0.1"
 PASSWORD = "비밀 word"
 
 
@@ -42,36 +42,36 @@ def anyio_backend() -> str:
 
 
 @pytest.fixture(scope="module")
-def home(tmp_path_factory: pytest.TempPathFactory) -> Home:
-    made = Home(tmp_path_factory.mktemp("home"))
-    made.certificate()
-    return made
+def data_directory(tmp_path_factory: pytest.TempPathFactory) -> DataDirectory:
+    directory = DataDirectory(tmp_path_factory.mktemp("home"))
+    directory.default_certificate()
+    return directory
 
 
 @pytest.fixture
-def authority(home: Home) -> str:
-    return home.certificate()[0].read_text()
+def ca_pem(data_directory: DataDirectory) -> str:
+    return data_directory.default_certificate()[0].read_text()
 
 
 @pytest.fixture
-def served(home: Home) -> ssl.SSLContext:
-    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    made.load_cert_chain(*home.certificate())
-    return made
+def server_context(data_directory: DataDirectory) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*data_directory.default_certificate())
+    return context
 
 
-def _message(contact: pb.Contact, *texts: str) -> Message:
-    failed = [event("GroupFailed", NOON, cause=text) for text in texts or ("재고 full",)]
-    return Writer(contact).about([incident(*failed)], "k1", NOON)
+def _message(contact: pb.Contact, *causes: str) -> Message:
+    failed = [event("GroupFailed", NOON, cause=cause) for cause in causes or ("재고 full",)]
+    return MessageFormatter(contact).incident_message([incident(*failed)], "k1", NOON)
 
 
 # ------------------------------------------------------------ mail
-class Box:
+class Mailbox:
     """Takes mail as a mail server does."""
 
     def __init__(self) -> None:
         self.mails: list[EmailMessage] = []
-        self.answer = "250 OK queued as 4711"
+        self.data_reply = "250 OK queued as 4711"
         self.greylisted: set[str] = set()
         self.recipients: list[list[str]] = []
 
@@ -87,45 +87,47 @@ class Box:
         assert isinstance(envelope.content, bytes)
         self.mails.append(message_from_bytes(envelope.content, _class=EmailMessage, policy=default))  # type: ignore[arg-type]
         self.recipients.append(envelope.rcpt_tos)
-        return self.answer
+        return self.data_reply
 
 
-def _login(server: SMTP, session: Session, envelope: Envelope, mechanism: str, data: object) -> AuthResult:
-    right = isinstance(data, LoginPassword) and data.password == PASSWORD.encode()
-    return AuthResult(success=right, handled=False)
+def _authenticate(server: SMTP, session: Session, envelope: Envelope, mechanism: str, data: object) -> AuthResult:
+    is_valid = isinstance(data, LoginPassword) and data.password == PASSWORD.encode()
+    return AuthResult(success=is_valid, handled=False)
 
 
 @asynccontextmanager
-async def _mail_server(box: Box, security: str, served: ssl.SSLContext) -> AsyncIterator[int]:
-    tls = served if security == "starttls" else None
+async def _mail_server(mailbox: Mailbox, security: str, server_tls: ssl.SSLContext) -> AsyncIterator[int]:
+    tls = server_tls if security == "starttls" else None
 
     def serve() -> SMTP:
         return SMTP(
-            box, hostname="mail.example", tls_context=tls, require_starttls=tls is not None, authenticator=_login,
+            mailbox, hostname="mail.example", tls_context=tls, require_starttls=tls is not None, authenticator=_authenticate,
             auth_require_tls=tls is not None, enable_SMTPUTF8=True,
         )  # fmt: skip
 
     loop = asyncio.get_running_loop()
-    async with await loop.create_server(serve, HERE, 0, ssl=served if security == "tls" else None) as server:
+    async with await loop.create_server(serve, LOOPBACK, 0, ssl=server_tls if security == "tls" else None) as server:
         yield server.sockets[0].getsockname()[1]
 
 
-def _mail(port: int, authority: str, **parts: object) -> pb.Contact:
+def _mail_contact(port: int, authority: str, **overrides: object) -> pb.Contact:
     settings = {
-        "server": HERE, "port": port, "security": "starttls", "user": "hasys", "password": pb.Secret(value=PASSWORD),
-        "sender": "하시스 <hasys@example.com>", "recipients": ["김 철수 <kim@example.com>", "lee@example.com"], **parts,
+        "server": LOOPBACK, "port": port, "security": "starttls", "user": "hasys", "password": pb.Secret(value=PASSWORD),
+        "sender": "하시스 <hasys@example.com>", "recipients": ["김 철수 <kim@example.com>", "lee@example.com"], **overrides,
     }  # fmt: skip
     return pb.Contact(id="c", name="c", language="ko", authority=authority, mail=pb.Mail(**settings))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("security", ["starttls", "tls"])
-async def test_mail_arrives_with_tls_and_a_login(security: str, served: ssl.SSLContext, authority: str) -> None:
-    box = Box()
-    async with _mail_server(box, security, served) as port:
-        contact = _mail(port, authority, security=security)
+async def test_mail_is_delivered_with_tls_and_authentication(
+    security: str, server_context: ssl.SSLContext, ca_pem: str
+) -> None:
+    mailbox = Mailbox()
+    async with _mail_server(mailbox, security, server_context) as port:
+        contact = _mail_contact(port, ca_pem, security=security)
         message = _message(contact, "x" * 3000 + "\r\nBcc: all@example.com", ".", "<script>")
-        assert await by_thread(contact, message) == "OK queued as 4711"
-    (mail,) = box.mails
+        assert await send_in_thread(contact, message) == "OK queued as 4711"
+    (mail,) = mailbox.mails
     assert mail["Subject"] == message.subject
     assert str(mail["To"]) == "김 철수 <kim@example.com>, lee@example.com"
     assert str(mail["From"]) == "하시스 <hasys@example.com>"
@@ -133,54 +135,54 @@ async def test_mail_arrives_with_tls_and_a_login(security: str, served: ssl.SSLC
     assert mail.get_content().replace("\r\n", "\n") == message.text
 
 
-async def test_the_answer_of_a_mail_server_is_told_word_for_word(served: ssl.SSLContext, authority: str) -> None:
-    box = Box()
-    async with _mail_server(box, "starttls", served) as port:
+async def test_mail_server_reply_is_reported_verbatim(server_context: ssl.SSLContext, ca_pem: str) -> None:
+    mailbox = Mailbox()
+    async with _mail_server(mailbox, "starttls", server_context) as port:
 
-        async def refusal(**parts: object) -> str:
-            contact = _mail(**{"port": port, "authority": authority, **parts})  # type: ignore[arg-type]
-            with pytest.raises(NotSent) as refused:
-                await by_thread(contact, _message(contact))
-            return str(refused.value)
+        async def send_error(**overrides: object) -> str:
+            contact = _mail_contact(**{"port": port, "authority": ca_pem, **overrides})  # type: ignore[arg-type]
+            with pytest.raises(SendError) as raised:
+                await send_in_thread(contact, _message(contact))
+            return str(raised.value)
 
-        assert await refusal(password=pb.Secret(value="wrong")) == "535 5.7.8 Authentication credentials invalid"
-        assert await refusal(recipients=["nobody@example.com"]) == "nobody@example.com: 550 no such mailbox"
-        assert await refusal(authority="") == "certificate refused: self-signed certificate"
-        assert "refused" in await refusal(port=_closed_port())
-        box.answer = "452 mailbox\tfull"
-        assert await refusal() == "452 mailbox full"
-        box.answer = "250 OK"
-        contact = _mail(port, authority, recipients=["kim@example.com", "nobody@example.com"])
-        answer = await by_thread(contact, _message(contact))
-        assert answer == "OK; nobody@example.com: 550 no such mailbox"
+        assert await send_error(password=pb.Secret(value="wrong")) == "535 5.7.8 Authentication credentials invalid"
+        assert await send_error(recipients=["nobody@example.com"]) == "nobody@example.com: 550 no such mailbox"
+        assert await send_error(authority="") == "certificate refused: self-signed certificate"
+        assert "refused" in await send_error(port=_closed_port())
+        mailbox.data_reply = "452 mailbox\tfull"
+        assert await send_error() == "452 mailbox full"
+        mailbox.data_reply = "250 OK"
+        contact = _mail_contact(port, ca_pem, recipients=["kim@example.com", "nobody@example.com"])
+        reply = await send_in_thread(contact, _message(contact))
+        assert reply == "OK; nobody@example.com: 550 no such mailbox"
 
 
-async def test_a_greylisted_recipient_gets_the_mail_later_and_the_others_only_once(
-    served: ssl.SSLContext, authority: str, database: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_greylisted_recipient_is_retried_without_duplicates_for_others(
+    server_context: ssl.SSLContext, ca_pem: str, database: Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    box, world = Box(), World(database, tmp_path)
-    box.greylisted.add("lee@example.com")
-    monkeypatch.setattr(world, "_send", by_thread)
-    async with _mail_server(box, "starttls", served) as port:
-        await world.start()
-        world.book.put_contact(_mail(port, authority))
-        world.book.put_rule(pb.Rule(id="r1", contacts=["c"], grade="Warning"))
-        await world.tell(event("GroupFailed", world.now))
-        await world.pass_time(60, 2)
-        assert [one.state for one in await world.book.deliveries("", 10)] == ["waiting"]
-        box.greylisted.clear()
-        await world.start()
-        await world.pass_time(60, 2)
-    assert box.recipients == [["kim@example.com"], ["lee@example.com"]]
-    assert [one.state for one in await world.book.deliveries("", 10)] == ["delivered"]
+    mailbox, harness = Mailbox(), NotificationHarness(database, tmp_path)
+    mailbox.greylisted.add("lee@example.com")
+    monkeypatch.setattr(harness, "_send", send_in_thread)
+    async with _mail_server(mailbox, "starttls", server_context) as port:
+        await harness.start()
+        harness.store.put_contact(_mail_contact(port, ca_pem))
+        harness.store.put_rule(pb.Rule(id="r1", contacts=["c"], grade="Warning"))
+        await harness.publish(event("GroupFailed", harness.now))
+        await harness.advance(60, 2)
+        assert [delivery.state for delivery in await harness.store.deliveries("", 10)] == ["waiting"]
+        mailbox.greylisted.clear()
+        await harness.start()
+        await harness.advance(60, 2)
+    assert mailbox.recipients == [["kim@example.com"], ["lee@example.com"]]
+    assert [delivery.state for delivery in await harness.store.deliveries("", 10)] == ["delivered"]
 
 
 def _closed_port() -> int:
     import socket
 
-    with socket.socket() as taken:
-        taken.bind((HERE, 0))
-        return int(taken.getsockname()[1])
+    with socket.socket() as sock:
+        sock.bind((LOOPBACK, 0))
+        return int(sock.getsockname()[1])
 
 
 # ------------------------------------------------------------ web servers
@@ -188,147 +190,155 @@ Requests = list[tuple[str, dict[str, str], bytes]]
 
 
 @asynccontextmanager
-async def _web_server(answer: str, served: ssl.SSLContext | None = None) -> AsyncIterator[tuple[int, Requests]]:
+async def _web_server(status: str, server_tls: ssl.SSLContext | None = None) -> AsyncIterator[tuple[int, Requests]]:
     """Gives this answer to everybody."""
-    asked: Requests = []
+    requests: Requests = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")
         headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in head[1:] if line)}
         body = await reader.readexactly(int(headers.get("content-length", 0)))
-        asked.append((head[0], headers, body))
-        writer.write(f"HTTP/1.1 {answer}\r\nConnection: close\r\n\r\nthe answer\n".encode())
+        requests.append((head[0], headers, body))
+        writer.write(f"HTTP/1.1 {status}\r\nConnection: close\r\n\r\nthe answer\n".encode())
         await writer.drain()
         writer.close()
         with suppress(ConnectionResetError):  # whoever asked has left already
             await writer.wait_closed()
 
-    async with await asyncio.start_server(serve, HERE, 0, ssl=served) as server:
-        yield server.sockets[0].getsockname()[1], asked
+    async with await asyncio.start_server(serve, LOOPBACK, 0, ssl=server_tls) as server:
+        yield server.sockets[0].getsockname()[1], requests
 
 
-def _webhook(url: str, authority: str = "") -> pb.Contact:
-    way = pb.Webhook(url=pb.Secret(value=url), key=pb.Secret(value="whsec_c2VjcmV0"))
-    return pb.Contact(id="c", name="c", language="en", authority=authority, webhook=way)
+def _webhook_contact(url: str, ca_certificate: str = "") -> pb.Contact:
+    channel = pb.Webhook(url=pb.Secret(value=url), key=pb.Secret(value="whsec_c2VjcmV0"))
+    return pb.Contact(id="c", name="c", language="en", authority=ca_certificate, webhook=channel)
 
 
-async def test_a_webhook_gets_json_that_it_can_check(served: ssl.SSLContext, authority: str) -> None:
-    async with _web_server("200 OK", served) as (port, asked):
-        contact = _webhook(f"https://{HERE}:{port}/hook?for=hasys", authority)
-        assert await by_thread(contact, _message(contact)) == "200 OK: the answer"
-    ((line, headers, body),) = asked
-    assert line == "POST /hook?for=hasys HTTP/1.1"
+async def test_webhook_receives_signed_json(server_context: ssl.SSLContext, ca_pem: str) -> None:
+    async with _web_server("200 OK", server_context) as (port, requests):
+        contact = _webhook_contact(f"https://{LOOPBACK}:{port}/hook?for=hasys", ca_pem)
+        assert await send_in_thread(contact, _message(contact)) == "200 OK: the answer"
+    ((request_line, headers, body),) = requests
+    assert request_line == "POST /hook?for=hasys HTTP/1.1"
     assert headers["webhook-id"] == "k1"
-    assert headers["webhook-signature"] == signature("whsec_c2VjcmV0", "k1", headers["webhook-timestamp"], body)
-    told = json.loads(body)
-    assert (told["grade"], told["subject"]) == ("Critical", "[Critical] web failed: 재고 full - factory")
-    assert told["incidents"][0]["events"][0]["reason"] == "GroupFailed"
+    assert headers["webhook-signature"] == sign("whsec_c2VjcmV0", "k1", headers["webhook-timestamp"], body)
+    payload = json.loads(body)
+    assert (payload["grade"], payload["subject"]) == ("Critical", "[Critical] web failed: 재고 full - factory")
+    assert payload["incidents"][0]["events"][0]["reason"] == "GroupFailed"
 
 
-def test_signatures_are_those_of_the_standard() -> None:
+def test_signature_matches_standard_webhooks_example() -> None:
     # the example of its specification
-    made = signature(
+    signature = sign(
         "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", b'{"test": 2432232314}'
     )
-    assert made == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+    assert signature == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 
 
-async def test_a_redirection_is_told_and_not_followed() -> None:
-    async with _web_server("200 OK") as (inner, reached):
-        async with _web_server(f"302 Found\r\nLocation: http://{HERE}:{inner}/") as (port, _):
+async def test_redirect_is_reported_and_not_followed() -> None:
+    async with _web_server("200 OK") as (target_port, target_requests):
+        async with _web_server(f"302 Found\r\nLocation: http://{LOOPBACK}:{target_port}/") as (port, _):
             for contact in (
-                _webhook(f"http://{HERE}:{port}/"),
+                _webhook_contact(f"http://{LOOPBACK}:{port}/"),
                 pb.Contact(
-                    name="c", language="en", heartbeat=pb.Heartbeat(url=pb.Secret(value=f"http://{HERE}:{port}"))
+                    name="c", language="en", heartbeat=pb.Heartbeat(url=pb.Secret(value=f"http://{LOOPBACK}:{port}"))
                 ),
                 pb.Contact(
                     name="c",
                     language="en",
-                    service=pb.Service(url=pb.Secret(value=f"json://{HERE}:{port}/?redirect=yes")),
+                    service=pb.Service(url=pb.Secret(value=f"json://{LOOPBACK}:{port}/?redirect=yes")),
                 ),
             ):
-                with pytest.raises(NotSent, match="302"):
-                    await by_thread(contact, _message(contact))
-        assert reached == []
+                with pytest.raises(SendError, match="302"):
+                    await send_in_thread(contact, _message(contact))
+        assert target_requests == []
 
 
-async def test_a_service_of_apprise_is_told_and_its_refusal_too() -> None:
-    for answer, sent in (("200 OK", True), ("429 Too Many Requests", False)):
-        async with _web_server(answer) as (port, asked):
+async def test_apprise_service_reports_success_and_failure() -> None:
+    for status, succeeds in (("200 OK", True), ("429 Too Many Requests", False)):
+        async with _web_server(status) as (port, requests):
             contact = pb.Contact(
-                name="c", language="en", service=pb.Service(url=pb.Secret(value=f"json://{HERE}:{port}"))
+                name="c", language="en", service=pb.Service(url=pb.Secret(value=f"json://{LOOPBACK}:{port}"))
             )
             message = _message(contact)
-            if sent:
-                assert await by_thread(contact, message) == "Sent JSON POST notification."
-                assert json.loads(asked[0][2])["title"] == message.subject
+            if succeeds:
+                assert await send_in_thread(contact, message) == "Sent JSON POST notification."
+                assert json.loads(requests[0][2])["title"] == message.subject
             else:
-                with pytest.raises(NotSent, match="429"):
-                    await by_thread(contact, message)
+                with pytest.raises(SendError, match="429"):
+                    await send_in_thread(contact, message)
 
 
 @pytest.mark.parametrize("trusted_by", ["contact", "machine", "nobody"])
-async def test_a_service_with_a_private_ca_is_reached_if_the_contact_or_the_machine_trusts_it(
-    trusted_by: str, served: ssl.SSLContext, home: Home, authority: str, monkeypatch: pytest.MonkeyPatch
+async def test_apprise_service_with_private_ca_needs_trust_from_contact_or_host(
+    trusted_by: str,
+    server_context: ssl.SSLContext,
+    data_directory: DataDirectory,
+    ca_pem: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
     if trusted_by == "machine":
-        monkeypatch.setenv("SSL_CERT_FILE", str(home.certificate()[0]))
-    async with _web_server("200 OK", served) as (port, asked):
-        service = pb.Service(url=pb.Secret(value=f"jsons://{HERE}:{port}"))
-        contact = pb.Contact(language="en", service=service, authority=authority if trusted_by == "contact" else "")
-        with pytest.raises(NotSent) if trusted_by == "nobody" else nullcontext():
-            await by_thread(contact, _message(contact))
-    assert len(asked) == (trusted_by != "nobody")
+        monkeypatch.setenv("SSL_CERT_FILE", str(data_directory.default_certificate()[0]))
+    async with _web_server("200 OK", server_context) as (port, requests):
+        service = pb.Service(url=pb.Secret(value=f"jsons://{LOOPBACK}:{port}"))
+        contact = pb.Contact(language="en", service=service, authority=ca_pem if trusted_by == "contact" else "")
+        with pytest.raises(SendError) if trusted_by == "nobody" else nullcontext():
+            await send_in_thread(contact, _message(contact))
+    assert len(requests) == (trusted_by != "nobody")
 
 
 # ------------------------------------------------------------ syslog, traps
-class _Datagrams(asyncio.DatagramProtocol):
+class _DatagramCollector(asyncio.DatagramProtocol):
     def __init__(self) -> None:
-        self.got: asyncio.Queue[bytes] = asyncio.Queue()
+        self.received: asyncio.Queue[bytes] = asyncio.Queue()
 
     def datagram_received(self, data: bytes, addr: object) -> None:
-        self.got.put_nowait(data)
+        self.received.put_nowait(data)
 
 
 @asynccontextmanager
-async def _datagrams() -> AsyncIterator[tuple[int, asyncio.Queue[bytes]]]:
-    transport, protocol = await asyncio.get_running_loop().create_datagram_endpoint(_Datagrams, (HERE, 0))
+async def _udp_server() -> AsyncIterator[tuple[int, asyncio.Queue[bytes]]]:
+    transport, protocol = await asyncio.get_running_loop().create_datagram_endpoint(_DatagramCollector, (LOOPBACK, 0))
     try:
-        yield transport.get_extra_info("sockname")[1], protocol.got
+        yield transport.get_extra_info("sockname")[1], protocol.received
     finally:
         transport.close()
 
 
-def _syslog(port: int, protocol: str, authority: str = "") -> pb.Contact:
-    way = pb.Syslog(server=HERE, port=port, protocol=protocol)
-    return pb.Contact(name="c", language="en", authority=authority, syslog=way)
+def _syslog_contact(port: int, protocol: str, ca_certificate: str = "") -> pb.Contact:
+    channel = pb.Syslog(server=LOOPBACK, port=port, protocol=protocol)
+    return pb.Contact(name="c", language="en", authority=ca_certificate, syslog=channel)
 
 
-async def test_syslog_gets_a_line_for_each_event() -> None:
-    async with _datagrams() as (port, got):
-        contact = _syslog(port, "udp")
-        await by_thread(contact, Writer(contact).about([incident(*failover(NOON))], "k", NOON))
-        lines = [got.get_nowait().decode() for _ in range(3)]
+async def test_syslog_receives_one_line_per_event() -> None:
+    async with _udp_server() as (port, received):
+        contact = _syslog_contact(port, "udp")
+        await send_in_thread(
+            contact, MessageFormatter(contact).incident_message([incident(*failover(NOON))], "k", NOON)
+        )
+        lines = [received.get_nowait().decode() for _ in range(3)]
     assert lines[0].startswith("<28>1 2025-12-29T12:00:00.000Z ")
     assert lines[0].endswith(" FailoverStarted - \ufefffactory/web: web fails over from n1 to n2: n1 is lost")
     assert lines[2].startswith("<29>1 2025-12-29T12:00:01.400Z ")
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "tls"])
-async def test_syslog_by_a_stream_counts_its_bytes(protocol: str, served: ssl.SSLContext, authority: str) -> None:
-    got: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+async def test_syslog_over_stream_uses_octet_counting(
+    protocol: str, server_context: ssl.SSLContext, ca_pem: str
+) -> None:
+    received: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        got.set_result(await reader.read())
+        received.set_result(await reader.read())
         writer.close()
 
-    tls = served if protocol == "tls" else None
-    async with await asyncio.start_server(serve, HERE, 0, ssl=tls) as server:
-        contact = _syslog(server.sockets[0].getsockname()[1], protocol, authority)
-        await by_thread(contact, _message(contact, "재고\nfull", "x" * 5000))
-        stream = await got
+    tls = server_context if protocol == "tls" else None
+    async with await asyncio.start_server(serve, LOOPBACK, 0, ssl=tls) as server:
+        contact = _syslog_contact(server.sockets[0].getsockname()[1], protocol, ca_pem)
+        await send_in_thread(contact, _message(contact, "재고\nfull", "x" * 5000))
+        stream = await received
     length, _, rest = stream.partition(b" ")
     line, rest = rest[: int(length)], rest[int(length) :]
     assert line.decode().endswith("GroupFailed - \ufefffactory/web: web failed: 재고 full")
@@ -336,35 +346,35 @@ async def test_syslog_by_a_stream_counts_its_bytes(protocol: str, served: ssl.SS
     assert int(length) == len(rest) <= 2048
 
 
-async def test_nobody_listens_is_told_where_the_network_says_so() -> None:
+async def test_syslog_reports_refused_connection() -> None:
     for protocol in ("udp", "tcp"):
-        contact = _syslog(_closed_port(), protocol)
-        with pytest.raises(NotSent, match="refused"):
-            await by_thread(contact, _message(contact))
+        contact = _syslog_contact(_closed_port(), protocol)
+        with pytest.raises(SendError, match="refused"):
+            await send_in_thread(contact, _message(contact))
 
 
-async def test_a_trap_is_sent_for_each_event() -> None:
-    async with _datagrams() as (port, got):
-        way = pb.Trap(server=HERE, port=port, community=pb.Secret(value="plant"))
-        contact = pb.Contact(name="c", language="en", trap=way)
-        await by_thread(contact, _message(contact, "재고 full"))
-        version, community, (_, error, _, bindings) = _decoded(await got.get())
+async def test_snmp_trap_is_sent_for_each_event() -> None:
+    async with _udp_server() as (port, received):
+        channel = pb.Trap(server=LOOPBACK, port=port, community=pb.Secret(value="plant"))
+        contact = pb.Contact(name="c", language="en", trap=channel)
+        await send_in_thread(contact, _message(contact, "재고 full"))
+        version, community, (_, error, _, bindings) = _decode_ber(await received.get())
     assert (version, community, error) == (1, b"plant", 0)
     names, values = zip(*bindings, strict=True)
-    assert names[1:3] == ("1.3.6.1.6.3.1.1.4.1.0", ".".join(map(str, (*trap.ROOT, 1, 1, 0))))
+    assert names[1:3] == ("1.3.6.1.6.3.1.1.4.1.0", ".".join(map(str, (*trap.ROOT_OID, 1, 1, 0))))
     assert values[1:] == (
-        ".".join(map(str, trap.EVENT)), 3, b"factory", b"web", b"n1", b"GroupFailed", "web failed: 재고 full".encode(),
+        ".".join(map(str, trap.EVENT_OID)), 3, b"factory", b"web", b"n1", b"GroupFailed", "web failed: 재고 full".encode(),
     )  # fmt: skip
 
 
-def _decoded(data: bytes) -> Any:
+def _decode_ber(data: bytes) -> Any:
     """One value of BER: a constructed one is the list of its parts."""
-    value, rest = _value(data)
+    value, rest = _read_ber_value(data)
     assert rest == b""
     return value
 
 
-def _value(data: bytes) -> tuple[Any, bytes]:
+def _read_ber_value(data: bytes) -> tuple[Any, bytes]:
     tag, size, start = data[0], data[1], 2
     if size & 0x80:
         start += size & 0x7F
@@ -372,11 +382,11 @@ def _value(data: bytes) -> tuple[Any, bytes]:
     body, rest = data[start : start + size], data[start + size :]
     assert len(body) == size
     if tag & 0x20:
-        parts = []
+        components = []
         while body:
-            part, body = _value(body)
-            parts.append(part)
-        return parts, rest
+            component, body = _read_ber_value(body)
+            components.append(component)
+        return components, rest
     if tag == 0x04:
         return body, rest
     if tag != 0x06:

@@ -8,7 +8,7 @@ from alembic import op
 revision = "0002"
 down_revision = "0001"
 
-_FTS5 = """words, detail=none, columnsize=0, tokenize="ascii tokenchars '_'\""""
+_FTS5_OPTIONS = """words, detail=none, columnsize=0, tokenize="ascii tokenchars '_'\""""
 
 
 def upgrade() -> None:
@@ -25,7 +25,7 @@ def upgrade() -> None:
     op.create_index("events_of_cluster", "events", ["cluster", "number", "recorded"], unique=True)
     op.create_index("events_by_grade", "events", ["grade", "id"])
     if op.get_bind().dialect.name == "sqlite":
-        op.execute(f"CREATE VIRTUAL TABLE event_words USING fts5({_FTS5})")
+        op.execute(f"CREATE VIRTUAL TABLE event_words USING fts5({_FTS5_OPTIONS})")
     else:
         op.execute("CREATE TABLE event_words (rowid bigint PRIMARY KEY, words tsvector NOT NULL)")
         op.execute("CREATE INDEX event_words_index ON event_words USING gin (words)")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlalchemy as sa
 from alembic import op
 
-from hasys.manager.past.moves import story_of
+from hasys.manager.past.moves import lifecycle_group
 from hasys.v1 import objects_pb2 as pb
 
 revision = "0004"
@@ -14,17 +14,17 @@ down_revision = "0003"
 _EVENTS = sa.table(
     "events", sa.column("id", sa.BigInteger), sa.column("event", sa.LargeBinary), sa.column("story", sa.Text)
 )
-_AT_ONCE = 5_000
+_BATCH_SIZE = 5_000
 
 
 def upgrade() -> None:
     op.add_column("events", sa.Column("story", sa.Text))
-    connection, last = op.get_bind(), -1
-    known = sa.select(_EVENTS.c.id, _EVENTS.c.event).order_by(_EVENTS.c.id).limit(_AT_ONCE)
-    put = sa.update(_EVENTS).where(_EVENTS.c.id == sa.bindparam("own")).values(story=sa.bindparam("group"))
-    while rows := connection.execute(known.where(_EVENTS.c.id > last)).all():
-        last = rows[-1].id
-        stories = [{"own": row.id, "group": story_of(pb.Event.FromString(row.event))} for row in rows]
-        if told := [one for one in stories if one["group"]]:
-            connection.execute(put, told)
+    connection, last_id = op.get_bind(), -1
+    batch = sa.select(_EVENTS.c.id, _EVENTS.c.event).order_by(_EVENTS.c.id).limit(_BATCH_SIZE)
+    update = sa.update(_EVENTS).where(_EVENTS.c.id == sa.bindparam("own")).values(story=sa.bindparam("group"))
+    while rows := connection.execute(batch.where(_EVENTS.c.id > last_id)).all():
+        last_id = rows[-1].id
+        values = [{"own": row.id, "group": lifecycle_group(pb.Event.FromString(row.event))} for row in rows]
+        if updates := [value for value in values if value["group"]]:
+            connection.execute(update, updates)
     op.create_index("events_of_story", "events", ["cluster", "story", "id"])

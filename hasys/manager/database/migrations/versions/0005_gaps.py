@@ -10,6 +10,8 @@ down_revision = "0004"
 
 
 def upgrade() -> None:
-    some = sa.text("gap IS NOT NULL")
-    op.create_index("events_after_gaps", "events", ["cluster", "id"], sqlite_where=some, postgresql_where=some)
+    follows_gap = sa.text("gap IS NOT NULL")
+    op.create_index(
+        "events_after_gaps", "events", ["cluster", "id"], sqlite_where=follows_gap, postgresql_where=follows_gap
+    )
     op.create_index("events_by_time", "events", ["cluster", "id"])

@@ -11,74 +11,74 @@ import sys
 from collections.abc import Callable
 
 
-class Refused(Exception):
+class CloudError(Exception):
     """By the cloud, with what it said."""
 
 
-def said(*words: str) -> str:
-    done = subprocess.run(words, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
-    if done.returncode:
-        raise Refused(f"{words[0]}: {(done.stderr.strip() or done.stdout.strip() or 'failed').splitlines()[-1]}")
-    return done.stdout
+def run_cli(*argv: str) -> str:
+    result = subprocess.run(argv, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
+    if result.returncode:
+        raise CloudError(f"{argv[0]}: {(result.stderr.strip() or result.stdout.strip() or 'failed').splitlines()[-1]}")
+    return result.stdout
 
 
-def away(change: Callable[[str], None], others: list[str]) -> None:
+def release_from_others(change: Callable[[str], None], others: list[str]) -> None:
     """A server that is gone for good has no address to give: if one is in the way, the cloud says so afterwards."""
     for server in others:
         try:
             change(server)
-        except Refused as e:
+        except CloudError as e:
             sys.stdout.write(f"{server}: {e}\n")
 
 
-def aws(address: str, mine: str, others: list[str]) -> None:
+def move_on_aws(address: str, local: str, others: list[str]) -> None:
     """It leaves the other interface by the same request."""
     command = ("aws", "ec2", "assign-private-ip-addresses", "--allow-reassignment")
-    said(*command, "--network-interface-id", mine, "--private-ip-addresses", address)
+    run_cli(*command, "--network-interface-id", local, "--private-ip-addresses", address)
 
 
-def google(address: str, mine: str, others: list[str]) -> None:
+def move_on_google(address: str, local: str, others: list[str]) -> None:
     """An instance may have other aliases, and is told all of them each time."""
     alias = f"{address}/{128 if ':' in address else 32}"
 
-    def change(server: str, *, has: bool = False) -> None:
+    def change(server: str, *, present: bool = False) -> None:
         zone, name = server.split("/")
-        described = said("gcloud", "compute", "instances", "describe", name, f"--zone={zone}", "--format=json")
+        described = run_cli("gcloud", "compute", "instances", "describe", name, f"--zone={zone}", "--format=json")
         ranges = json.loads(described)["networkInterfaces"][0].get("aliasIpRanges", [])
         before = [":".join(filter(None, (r.get("subnetworkRangeName"), r["ipCidrRange"]))) for r in ranges]
-        if (alias in before) != has:
-            after = [*before, alias] if has else [one for one in before if one != alias]
+        if (alias in before) != present:
+            after = [*before, alias] if present else [entry for entry in before if entry != alias]
             update = ("gcloud", "compute", "instances", "network-interfaces", "update", name, f"--zone={zone}")
-            said(*update, f"--aliases={';'.join(after)}")
+            run_cli(*update, f"--aliases={';'.join(after)}")
 
-    away(change, others)
-    change(mine, has=True)
+    release_from_others(change, others)
+    change(local, present=True)
 
 
-def azure(address: str, mine: str, others: list[str]) -> None:
+def move_on_azure(address: str, local: str, others: list[str]) -> None:
     """The configuration has the name of the hasys group, so each interface may have those of several."""
     configuration = ("--name", f"hasys-{os.environ['HASYS_GROUP']}")
 
-    def change(server: str, what: str = "delete", *more: str) -> None:
+    def change(server: str, verb: str = "delete", *extra: str) -> None:
         group, interface = server.split("/")
-        place = ("--resource-group", group, "--nic-name", interface)
-        said("az", "network", "nic", "ip-config", what, *place, *configuration, *more)
+        nic_options = ("--resource-group", group, "--nic-name", interface)
+        run_cli("az", "network", "nic", "ip-config", verb, *nic_options, *configuration, *extra)
 
-    away(change, others)
-    change(mine, "create", "--private-ip-address", address)
+    release_from_others(change, others)
+    change(local, "create", "--private-ip-address", address)
 
 
 def main(cloud: str, address: str, servers: str) -> None:
-    of = dict(one.strip().split("=", 1) for one in servers.split(",") if "=" in one)
+    by_node = dict(entry.strip().split("=", 1) for entry in servers.split(",") if "=" in entry)
     node, group = os.environ["HASYS_NODE"], os.environ["HASYS_GROUP"]
-    if node not in of or (cloud != "aws" and any(one.count("/") != 1 for one in of.values())):
+    if node not in by_node or (cloud != "aws" and any(entry.count("/") != 1 for entry in by_node.values())):
         sys.exit(
             f"{node} is not named as it should be: hasys module upgrade {group} --set cloud-servers={node}=...,..."
         )
-    move = {"aws": aws, "google": google, "azure": azure}[cloud]
+    move = {"aws": move_on_aws, "google": move_on_google, "azure": move_on_azure}[cloud]
     try:
-        move(address.partition("/")[0], of[node], [one for name, one in of.items() if name != node])
-    except Refused as e:
+        move(address.partition("/")[0], by_node[node], [entry for name, entry in by_node.items() if name != node])
+    except CloudError as e:
         sys.exit(str(e))
 
 
