@@ -1,1 +1,1 @@
-"""The worker that keeps a group's directories the same on its nodes: disk, links, file system."""
+"""Replicated directories: the worker that keeps a group's directories identical on all of its nodes."""

@@ -1,4 +1,7 @@
-"""``python -m hasys.directories --run-dir DIR --group NAME``: the worker of one group, started by the agent."""
+"""The entry point of a group's directory worker.
+
+The agent starts it as ``python -m hasys.directories --run-dir DIR --group NAME``.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,14 @@ from hasys.directories.worker import Worker
 from hasys.files import ensure_private_directory
 
 EXIT_ALREADY_RUNNING = 3
-"""Exit status: another worker of this group lives; connect to it, or let it end."""
+"""The exit status when the group already has a worker. The agent connects to that one, or lets it exit."""
 
 _SWITCH_INTERVAL_SECONDS = 0.0005
-"""Seconds after which a thread that computes lets the loop go on, for which applications wait."""
+"""How long a busy thread may hold the GIL. It is short because applications wait for the event loop."""
 
 
 def main() -> int:
-    """Exit status 0: it was told to end."""
+    """Run the worker, and return its exit status. The status is 0 if the agent told it to exit."""
     parser = argparse.ArgumentParser(prog="hasys.directories")
     parser.add_argument("--run-dir", type=Path, required=True)
     parser.add_argument("--group", required=True)
@@ -42,4 +45,4 @@ def main() -> int:
 if __name__ == "__main__":
     status = main()
     sys.stderr.flush()
-    os._exit(status)  # threads that wait for a disk keep nobody
+    os._exit(status)  # do not wait for threads that are blocked on a disk

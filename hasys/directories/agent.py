@@ -1,4 +1,7 @@
-"""The worker's end of its talk with the agent, and by way of it with the store: see :mod:`.talk`."""
+"""The worker's end of the control connection to the agent, through which it also reaches the store.
+
+:mod:`hasys.directories.talk` defines the messages.
+"""
 
 from __future__ import annotations
 
@@ -18,16 +21,19 @@ from hasys.model.copyset import Change
 from hasys.replication.outside import StoreResponse
 
 REQUEST_TIMEOUT_SECONDS = 5.0
-"""Seconds after which a question counts as answered by nobody."""
+"""After this time, a request to the store completes with an unknown outcome."""
 _MAX_UNSENT_BYTES = 8 << 20
-"""Bytes that may wait for an agent; with more it does not listen, and is left."""
+"""With a larger backlog, the agent is assumed not to be reading and is disconnected."""
 
 
 class AgentChannel:
-    """Fits :class:`hasys.replication.outside.InSyncStore`. The newest connection counts; there may be none."""
+    """The connection to the agent. Only the newest connection is used, and there may be none.
+
+    Implements :class:`hasys.replication.outside.InSyncStore`.
+    """
 
     def __init__(self, loop: EventLoop, path: Path, on_message: Callable[[ToWorker], None]) -> None:
-        """Listens at ``path``, in place of who did before."""
+        """Listen at ``path``, replacing the socket of any earlier worker."""
         self._loop = loop
         self._on_message = on_message
         self._socket: socket.socket | None = None
@@ -39,36 +45,39 @@ class AgentChannel:
         self._listener.listen(4)
         loop.watch(self._listener.fileno(), lambda _: self._accept())
 
-    # ------------------------------------------------------------ the store
+    # ------------------------------------------------------------ store requests
     def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
-        """See the port."""
+        """Send a request to the store through the agent, and start its timeout."""
         request = talk.Ask(next(self._numbers), change, generation)
         self._pending[request.number] = request, on_response
         self._loop.call_later(REQUEST_TIMEOUT_SECONDS, lambda: self.on_response(talk.Answer(request.number)))
         self.send(request)
 
     def on_response(self, response: talk.Answer) -> None:
-        """By the store, or by nobody."""
+        """Complete a request with the store's response, or with an empty one after the timeout."""
         _, callback = self._pending.pop(response.number, (None, None))
         if callback is not None:
             callback(StoreResponse(response.copies, response.refused, response.alone))
 
-    # ------------------------------------------------------------ the agent
+    # ------------------------------------------------------------ connection
     def send(self, message: ToAgent) -> None:
-        """To the agent, if there is one."""
+        """Send a message to the agent. It is dropped if no agent is connected."""
         if self._socket is not None:
             self._unsent += encode_line(message)
             self._flush()
 
     def wait_times_out(self, seconds: float) -> bool:
-        """For so long? Nothing else happens meanwhile."""
+        """Block until the agent sends something, and return True if it sends nothing within ``seconds``.
+
+        The event loop does not run in the meantime. Returns False at once if no agent is connected.
+        """
         poll = select.poll()
         if self._socket is not None:
             poll.register(self._socket, select.POLLIN)
         return self._socket is not None and not poll.poll(seconds * 1000)
 
     def resend_requests(self) -> None:
-        """What was asked an earlier agent: it may never have reached the store."""
+        """Resend the outstanding requests, because an earlier agent may never have passed them to the store."""
         for request, _ in list(self._pending.values()):
             self.send(request)
 
@@ -121,7 +130,7 @@ class AgentChannel:
 
 
 def bind_private_socket(path: Path, kind: socket.SocketKind) -> socket.socket:
-    """A unix socket for root alone. Hold the group's lock first."""
+    """Bind a Unix socket that only root can use. The caller must hold the group's lock."""
     path.unlink(missing_ok=True)
     sock = socket.socket(socket.AF_UNIX, kind | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     mask = os.umask(0o177)

@@ -1,4 +1,4 @@
-"""Attributes of objects: owner, mode, times and size; extended attributes, and access lists among them."""
+"""FUSE requests for attributes: owner, mode, times, size, and extended attributes including ACLs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _PRIVATE_XATTR_PREFIX = b"trusted.hasys."
 
 
 class AttributeHandlers:
-    """Requests about what an object is like."""
+    """Handles the FUSE requests that read or change the attributes of an object."""
 
     def __init__(self, context: RequestContext) -> None:
         self._context = context
@@ -45,12 +45,12 @@ class AttributeHandlers:
         }
 
     def get_attributes(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
-        """As stat(2) has them."""
+        """Handle GETATTR: reply with the result of stat(2)."""
         node = self._context.node(node_id)
         self._context.connection.answer(unique, self._context.attr_reply(node, self._tree.stat(node)))
 
     def set_attributes(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """chmod, chown, truncate and utimensat are one request."""
+        """Handle SETATTR, which covers chmod, chown, truncate and utimensat."""
         valid, _, _, size, _, atime_sec, mtime_sec, _, atime_nsec, mtime_nsec, _, mode, _, uid, gid, _ = (
             SETATTR_IN.unpack_from(body)
         )
@@ -89,7 +89,7 @@ class AttributeHandlers:
         self._context.run_change(unique, self._context.replicator_for(node), touched, apply, node)
 
     def get_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """One value, or how long it is."""
+        """Handle GETXATTR: reply with one value or with its size."""
         size, _ = GETXATTR.unpack_from(body)
         name = bytes(body[GETXATTR.size : -1])
         node, bit = self._context.node(node_id), ABSENT_XATTR_BITS.get(name, 0)
@@ -105,7 +105,7 @@ class AttributeHandlers:
         self._reply_sized(unique, size, value)
 
     def list_xattrs(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Names, or how long they are."""
+        """Handle LISTXATTR: reply with the names or with their total size."""
         size, _ = GETXATTR.unpack_from(body)
         names = map(os.fsencode, os.listxattr(self._tree.fd_or_path(self._context.node(node_id))))
         self._reply_sized(
@@ -113,6 +113,7 @@ class AttributeHandlers:
         )
 
     def _reply_sized(self, unique: int, size: int, value: bytes) -> None:
+        """Reply with a value, or with only its length if the caller passed a size of 0."""
         if not size:
             self._context.connection.answer(unique, GETXATTR.pack(len(value), 0))
         elif len(value) > size:
@@ -121,7 +122,7 @@ class AttributeHandlers:
             self._context.connection.answer(unique, value)
 
     def set_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """A new value. An access list changes the mode with it."""
+        """Handle SETXATTR. Setting an ACL also changes the mode."""
         size, flags = SETXATTR_IN.unpack_from(body)
         start, extra_flags = SETXATTR_IN.size, 0
         if self._context.connection.features & InitFlag.SETXATTR_EXT:
@@ -132,13 +133,13 @@ class AttributeHandlers:
         self._change_xattr(unique, node_id, name, value, flags, bool(extra_flags & SETXATTR_ACL_KILL_SGID))
 
     def remove_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """ENODATA when there is none."""
+        """Handle REMOVEXATTR. It fails with ENODATA if the attribute does not exist."""
         self._change_xattr(unique, node_id, bytes(body[:-1]), None, 0, False)
 
     def _change_xattr(
         self, unique: int, node_id: int, name: bytes, value: bytes | None, flags: int, clear_setgid: bool
     ) -> None:
-        if name.startswith(_PRIVATE_XATTR_PREFIX):  # from a backup of another copy: it means nothing here
+        if name.startswith(_PRIVATE_XATTR_PREFIX):  # restored from a backup of another replica; meaningless here
             if value is None:
                 raise OSError(errno.ENODATA, "hidden")
             self._context.connection.answer(unique)
@@ -170,6 +171,7 @@ class AttributeHandlers:
 def _requested_time(
     valid: int, set_flag: SetattrFlag, now_flag: SetattrFlag, seconds: int, nanoseconds: int
 ) -> int | None:
+    """Return the time that a SETATTR sets in nanoseconds, or None if it leaves that time unchanged."""
     if valid & now_flag:
         return kernel.TIME_NOW
     return kernel.clamp_time(to_nanoseconds(seconds, nanoseconds)) if valid & set_flag else None

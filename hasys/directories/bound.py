@@ -1,4 +1,4 @@
-"""Keeps the worker small: what the kernel remembers of files, we must remember too."""
+"""Limit the worker's memory use. The worker has to keep a node for every file that the kernel has cached."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ from hasys.fuse.connection import notify
 from hasys.fuse.protocol import INVAL_ENTRY, NOTIFY_INVAL_ENTRY
 
 MAX_CACHED_NODES = 300_000
-"""Objects; each costs some 250 bytes here, 360 if it was changed, and four times as much in the kernel."""
+"""Each node costs about 250 bytes in the worker, or 360 if it was changed, and four times as much in the kernel."""
 NODES_PER_STEP = 1 << 14
-"""So many are looked at in one turn."""
+"""The number of nodes that one event loop iteration examines."""
 
 
 class CacheLimiter:
-    """Asks the kernel to forget files that were only looked at; if that is not enough, changed ones too. Who has such
-    a file open keeps it, though ``lsof`` calls it deleted then."""
+    """Asks the kernel to forget files that were only read and, if that is not enough, changed files too.
+
+    A process that has such a file open can still use it, although ``lsof`` then shows it as deleted.
+    """
 
     def __init__(self, context: RequestContext, executor: Executor) -> None:
         self._context = context
@@ -30,13 +32,13 @@ class CacheLimiter:
         self._evicting = False
 
     def check(self) -> None:
-        """After the kernel was told of something new."""
+        """Start an eviction if the cache is too large. Call this after giving the kernel a new node."""
         if len(self._context.tree.nodes) >= self._threshold and not self._evicting:
             self._evicting = True
             self._collect_victims([], 0)
 
     def _collect_victims(self, notifications: list[bytes], start: int) -> None:
-        """The older half, bit by bit."""
+        """Collect the idle files in the older half of the cache in small steps, and then notify the kernel."""
         nodes = self._context.tree.nodes
         if self._context.connection.fd < 0:
             return
@@ -56,19 +58,26 @@ class CacheLimiter:
             self._executor.run_in_thread(lambda: _invalidate_entries(device, notifications), self._on_notified)
 
     def _on_notified(self, _: None) -> None:
-        """What it forgot arrives as requests. What is in use stays, and is asked for again when there is much more."""
+        """Set the threshold for the next eviction.
+
+        The kernel reports what it has forgotten in FORGET requests. Files in use stay cached, so the next eviction
+        waits until the cache has grown considerably.
+        """
         self._evicting = False
         self._threshold = max(self._limit, len(self._context.tree.nodes) + self._limit // 4)
 
 
 def _invalidate_entries(device: int, notifications: Sequence[bytes]) -> None:
-    """In a thread: the kernel waits until nobody changes the directory, and that may be until we answer."""
+    """Send the invalidations. This runs in a thread, because the kernel may wait for one of the worker's replies.
+
+    The kernel waits until no operation is changing the directory.
+    """
     for notification in notifications:
-        with suppress(OSError):  # it was forgotten, or everything is over
+        with suppress(OSError):  # already forgotten, or the mount is gone
             notify(device, NOTIFY_INVAL_ENTRY, notification)
     os.close(device)
 
 
 def _is_idle(node: Node) -> bool:
-    """Neither a directory nor read or written lately."""
+    """Return whether a node is not a directory and has not been read or written recently."""
     return node.kind != DIRECTORY and node.lookups > 0 and node.file is None and node.parent is not None

@@ -1,7 +1,8 @@
-"""Many small files, one after the other: what :class:`.disk.Disk` does by ids, with few calls of the system for each.
+"""Process many small files with few system calls each.
 
-Nothing of a file is kept afterwards. That it was written back, the next sync of the whole file system tells: Linux
-reports the errors of files that were closed long ago, too.
+These are bulk versions of operations that :class:`hasys.directories.disk.DiskStore` performs by ID. No state is kept
+for a file afterwards. The next sync of the whole file system confirms the write-back, because Linux also reports errors
+for files that were closed long ago.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ from hasys.replication.states import digest_fields
 
 Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
 PRIVATE_XATTRS = ("trusted.hasys.", "security.selinux")
-"""Extended attributes that belong to the copy, or to the node."""
+"""The prefixes of extended attributes that belong to the replica or the node, and are not replicated."""
 _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _NOT_ADOPTABLE = b"", b""
 _FILES_PER_SYNC = 1 << 14
-"""After so many new files the disk begins to write: at the end everybody waits for it."""
+"""A background sync starts after this many new files, which shortens the final sync that everything waits for."""
 
 
 class BulkIO:
-    """Of one directory."""
+    """The bulk operations for one replicated directory."""
 
     def __init__(self, tree: Tree, writeback: Writeback) -> None:
         self._tree = tree
@@ -43,7 +44,7 @@ class BulkIO:
         self._created_count = 0
 
     def list_names(self, directory: Node, directories_only: bool) -> Sequence[bytes]:
-        """See :meth:`hasys.replication.port.ObjectStore.list_names`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.list_names`."""
         if directory.inner is EXCLUDED_ROOT:
             return ()
         path = b"/proc/self/fd/%d" % self._tree.open(directory)
@@ -61,7 +62,7 @@ class BulkIO:
         depth: DigestDepth,
         adoptable: Mapping[bytes, tuple[ObjectId, bytes]],
     ) -> list[DirEntry]:
-        """What has these names. Of what is neither a file nor a directory there is no digest."""
+        """Return the entries with these names. Only regular files and directories get a digest."""
         if fastpath.DISABLED_REASON:
             return self._entries_in_python(directory, names, depth, adoptable)
         tree, entries = self._tree, list[DirEntry]()
@@ -103,9 +104,8 @@ class BulkIO:
                 entries.append(entry)
                 if depth and kind in (FILE, DIRECTORY):
                     opened.append((entry, stat, _open_noatime(fd, name)))
-                    if (
-                        depth == DigestDepth.DATA and 0 < size <= SMALL_FILE_BYTES
-                    ):  # the disk is busy with all of them at once
+                    # let the disk read all of them in parallel
+                    if depth == DigestDepth.DATA and 0 < size <= SMALL_FILE_BYTES:
                         os.posix_fadvise(opened[-1][2], 0, 0, os.POSIX_FADV_WILLNEED)
                 else:
                     id, digest = adoptable.get(name, _NOT_ADOPTABLE)
@@ -123,7 +123,7 @@ class BulkIO:
         return entries
 
     def foreign_names(self, directory: Node, names: Iterable[bytes]) -> Collection[bytes]:
-        """See :meth:`hasys.replication.port.ObjectStore.foreign_names`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.foreign_names`."""
         fd, foreign = self._tree.open(directory), set()
         for name in names:
             path = b"/proc/self/fd/%d/%s" % (fd, name)
@@ -133,13 +133,13 @@ class BulkIO:
                 continue
             if _read_id_xattr(path, follow=False)[16:] == self._tree.id_suffix(stat.st_ino):
                 continue
-            # A worker that dies between creating an object and marking it leaves an empty one.
+            # A worker that dies between creating an object and storing its ID leaves an empty one.
             if os.listdir(path) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
                 foreign.add(name)
         return foreign
 
     def prefetch(self, directory: Node, names: Iterable[bytes]) -> None:
-        """See :meth:`hasys.replication.port.ObjectStore.prefetch`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.prefetch`."""
         dir_fd = self._tree.open(directory)
         for name in names:
             with suppress(OSError):
@@ -148,7 +148,7 @@ class BulkIO:
                 os.close(fd)
 
     def read_small_file(self, directory: Node, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        """See :meth:`hasys.replication.port.ObjectStore.read_small_file`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.read_small_file`."""
         dir_fd = self._tree.open(directory)
         try:
             stat = self._stat(dir_fd, entry.name)
@@ -170,7 +170,7 @@ class BulkIO:
         return ObjectState(entry.id, stat.st_mode, attributes, stat.st_rdev, b"", xattrs), data
 
     def create_file(self, parent: Node, name: bytes, state: ObjectState, data: bytes) -> bool:
-        """See :meth:`hasys.replication.port.ObjectStore.create_file`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.create_file`."""
         directory, attributes = self._tree.open(parent), state.attributes
         try:
             fd = os.open(name, _CREATE_FLAGS, modes.S_IMODE(state.mode), dir_fd=directory)
@@ -178,9 +178,8 @@ class BulkIO:
             return False
         try:
             stat = os.fstat(fd)
-            os.setxattr(
-                fd, ID_XATTR, state.id + self._tree.id_suffix(stat.st_ino)
-            )  # unmarked data would count as foreign
+            # data without an ID would count as foreign
+            os.setxattr(fd, ID_XATTR, state.id + self._tree.id_suffix(stat.st_ino))
             end = 0
             for offset, run in nonzero_runs(data):
                 kernel.write_all(fd, run, offset)
@@ -189,7 +188,7 @@ class BulkIO:
                 os.ftruncate(fd, len(data))
             if (stat.st_uid, stat.st_gid) != (attributes.uid, attributes.gid):
                 os.fchown(fd, attributes.uid or 0, attributes.gid or 0)
-            for xattr, _ in read_xattrs(fd):  # what the directory gives to all
+            for xattr, _ in read_xattrs(fd):  # inherited from the directory
                 os.removexattr(fd, xattr)
             for xattr, value in state.xattrs:
                 kernel.set_xattr(fd, xattr, value)
@@ -219,8 +218,11 @@ class BulkIO:
     def _identify(
         self, parent: Node, name: bytes, stat: os.stat_result, target: int | bytes, adoptable_id: ObjectId
     ) -> ObjectId:
-        """As :meth:`.tree.Tree.identify` says, which is asked when the mark alone does not tell. ``adoptable_id``: of what has
-        none."""
+        """Return the ID of an object, like :meth:`hasys.directories.tree.Tree.identify`.
+
+        That method is called only if the stored ID is not conclusive. An object without an ID gets ``adoptable_id``, if
+        there is one.
+        """
         tree, follow = self._tree, isinstance(target, int)
         stored = _read_id_xattr(target, follow)
         id, suffix = stored[:16], tree.id_suffix(stat.st_ino)
@@ -237,7 +239,7 @@ class BulkIO:
 
 
 def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:
-    """Return the extended attribute that holds an object's id, or nothing if the object has none."""
+    """Return the extended attribute that holds an object's ID, or empty bytes if the object has none."""
     try:
         return os.getxattr(target, ID_XATTR, follow_symlinks=follow)
     except OSError as error:
@@ -247,7 +249,7 @@ def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:
 
 
 def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:
-    """Of a file or a directory, with so many bytes."""
+    """Return the digest of a regular file or a directory, including the first ``size`` bytes of its data."""
     is_file = stat.st_mode >> 12 == FILE
     size_and_mtime = (stat.st_size, clamp_time(stat.st_mtime_ns)) if is_file else (None, None)
     fields = (stat.st_mode, stat.st_uid, stat.st_gid, *size_and_mtime, stat.st_rdev, b"", read_xattrs(fd))
@@ -255,7 +257,9 @@ def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:
 
 
 def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
-    """Of what is neither: as :func:`hasys.replication.states.digest` has it."""
+    """Return the digest of a symbolic link or a special file, as :func:`hasys.replication.states.digest` computes
+    it.
+    """
     fd = kernel.open_beneath(directory, name, os.O_PATH)
     try:
         target = os.readlink(b"", dir_fd=fd) if stat.st_mode >> 12 == SYMLINK else b""
@@ -268,7 +272,7 @@ def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
 
 
 def read_xattrs(target: int | bytes) -> Xattrs:
-    """Extended attributes, but those of the copy."""
+    """Return the extended attributes of an object, sorted by name, excluding the private ones."""
     names = os.listxattr(target)
     if not names or names == [ID_XATTR]:
         return ()
@@ -278,7 +282,7 @@ def read_xattrs(target: int | bytes) -> Xattrs:
 
 
 def _open_noatime(directory: int, name: bytes) -> int:
-    """To read, without a trace in its times."""
+    """Open a file for reading, without updating its access time if that is permitted."""
     try:
         return os.open(name, _READ_FLAGS | os.O_NOATIME, dir_fd=directory)
     except PermissionError:

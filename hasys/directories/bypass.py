@@ -1,4 +1,4 @@
-"""Finds the processes and mounts that could write to a replicated directory without going through its worker.
+"""Find the processes and mounts that could write to a replicated directory without going through its worker.
 
 Every function reads ``/proc`` and may block.
 """
@@ -17,21 +17,26 @@ from hasys.model import mounts
 from hasys.model.mounts import Mount
 
 MAX_NAMED_PROCESSES = 3
-"""The most processes that a message names."""
+"""The maximum number of processes that a message names."""
 _SOURCE_PREFIX = "hasys"
 """The source of every mount of hasys begins with this, except that of the read-only view."""
 _STOP_ADVICE = "end it, and let the group start what uses the directory"
 
 
 def describe_writers(directories: Mapping[str, Collection[str]]) -> str:
-    """Say what can write past the worker and what to do about it, or return "". The values are the excluded paths."""
+    """Describe what can write past the worker and what to do about it, or return an empty string.
+
+    ``directories`` maps each path to its excluded subdirectories.
+    """
     if description := describe_openers(directories):
         return f"{description}: {_STOP_ADVICE}"
     return describe_bind_mounts(directories)
 
 
 def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
-    """Name the processes and containers that have one of the directories open for writing, or return ""."""
+    """Describe the processes and containers that have one of the directories open for writing, or return an empty
+    string.
+    """
     local_mounts = mount_table(Path(mounts.MOUNTINFO_PATH))
     by_id = {m.id: m for m in local_mounts}
     for path, exclude in directories.items():
@@ -45,7 +50,7 @@ def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
 
 
 def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequence[Mount] | None = None) -> str:
-    """Name a writable bind mount of one of the directories, or of anything in it, or return ""."""
+    """Describe a writable bind mount of one of the directories or of anything in it, or return an empty string."""
     local_mounts = mount_table(Path(mounts.MOUNTINFO_PATH)) if table is None else table
     for path, exclude in directories.items():
         location = _Location.find(path, exclude, local_mounts)
@@ -62,13 +67,13 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
 
 @dataclass(frozen=True, slots=True)
 class _Location:
-    """Where a directory lies on its file system."""
+    """The location of a directory on its file system."""
 
     path: str
     mount: Mount
-    """The mount that contains it."""
+    """The mount that contains the directory."""
     root: str
-    """Its path from the root of the file system, without a trailing slash."""
+    """The path of the directory from the root of the file system, without a trailing slash."""
     exclude: Collection[str]
 
     @staticmethod

@@ -1,4 +1,7 @@
-"""The agent's end of its talk with a worker: see :mod:`.talk`."""
+"""The agent's end of the control connection to a worker.
+
+:mod:`hasys.directories.talk` defines the messages.
+"""
 
 from __future__ import annotations
 
@@ -16,23 +19,26 @@ from hasys.model.errors import Unavailable
 
 
 def worker_command(run_dir: Path, group: str) -> tuple[str, ...]:
-    """What starts the worker of a group. It ends by itself after ``End``, or when it writes no more."""
+    """Return the command that starts a group's worker.
+
+    The worker exits after ``End``, or when it stops being the primary.
+    """
     return (sys.executable, "-m", "hasys.directories", "--run-dir", str(run_dir), "--group", group)
 
 
 class WorkerGone(Unavailable):
-    """No worker listens, or it has ended: start one, connect again."""
+    """No worker is listening, or the worker has exited. The caller should start one and reconnect."""
 
 
 class WorkerConnection:
-    """With one worker."""
+    """The connection to one worker."""
 
     def __init__(self, stream: SocketStream) -> None:
         self._stream = stream
         self._lock = anyio.Lock()
 
     async def send(self, message: ToWorker) -> None:
-        """Raises :class:`WorkerGone`."""
+        """Send a message to the worker. Raises :class:`WorkerGone`."""
         try:
             async with self._lock:
                 await self._stream.send(encode_line(message))
@@ -40,7 +46,7 @@ class WorkerConnection:
             raise WorkerGone("the worker of the directories has ended") from e
 
     async def heard(self) -> AsyncIterator[ToAgent]:
-        """All that it says. Ends with :class:`WorkerGone`."""
+        """Yield the worker's messages. Raises :class:`WorkerGone` when the connection ends."""
         decoder = Lines(ToAgent)
         while True:
             try:
@@ -53,7 +59,7 @@ class WorkerConnection:
 
 @asynccontextmanager
 async def connect(run_dir: Path, group: str) -> AsyncIterator[WorkerConnection]:
-    """Raises :class:`WorkerGone` when none listens."""
+    """Connect to a group's worker. Raises :class:`WorkerGone` if none is listening."""
     try:
         stream = await anyio.connect_unix(control_socket(run_dir, group))
     except OSError as e:

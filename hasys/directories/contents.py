@@ -1,4 +1,4 @@
-"""Reading and writing files."""
+"""FUSE requests that read, write and sync file data."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC
 
 
 class FileHandlers:
-    """Requests about the bytes of a file."""
+    """Handles the FUSE requests for the data of a file."""
 
     def __init__(self, context: RequestContext, executor: Executor) -> None:
         self._context = context
@@ -51,7 +51,10 @@ class FileHandlers:
         }
 
     def read(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Short at the end of the file alone. What is not in memory is fetched while other requests go on."""
+        """Handle READ. The reply is short only at the end of the file.
+
+        Data that is not in the page cache is read in a thread, so that other requests can continue.
+        """
         _, offset, size, _, _, _, _ = READ_IN.unpack_from(body)
         fd, buffer = self._tree.open(self._context.node(node_id)), self._buffer[:size]
         try:
@@ -61,7 +64,7 @@ class FileHandlers:
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            self._nowait_flag = 0  # a file system that cannot tell
+            self._nowait_flag = 0  # the file system does not support RWF_NOWAIT
             count = os.preadv(fd, (buffer,), offset)
         if count == size or (count >= 0 and offset + count >= os.fstat(fd).st_size):
             self._context.connection.answer_large(unique, buffer[:count])
@@ -77,14 +80,14 @@ class FileHandlers:
             self._context.refuse(unique, result, self._context.replicator, None)
 
     def write(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """As much as the disk takes."""
+        """Handle WRITE. The reply reports as many bytes as the disk has accepted."""
         _, offset, size, flags, _, open_flags, _ = WRITE_IN.unpack_from(body)
         context, node = self._context, self._context.node(node_id)
         replicator = context.replicator_for(node)
         id = node.id or self._tree.identify(node)
 
         def proceed() -> None:
-            replicator = context.replicator_for(node)  # it may have lost its last name meanwhile
+            replicator = context.replicator_for(node)  # the file may have lost its last name in the meantime
             data = body[WRITE_IN.size : WRITE_IN.size + size]
             try:
                 fd = self._tree.open(node)
@@ -109,7 +112,7 @@ class FileHandlers:
         replicator.before_change((TouchedRange(id, offset, size),), proceed)
 
     def allocate(self, unique: int, node_id: int, body: memoryview, uid: int, _gid: int) -> None:
-        """Room, holes and zeros."""
+        """Handle FALLOCATE: reserve space, punch a hole or zero a range."""
         _, offset, length, mode, _ = FALLOCATE_IN.unpack_from(body)
         node = self._context.node(node_id)
         id = self._tree.identify(node)
@@ -133,13 +136,13 @@ class FileHandlers:
         )
 
     def seek(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """The next data, the next hole."""
+        """Handle LSEEK: find the next data or the next hole."""
         _, offset, whence, _ = LSEEK_IN.unpack_from(body)
         fd = self._tree.open(self._context.node(node_id))
         self._context.connection.answer(unique, UINT64.pack(os.lseek(fd, offset, whence)))
 
     def fsync(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Of a file or a directory, everywhere."""
+        """Handle FSYNC and FSYNCDIR on all required replicas."""
         _, flags, _ = FSYNC_IN.unpack_from(body)
         node = self._context.node(node_id)
         id = self._tree.identify(node)
@@ -153,12 +156,12 @@ class FileHandlers:
             self._context.connection.answer(unique, payload)
 
     def _clear_setid(self, node: Node, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
-        """Whoever may not set these bits takes them off by writing."""
+        """Clear the setuid and setgid bits after a write by a caller that may not keep them."""
         return clear_setid_bits(self._tree.open(node), self._tree.identify(node), stat)
 
 
 def _blocking_read(fd: int, size: int, offset: int) -> bytes | OSError:
-    """In a thread."""
+    """Read from a descriptor and close it. This runs in a thread, and returns an error instead of raising it."""
     try:
         return os.pread(fd, size, offset)
     except OSError as error:
@@ -168,7 +171,7 @@ def _blocking_read(fd: int, size: int, offset: int) -> bytes | OSError:
 
 
 def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
-    """The last blocks of a disk are root's."""
+    """Write with the caller's identity, because the last free blocks of a file system are reserved for root."""
     kernel.set_fs_identity(uid, gid)
     try:
         return os.pwrite(fd, data, offset)
@@ -177,7 +180,7 @@ def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int
 
 
 def clear_setid_bits(fd: int, id: bytes, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
-    """Without the bits that let a program run as its owner or group."""
+    """Clear the bits that make a program run as its owner or group, and return the resulting change, if any."""
     mode = modes.S_IMODE(stat.st_mode) & ~modes.S_ISUID
     if mode & modes.S_IXGRP:
         mode &= ~modes.S_ISGID

@@ -1,4 +1,4 @@
-"""Tracks whether hasys has been the only writer of a replica.
+"""Track whether hasys has been the only writer of a replica.
 
 The read-only view protects a replica for as long as it stays mounted, even while no worker runs. A worker that finds
 the view missing, as after a reboot, inspects the replica before it reports it. A worker that finds the view in place
@@ -33,17 +33,20 @@ class _TrackedDirectory:
     directory: Directory
     root: int
     metadata: int
-    """Its open ``.hasys`` directory."""
+    """A descriptor of its ``.hasys`` directory."""
     ordered: bool
 
 
 class WriteTracker:
-    """The custody of one replica, from the start of a worker to its end."""
+    """Tracks who may have written to one replica, from the start of a worker to its end."""
 
     def __init__(
         self, run_dir: Path, group: str, directories: Sequence[Directory], roots: Mapping[str, int], undo: ExitStack
     ) -> None:
-        """Create this before the view is mounted. ``roots`` are the open directories by name. Raises ``OSError``."""
+        """Create the tracker before the view is mounted.
+
+        ``roots`` are the open directories by name. Raises ``OSError``.
+        """
         self._flag_file = _flag_path(run_dir, group)
         self._directories = []
         for directory in directories:
@@ -66,8 +69,8 @@ class WriteTracker:
         """Decide what must be inspected, in a way that survives the death of this worker. Raises ``OSError``.
 
         ``replicated`` has the directories that belonged to the replica when a worker last held it, each with the paths
-        that were excluded then. ``last_record`` is when a worker last wrote its notes or lists, and ``idle`` says that
-        they show no change since the last checkpoint.
+        that were excluded then. ``last_record`` is when a worker last wrote the replica metadata or the write-intent
+        log, and ``idle`` means that they show no change since the last checkpoint.
         """
         self._idle, self._last_record = idle, last_record
         boot = watermark.current_boot().id
@@ -83,7 +86,7 @@ class WriteTracker:
             self._to_inspect = dict(replicated)
 
     def inspect(self) -> Finding | None:
-        """Find a change of another program. Call this in a thread, once the view is mounted.
+        """Find a change that another program has made. Call this in a thread, once the view is mounted.
 
         Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
         """
@@ -116,7 +119,7 @@ class WriteTracker:
 
     @property
     def needs_inspection(self) -> bool:
-        """Return whether the replica needs an inspection."""
+        """Whether the replica has to be inspected before it is used."""
         return bool(self._to_inspect)
 
     def mark_protected(self) -> None:

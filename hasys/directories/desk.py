@@ -1,4 +1,4 @@
-"""What every request of the kernel needs: the tree, the other copies, and the way to answer."""
+"""The context that all FUSE request handlers share: the tree, the replicator and the connection to the kernel."""
 
 from __future__ import annotations
 
@@ -18,41 +18,36 @@ from hasys.replication.ids import preexisting_id
 from hasys.replication.port import Replicator, Touched, TouchedDirectory, TouchedRange
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
-"""What was changed, and what the kernel hears once every copy has it."""
+"""The changes that a request has made, and the reply for the kernel once every required replica has them."""
 
 
 class NullReplicator:
-    """No other copy: the port :class:`hasys.replication.port.Replicator` for excluded directories, and for tests."""
+    """A :class:`hasys.replication.port.Replicator` without other replicas, for excluded directories and for tests."""
 
     def __init__(self, disk: DiskStore) -> None:
         self._disk = disk
 
     def new_id(self) -> ObjectId:
-        """See the port."""
         return preexisting_id(os.urandom(11))
 
     def before_change(self, touched: Sequence[Touched], proceed: Callable[[], None]) -> None:
-        """See the port."""
         proceed()
 
     def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
-        """See the port."""
         reply()
 
     def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
-        """See the port."""
         reply()
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
-        """See the port."""
         self._disk.fsync(id, data_only, reply)
 
     def forget(self, id: ObjectId) -> None:
-        """See the port."""
+        """Do nothing, because no other replica knows the object."""
 
 
 class RequestContext:
-    """Where requests become changes."""
+    """Turns FUSE requests into replicated changes."""
 
     def __init__(
         self,
@@ -62,7 +57,11 @@ class RequestContext:
         on_disk_error: Callable[[str], bool],
         inode_numbers: LocalInodeNumbers | None = None,
     ) -> None:
-        """``on_disk_error`` hears of an error of this disk. True: another copy takes over, so nobody is answered."""
+        """Create the context for one mount.
+
+        ``on_disk_error`` is called with each error of the local disk. If it returns True, another replica takes over
+        and the request gets no reply.
+        """
         self.disk = disk
         self.tree = disk.tree
         self.inode_numbers = inode_numbers or LocalInodeNumbers(disk.tree)
@@ -72,36 +71,36 @@ class RequestContext:
         self._on_disk_error = on_disk_error
 
     def node(self, node_id: int) -> Node:
-        """The one that the kernel calls so."""
+        """Return the node with this FUSE node ID. Raises ``OSError`` with ESTALE if there is none."""
         node = self.tree.root if node_id == ROOT_NODE else self.inode_numbers.nodes.get(node_id)
         if node is None:
             raise OSError(errno.ESTALE, "never named")
         return node
 
     def number(self, node: Node) -> int:
-        """What the kernel calls it."""
+        """Return the FUSE node ID of a node."""
         return ROOT_NODE if node is self.tree.root else self.inode_numbers.number_of(node)
 
     def entry_reply(self, node: Node, stat: os.stat_result) -> bytes:
-        """What the kernel is told of it by name."""
+        """Return the reply to a request that looks up or creates a name."""
         node_id = self.number(node)
         return entry_out(node_id, stat, node_id if self.inode_numbers.stable else 0)
 
     def attr_reply(self, node: Node, stat: os.stat_result) -> bytes:
-        """The same of what it knows."""
+        """Return the reply to a request for the attributes of a node that the kernel already knows."""
         return attr_out(stat, self.number(node) if self.inode_numbers.stable else 0)
 
     def replicator_for(self, node: Node) -> Replicator:
-        """Who must have what happens to it: nobody when it is excluded, or has no name any more."""
+        """Return the replicator for changes to an object. One that is excluded or has no name is not replicated."""
         return self._null_replicator if node.inner is EXCLUDED or node.name is None else self.replicator
 
     def replicator_in(self, directory: Node) -> Replicator:
-        """Who must have what happens to names in it."""
+        """Return the replicator for changes to the entries of a directory."""
         return self._null_replicator if self.is_excluded(directory) else self.replicator
 
     @staticmethod
     def is_excluded(directory: Node) -> bool:
-        """Whether what lies in it stays on this node."""
+        """Return whether the contents of a directory stay on this node."""
         return directory.inner is not None and not isinstance(directory.inner, dict)
 
     def run_change(
@@ -113,9 +112,10 @@ class RequestContext:
         node: Node | None = None,
         extent: tuple[int, int] = (0, 0),
     ) -> None:
-        """``apply`` it when the lists know of it, tell the others, and answer when they have it.
+        """Call ``apply`` once the log covers ``touched``, replicate its changes, and reply when the replicas have them.
 
-        ``node``: the object that it may leave half changed when it fails, and ``extent`` which of its bytes.
+        ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
+        affected data.
         """
 
         def proceed() -> None:
@@ -132,7 +132,10 @@ class RequestContext:
         replicator.before_change(touched, proceed)
 
     def _should_replicate(self, change: Change) -> bool:
-        """Others have no file that lost its last name while this waited."""
+        """Return False for a change to a file that lost its last name while the request waited.
+
+        Other replicas lack it.
+        """
         if not isinstance(change, AttributesChanged | XattrChanged | Allocated):
             return True
         node = self.tree.ids.get(change.id)
@@ -141,7 +144,7 @@ class RequestContext:
     def refuse(
         self, unique: int, error: OSError, replicator: Replicator, node: Node | None, offset: int = 0, length: int = 0
     ) -> None:
-        """It failed; what it did until then is told first."""
+        """Fail a request. Whatever it had already changed in ``node`` is replicated before the reply."""
         code = error.errno or errno.EIO
         if code in DISK_FAILURE_ERRNOS and self._on_disk_error(str(error)):
             return
@@ -152,7 +155,7 @@ class RequestContext:
         replicator.unsure(id, offset, length, lambda: self.connection.refuse(unique, code))
 
     def touched_by_attributes(self, node: Node, links: int) -> tuple[Touched, ...]:
-        """What is touched when its attributes change."""
+        """Return the parts that a change to the attributes of an object touches."""
         if node.parent is None:
             id = self.tree.identify(node)
             return (TouchedDirectory(id) if node is self.tree.root else TouchedRange(id, 0, 0),)
@@ -160,7 +163,7 @@ class RequestContext:
         return (parent_entries, TouchedRange(self.tree.identify(node), 0, 0)) if links > 1 else (parent_entries,)
 
     def mtime_change(self, directory: Node) -> AttributesChanged:
-        """Its time after names in it changed."""
+        """Return the change that replicates a directory's modification time after its entries have changed."""
         return AttributesChanged(
             self.tree.identify(directory), Attributes(mtime=clamp_time(self.tree.stat(directory).st_mtime_ns))
         )

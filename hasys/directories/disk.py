@@ -1,4 +1,4 @@
-"""A copy as the rules see it: the directory as it lies on the disk, its objects named by their ids."""
+"""The on-disk implementation of the object store, which addresses the files of one directory by ID."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ from hasys.replication.port import (
 )
 
 DISK_ERROR_PREFIX = "the disk answers"
-"""How it begins when the disk is why a copy could not do what others could."""
+"""The start of the message for an operation that failed because of the replica's disk."""
 DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
-"""The disk, not the change; 117: the file system is damaged."""
+"""The errors that indicate a failed disk rather than an invalid change. 117 (EUCLEAN) means a corrupt file system."""
 
 
 class DiskStore:
-    """The port :class:`hasys.replication.port.ObjectStore`."""
+    """Implements :class:`hasys.replication.port.ObjectStore` for one replicated directory."""
 
     def __init__(self, tree: Tree, executor: Executor, on_failed: Callable[[str], None] = lambda _reason: None) -> None:
-        """``on_failed`` hears of an error of the disk: the life of this copy is over."""
+        """Create the store. ``on_failed`` is called after a disk failure, which ends the incarnation of the replica."""
         self.tree = tree
         self._executor = executor
         self._on_failed = on_failed
@@ -70,13 +70,12 @@ class DiskStore:
         self._staging = StagingDirectory(tree, executor)
 
     def close(self) -> None:
-        """Of the copy's own descriptors."""
+        """Close the descriptors that the store itself holds."""
         self._writeback.close()
 
-    # ---- finding ----
+    # ---- lookup
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """See the port."""
         with self._translating_errors():
             node, _ = self.tree.lookup(self._node(parent), check_name(name))
             if self.tree.identify(node) != id:
@@ -85,14 +84,12 @@ class DiskStore:
             node.refs += 1
 
     def forget(self, id: ObjectId) -> None:
-        """See the port."""
         node = self.tree.ids.get(id)
         if node is not None and id != STAGING and node is not self.tree.root:
             self._writeback.apply_mtime(node)
             self.tree.unref(node)
 
     def location(self, id: ObjectId) -> Location | None:
-        """See the port."""
         node = self._node(id)
         if node.parent is None and node.name == b"" and node is not self.tree.root and id != STAGING:
             self.tree.find_other_name(node)
@@ -102,7 +99,6 @@ class DiskStore:
         return Location(self.tree.identify(node.parent), node.name, links)
 
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
-        """See the port."""
         with self._translating_errors():
             try:
                 node, stat = self.tree.lookup(self._node(directory), check_name(name))
@@ -111,7 +107,6 @@ class DiskStore:
             return self._entry(name, node, stat)
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
-        """See the port."""
         parent = self._node(directory)
         with self._translating_errors():
             return self._bulk.list_names(parent, directories_only)
@@ -123,7 +118,6 @@ class DiskStore:
         depth: DigestDepth = DigestDepth.NONE,
         adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
     ) -> Sequence[DirEntry]:
-        """See the port."""
         selected = self.list_names(directory) if names is None else names
         parent = self._node(directory)
         with self._translating_errors():
@@ -136,13 +130,11 @@ class DiskStore:
         return entries
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        """See the port."""
         parent = self._node(directory)
         with self._translating_errors():
             return self._bulk.foreign_names(parent, names)
 
     def is_empty(self) -> bool:
-        """See the port."""
         return not self.list_names(self.tree.identify(self.tree.root)) and not self.list_names(STAGING)
 
     def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> DirEntry:
@@ -154,7 +146,6 @@ class DiskStore:
     # ---- reading ----
 
     def get_state(self, id: ObjectId) -> ObjectState:
-        """See the port."""
         node = self._node(id)
         with self._translating_errors():
             self._writeback.apply_mtime(node)
@@ -171,39 +162,33 @@ class DiskStore:
             return ObjectState(id, stat.st_mode, attributes, stat.st_rdev, target, self.read_xattrs(node))
 
     def read_xattrs(self, node: Node) -> tuple[tuple[bytes, bytes], ...]:
-        """Extended attributes, but those of the copy."""
+        """Return the extended attributes of a node, excluding the private ones."""
         return read_xattrs(self.tree.fd_or_path(node))
 
     def read(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """See the port."""
         with self._translating_errors():
             return os.pread(self.tree.open(self._file(id)), size, offset)
 
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """See the port."""
         return blake2b(self.read(id, offset, size), digest_size=16).digest()
 
     def seek_data(self, id: ObjectId, offset: int) -> int:
-        """See the port."""
         with self._translating_errors():
             return kernel.seek_data(self.tree.open(self._file(id)), offset)
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """See the port."""
         parent = self._node(directory)
         with self._translating_errors():
             self._bulk.prefetch(parent, names)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        """See the port."""
         parent = self._node(directory)
         with self._translating_errors():
             return self._bulk.read_small_file(parent, entry)
 
-    # ---- changing ----
+    # ---- changes
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
-        """See the port."""
         directory = self._node(parent)
         with self._translating_errors():
             try:
@@ -214,7 +199,7 @@ class DiskStore:
                 return self._bulk.create_file(directory, check_name(name), state, data)
 
     def apply(self, change: Change) -> None:
-        """See the port."""
+        """Apply a change. If an immutable or append-only flag prevents it, clear the flag and retry."""
         with self._translating_errors():
             try:
                 self._appliers[type(change)](change)
@@ -224,7 +209,11 @@ class DiskStore:
                 self._appliers[type(change)](change)
 
     def _clear_immutable(self, change: Change) -> bool:
-        """All that it changes: somebody may have locked that on this node alone."""
+        """Clear the immutable and append-only flags of everything that a change touches, and return whether any was
+        set.
+
+        A user may have set them on this node only.
+        """
         nodes = [self.tree.ids.get(getattr(change, field, b"")) for field in ("id", "parent", "to")]
         for directory, field in ((nodes[1], "name"), (nodes[2], "new")):
             with suppress(OSError):
@@ -292,7 +281,7 @@ class DiskStore:
         node, wanted = self._node(change.id), change.attributes
         target = self.tree.fd_or_path(node)
         if wanted.uid is not None or wanted.gid is not None:
-            # The writer sends the owner with every change of attributes, and any chown removes file capabilities.
+            # The primary sends the owner with every change of attributes, and any chown removes file capabilities.
             stat = os.stat(target)
             if wanted.uid not in (None, stat.st_uid) or wanted.gid not in (None, stat.st_gid):
                 os.chown(target, -1 if wanted.uid is None else wanted.uid, -1 if wanted.gid is None else wanted.gid)
@@ -318,46 +307,42 @@ class DiskStore:
                 raise
 
     def _lookup_expected(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
+        """Look up a name, and raise :class:`IdMismatchError` unless it belongs to the object with this ID."""
         node, stat = self.tree.lookup(parent, name)
         if self.tree.identify(node) != id:
             self.tree.drop_if_unused(node)
             raise IdMismatchError(f"{format_name(name)} is another object here")
         return node, stat
 
-    # ---- to the disk ----
+    # ---- durability
 
     @property
     def written(self) -> dict[Node, int]:
-        """Files that were written since the last sync."""
+        """The files that were written since the last sync."""
         return self._writeback.written
 
     def wrote(self, node: Node) -> None:
-        """The file system wrote to it itself."""
+        """Record that the FUSE file system has written to a file directly."""
         self._writeback.wrote(node)
 
     def sync(self, on_done: Callable[[str], None]) -> None:
-        """See the port."""
         self._writeback.sync(on_done)
 
     def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """See the port."""
         self._writeback.fsync(self._node(id), data_only, on_done)
 
     def fsync_blocking(self, id: ObjectId) -> None:
-        """See the port."""
         node = self._node(id)
         with self._translating_errors():
             for item in (node, node.parent or self.tree.root):
                 os.fsync(self.tree.open(item))
 
-    # ---- aside ----
+    # ---- staging directory
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """See the port."""
         return self._staging.discard(names)
 
     def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
-        """See the port."""
         with self._translating_errors():
             return self._staging.clear(backup_label, original_paths)
 
@@ -367,7 +352,6 @@ class DiskStore:
             self._staging.create_spare()
 
     def has_backup(self, directory: str) -> bool:
-        """See the port."""
         return self._staging.has_backup(directory)
 
     # ---- helpers ----
@@ -386,6 +370,7 @@ class DiskStore:
 
     @contextmanager
     def _translating_errors(self) -> Iterator[None]:
+        """Turn an ``OSError`` into an :class:`ApplyError`."""
         try:
             yield
         except OSError as error:
@@ -399,5 +384,7 @@ class DiskStore:
 
 
 def as_path(target: int | bytes) -> bytes:
-    """Of what :meth:`.tree.Tree.reach` gave, for calls that take no descriptor."""
+    """Return a path for the result of :meth:`hasys.directories.tree.Tree.fd_or_path`, for calls that take no
+    descriptor.
+    """
     return target if isinstance(target, bytes) else b"/proc/self/fd/%d" % target

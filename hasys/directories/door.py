@@ -1,7 +1,8 @@
-"""Where connections for replicated directories come in: at the node's lease port, over TCP.
+"""Accept replication connections on the node's lease port, over TCP.
 
-The agent listens there for all groups. Who dials says first which group is meant, in one short plain line; then the
-socket goes to that group's worker, which alone sees what follows. A worker that ends takes no port with it.
+The agent listens for all groups. A client first sends one short plain-text line that names the group. The agent then
+passes the socket to that group's worker, which alone sees the rest of the traffic. The port therefore stays open when a
+worker exits.
 """
 
 from __future__ import annotations
@@ -18,26 +19,25 @@ from anyio.abc import TaskGroup
 from hasys.directories.talk import handoff_socket
 
 _GREETING = re.compile(rb"hasys directories 1 ([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)\n")
-""":func:`hasys.directories.talk.greeting`."""
+"""Matches the line that :func:`hasys.directories.talk.greeting` produces."""
 MAX_GREETING_BYTES = 100
-"""Bytes."""
 GREETING_TIMEOUT_SECONDS = 5.0
-"""Seconds until that line must be there."""
+"""The time that a client has to send the greeting."""
 MAX_PENDING_CONNECTIONS = 64
-"""Connections whose line is not there yet; more are closed at once."""
+"""The maximum number of connections that have not sent their greeting yet. Further ones are closed at once."""
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
-"""IP_FREEBIND, ip(7): an address may be bound before its interface is up."""
+"""IP_FREEBIND (see ip(7)) allows binding an address before its interface is up."""
 
 
 class ReplicationListener:
-    """Runs in the agent."""
+    """Runs in the agent, and passes incoming replication connections to the workers."""
 
     def __init__(self, run_dir: Path) -> None:
         self._run_dir = run_dir
         self._waiting = 0
 
     async def serve(self, addresses: Sequence[str], port: int) -> None:
-        """Take connections until cancelled. Raises OSError when an address cannot be listened at."""
+        """Accept connections until cancelled. Raises ``OSError`` if an address cannot be bound."""
         listeners: list[socket.socket] = []
         try:
             listeners += (_listen(address, port) for address in addresses)
@@ -53,7 +53,7 @@ class ReplicationListener:
             await anyio.wait_readable(listener)
             try:
                 sock, _ = listener.accept()
-            except OSError:  # it has gone already; or we have no descriptor left, and somebody ends soon
+            except OSError:  # the client is gone, or descriptors have run out for the moment
                 await anyio.sleep(0.01)
                 continue
             if self._waiting < MAX_PENDING_CONNECTIONS:
@@ -73,14 +73,17 @@ class ReplicationListener:
             self._waiting -= 1
 
     def _pass_to_worker(self, sock: socket.socket, group: str) -> None:
-        """Where no worker listens, or it is busy, the connection ends: who dialled tries again."""
+        """Pass a socket to the group's worker.
+
+        If that is absent or busy, the connection ends and the client retries.
+        """
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as channel:
             channel.connect(str(handoff_socket(self._run_dir, group)))
             socket.send_fds(channel, [b"1"], [sock.fileno()])
 
 
 async def _read_greeting(sock: socket.socket) -> str:
-    """Reads that line, and nothing behind it. Empty: it is none."""
+    """Read the greeting and nothing beyond it. Return the group that it names, or an empty string if it is invalid."""
     line = b""
     while not line.endswith(b"\n"):
         await anyio.wait_readable(sock)

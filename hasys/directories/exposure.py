@@ -1,7 +1,8 @@
-"""What the path of a directory shows where the group does not run: all of it, read-only, or an empty directory.
+"""The view of a replicated directory on a node where the group is not running: read-only, or an empty directory.
 
-The read-only view stays as long as this node has a copy, also below what the application sees: when a worker dies,
-nobody writes to the copy itself. The next worker opens it past the view (Linux 5.12).
+The read-only view stays mounted for as long as this node has a replica, even underneath the FUSE mount that the
+application uses. No program can therefore write to the replica itself when a worker dies. The next worker opens the
+directory past the view, which needs Linux 5.12.
 """
 
 from __future__ import annotations
@@ -25,12 +26,15 @@ _DETACH, _NOFOLLOW = 2, 8
 _INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SOURCE = "hasys"
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
-"""Numbers of the calls, on every machine."""
+"""The system call numbers, which are the same on every architecture."""
 _AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
 
 
 def mount_view(path: str, hidden: bool) -> None:
-    """Nothing changes when it is shown already. Raises OSError."""
+    """Mount the view, unless it is already in place. With ``hidden``, the path shows an empty directory.
+
+    Raises ``OSError``.
+    """
     if is_view_intact(path, hidden):
         return
     if _own_mount(path) is None:
@@ -42,7 +46,7 @@ def mount_view(path: str, hidden: bool) -> None:
 
 
 def is_view_intact(path: str, hidden: bool) -> bool:
-    """False: somebody took it away, or made it writable."""
+    """Return False if the view has been unmounted or made writable."""
     top = _own_mount(path)
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
 
@@ -59,9 +63,12 @@ def file_system_type(path: str) -> str:
 
 
 def restore_view(path: str, hidden: bool) -> None:
-    """After that. Who has files open for writing keeps them. Raises OSError."""
+    """Restore a view that was unmounted or made writable. Raises ``OSError``.
+
+    Processes that have files open for writing can still write to them.
+    """
     if _own_mount(path, include_writable=True) is not None:
-        with suppress(OSError):  # in use
+        with suppress(OSError):  # files are open for writing
             _remount_readonly(path)
     mount_view(path, hidden)
 
@@ -72,8 +79,10 @@ def _remount_readonly(path: str) -> None:
 
 
 def open_past_view(path: str) -> tuple[int, int]:
-    """The directory itself, to write to, and the number of the mount that it lies in. Others go on seeing the view.
-    Raises OSError."""
+    """Open the directory itself for writing, and return the descriptor and the ID of the mount that contains it.
+
+    Other processes still see the view. Raises ``OSError``.
+    """
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
     visible, view = os.open(path, flags), _own_mount(path)
     if view is None:
@@ -99,11 +108,13 @@ def _clone(path: str, *, readonly: bool) -> Iterator[int]:
 
 
 def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> None:
-    """Take away all that hasys mounted there, also a file system whose worker is dead. Who reads there goes on reading.
+    """Remove everything that hasys has mounted at the path, including the file system of a dead worker.
 
-    ``fail_if_busy``: raises :class:`Refused` while somebody uses such a file system, who could then write to what lies below.
-    ``keep_view``: the read-only view stays. Raises OSError."""
-    for _ in range(16):  # nobody mounts there in between; a bound all the same
+    Processes that are reading there are not disturbed. With ``fail_if_busy``, raises :class:`Refused` while a process
+    uses such a file system, because it could then write to the directory underneath. With ``keep_view``, the read-only
+    view stays. Raises ``OSError``.
+    """
+    for _ in range(16):  # no mount is added meanwhile; the bound is only a precaution
         top = _own_mount(path)
         if top is None or (keep_view and not top.type.startswith("fuse") and top.source != _SOURCE):
             return
@@ -119,8 +130,10 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
 
 
 def unmount_in_namespace(path: str) -> None:
-    """The directory itself, for a process with a mount table of its own: what others see there stays. Raises
-    OSError."""
+    """Expose the directory itself to a process that has its own mount namespace. Other namespaces are unaffected.
+
+    Raises ``OSError``.
+    """
     for _ in range(16):
         if _own_mount(path) is None:
             return
@@ -128,7 +141,7 @@ def unmount_in_namespace(path: str) -> None:
 
 
 def check_replicable(path: str) -> None:
-    """Raises :class:`Refused` for what cannot be replicated."""
+    """Raise :class:`Refused` if the path cannot be replicated."""
     try:
         status = os.lstat(path)
     except OSError as e:
@@ -143,8 +156,11 @@ def check_replicable(path: str) -> None:
 
 
 def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
-    """The mount that is seen there, if hasys made it: a bind mount of the directory to itself looks like no other.
-    ``include_writable``: also one that was made writable since."""
+    """Return the topmost mount at the path if hasys made it.
+
+    The view is recognized as a bind mount of the directory onto itself. With ``include_writable``, it is also
+    recognized after it has been made writable.
+    """
     table = _mount_table()
     top = mounts.mount_at(table, path)
     if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):

@@ -1,6 +1,7 @@
-"""All directories of a group as one tree: its root lies on no disk, and has them as its entries.
+"""Present all directories of a group as one tree, whose virtual root has them as its entries.
 
-So one set, one order and one list count for all of them, and a directory more is one entry more.
+They therefore share one in-sync set, one change stream and one write-intent log. An additional directory is simply
+another entry of the root.
 """
 
 from __future__ import annotations
@@ -20,29 +21,31 @@ _DIRECTORY_MODE = stat.S_IFDIR | 0o755
 
 
 def root_id(name: str) -> ObjectId:
-    """Of the directory that an object of this name stands for: the same on every node, and older than every list."""
+    """Return the ID of the replicated directory with this name.
+
+    It is the same on every node, and older than every checkpoint.
+    """
     return bytes(4) + b"\2" + blake2b(name.encode(), digest_size=11).digest()
 
 
 class VirtualRoot:
-    """The port :class:`hasys.replication.port.ObjectStore`, over one disk for each directory."""
+    """Implements :class:`hasys.replication.port.ObjectStore` on top of one store for each directory."""
 
     def __init__(self, disks: Mapping[str, DiskStore], on_layout_mismatch: Callable[[], None] = lambda: None) -> None:
-        """``on_layout_mismatch``: the writer has other directories."""
+        """Combine the stores. ``on_layout_mismatch`` is called when the primary turns out to have other directories."""
         self._on_layout_mismatch = on_layout_mismatch
         self._hidden: set[ObjectId] = set()
-        """Directories that the writer, or the manifest, does not have: they stay as they are."""
+        """The directories that the primary or the manifest does not have. They are left untouched."""
         self._disks = tuple(disks.values())
         self._roots = {root_id(name): (name.encode(), disk) for name, disk in disks.items()}
 
     def set_visible(self, names: Iterable[str]) -> None:
-        """The manifest has these. What else is here belongs to no copy that comes from now on."""
+        """Set the directories that the manifest has. The others are left out of every later resync."""
         self._hidden = self._roots.keys() - {root_id(name) for name in names}
 
-    # ---- finding ----
+    # ---- lookup
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """See the port."""
         if parent != ROOT:
             self._disk_with_entry(parent, name).locate(id, parent, name)
         elif id not in self._roots or self._roots[id][0] != name:
@@ -51,25 +54,21 @@ class VirtualRoot:
             self._hidden.discard(id)
 
     def forget(self, id: ObjectId) -> None:
-        """See the port."""
         if id not in self._roots:
             for disk in self._disks:
                 disk.forget(id)
 
     def location(self, id: ObjectId) -> Location | None:
-        """See the port."""
         if id == ROOT:
             return None
         return Location(ROOT, self._roots[id][0]) if id in self._roots else self._disk_of(id).location(id)
 
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
-        """See the port."""
         if directory == ROOT:
             return next((entry for entry in self.entries(ROOT) if entry.name == name), None)
         return self._disk_with_entry(directory, name).entry(directory, name)
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
-        """See the port."""
         if directory == STAGING:
             return [name for disk in self._disks for name in disk.list_names(STAGING, directories_only)]
         if directory == ROOT:
@@ -83,7 +82,6 @@ class VirtualRoot:
         depth: DigestDepth = DigestDepth.NONE,
         adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
     ) -> Sequence[DirEntry]:
-        """See the port."""
         if directory == STAGING:
             return [entry for disk in self._disks for entry in disk.entries(STAGING)]
         if directory != ROOT:
@@ -96,50 +94,40 @@ class VirtualRoot:
         ]
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        """See the port."""
         return () if directory == ROOT else self._disk_of(directory).foreign_names(directory, names)
 
     def is_empty(self) -> bool:
-        """See the port."""
         return all(disk.is_empty() for disk in self._disks)
 
     def get_state(self, id: ObjectId) -> ObjectState:
-        """See the port."""
         if id == ROOT:
             return ObjectState(ROOT, _DIRECTORY_MODE, Attributes(0o755, 0, 0, None, 0, 0))
         return self._disk_of(id).get_state(id)
 
-    # ---- bytes ----
+    # ---- file data
 
     def read(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """See the port."""
         return self._disk_of(id).read(id, offset, size)
 
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """See the port."""
         return self._disk_of(id).digest(id, offset, size)
 
     def seek_data(self, id: ObjectId, offset: int) -> int:
-        """See the port."""
         return self._disk_of(id).seek_data(id, offset)
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """See the port."""
         if directory != ROOT:
             self._disk_of(directory).prefetch(directory, names)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        """See the port."""
         return None if directory == ROOT else self._disk_of(directory).read_small_file(directory, entry)
 
-    # ---- changing ----
+    # ---- changes
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
-        """See the port."""
         return self._disk_of(parent).create_file(parent, name, state, data)
 
     def apply(self, change: Change) -> None:
-        """See the port."""
         match change:
             case Created(parent, name, id) if parent == ROOT:
                 return self.locate(id, parent, name)
@@ -161,12 +149,11 @@ class VirtualRoot:
         return ApplyError(f"no directory {ascii(name)[1:]} here: stop the group, then start it")
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """See the port."""
         wanted = list(names)
         return {name for disk in self._disks for name in disk.discard(wanted)}
 
     def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
-        """See the port. Each folder begins with the name of its directory."""
+        """Empty the staging directories. Each returned path begins with the name of its replicated directory."""
         relative_paths = {name: path.partition(b"/")[2] for name, path in original_paths.items()}
         names = [os.fsdecode(name) for name, _ in self._roots.values()]
         for disk in self._disks if backup_label else ():
@@ -178,14 +165,12 @@ class VirtualRoot:
         ]
 
     def has_backup(self, directory: str) -> bool:
-        """See the port."""
         name, _, relative_path = directory.partition("/")
         return self._roots[root_id(name)][1].has_backup(relative_path)
 
-    # ---- to the disk ----
+    # ---- durability
 
     def sync(self, on_done: Callable[[str], None]) -> None:
-        """See the port."""
         errors: list[str] = []
 
         def on_disk_synced(error: str) -> None:
@@ -197,14 +182,12 @@ class VirtualRoot:
             disk.sync(on_disk_synced)
 
     def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """See the port."""
         self._disk_of(id).fsync(id, data_only, on_done)
 
     def fsync_blocking(self, id: ObjectId) -> None:
-        """See the port."""
         self._disk_of(id).fsync_blocking(id)
 
-    # ---- which disk ----
+    # ---- routing
 
     def _disk_of(self, id: ObjectId) -> DiskStore:
         for disk in self._disks:
@@ -213,7 +196,10 @@ class VirtualRoot:
         raise ApplyError(f"no object {id.hex()} here")
 
     def _disk_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
-        """Each disk has a directory for what waits aside: the one in which that name is."""
+        """Return the store that has a directory entry.
+
+        Each store has its own staging directory, so those are searched.
+        """
         if directory != STAGING:
             return self._disk_of(directory)
         candidates: Iterable[DiskStore] = (disk for disk in self._disks if disk.entry(STAGING, name) is not None)

@@ -1,6 +1,7 @@
-"""Dataclasses as JSON, and back: what is read is checked by the types of the fields, and named when it is wrong.
+"""Serialize dataclasses as JSON, and parse them with type checks that name the offending field.
 
-A field that is missing has its default, and one that is not known is passed over: the two ends may be of two versions.
+A missing field gets its default and an unknown field is ignored, so the two ends may run different versions. The names
+of classes and fields are part of the format.
 """
 
 from __future__ import annotations
@@ -15,20 +16,20 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 from hasys.model.errors import HasysError
 
 _TYPE_KEY = "is"
-"""Beside the fields: which of several dataclasses it is."""
+"""The key that holds the class name, which selects one of several dataclasses."""
 
 
 class DecodeError(HasysError):
-    """This is not what was expected; the text says where."""
+    """The input does not match the expected type. The message says where."""
 
 
 def encode(value: object) -> bytes:
-    """One line, without its end."""
+    """Return the value as one line of JSON, without a trailing newline."""
     return json.dumps(_to_json(value), separators=(",", ":")).encode()
 
 
 def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
-    """A value of this type. Raises :class:`DecodeError` and nothing else, whatever the bytes are."""
+    """Parse a line as a value of this type. Raises only :class:`DecodeError`, whatever the input is."""
     try:
         raw = json.loads(bytes(line))
     except (ValueError, RecursionError):
@@ -48,7 +49,7 @@ def _to_json(value: Any) -> Any:
 
 @cache
 def _field_specs(cls: type) -> tuple[tuple[str, Any, bool], ...]:
-    """Name, type, and whether it may be missing."""
+    """Return the name and the type of each field, and whether it is optional."""
     hints = get_type_hints(cls)
     return tuple((f.name, hints[f.name], (f.default, f.default_factory) != (MISSING, MISSING)) for f in fields(cls))
 

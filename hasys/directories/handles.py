@@ -1,7 +1,9 @@
-"""What the kernel calls an object: its inode number here, or a number that is the same on every copy and for ever.
+"""The node IDs by which the kernel refers to objects.
 
-Clients of an NFS server name files by that number, also long after the server has forgotten them, and after the group
-went to another node. Then the file is searched: once for all, in a thread, and what is forgotten later is noted.
+An ID is either the local inode number, or a stable number that is the same on every replica and never changes. NFS
+clients refer to files by that number, even long after the server has forgotten them or the group has moved to another
+node. Such a file has to be searched for. One scan in a thread indexes all files, and files that the kernel forgets
+later are added to the index.
 """
 
 from __future__ import annotations
@@ -20,37 +22,40 @@ from hasys.fuse.protocol import ROOT_NODE
 from hasys.replication.changes import ObjectId
 
 _INDEX_ENTRY = Struct("=QQQ")
-"""Number, inode, inode of its directory."""
+"""The stable number, the inode, and the inode of the parent directory."""
 _EXCLUDED_BIT = 1 << 62
-"""Of what stays on this node."""
+"""Set in the numbers of excluded objects, which exist only on this node."""
 NodeCallback: TypeAlias = Callable[[Node | None], None]
 
 
 def stable_number(id: ObjectId) -> int:
-    """The same on every copy."""
+    """Return the inode number that an object has on every replica."""
     return int.from_bytes(blake2b(id, digest_size=8).digest(), "big") >> 2 | 2
 
 
 class LocalInodeNumbers:
-    """Numbers of this node's disk: as long as the kernel remembers the object."""
+    """Uses the inode numbers of the local disk. They are valid for as long as the kernel remembers the object."""
 
     stable = False
 
     def __init__(self, tree: Tree) -> None:
         self.nodes = tree.nodes
-        """By number, but for the root."""
+        """The nodes by number. The root is addressed by its fixed FUSE node ID instead."""
 
     def number_of(self, node: Node) -> int:
-        """What the kernel calls it."""
+        """Return the number by which the kernel refers to a node."""
         return node.inode
 
     def find(self, _number: int, on_found: NodeCallback) -> None:
-        """Something that the kernel does not remember."""
+        """Find an object that the kernel has forgotten.
+
+        That is not possible with local numbers, so the result is None.
+        """
         on_found(None)
 
 
 class StableInodeNumbers(LocalInodeNumbers):
-    """Numbers that last."""
+    """Derives inode numbers from object IDs, so that they survive a failover."""
 
     stable = True
 
@@ -60,14 +65,14 @@ class StableInodeNumbers(LocalInodeNumbers):
         self._tree, self._executor = tree, executor
         self._index: dict[int, bytearray] = {}
         self._parents: dict[int, tuple[int, bytes]] = {}
-        """Directory -> where it lies, and its name."""
+        """The parent inode and the name of each directory, by its inode."""
         self._waiting: list[tuple[int, NodeCallback]] = []
         self._deleted: set[int] = set()
         self._scanning = False
         tree.on_dropped = self._on_dropped
 
     def number_of(self, node: Node) -> int:
-        """It is known by this number from now on."""
+        """Return the number of a node, and register the node under it."""
         if node is self._tree.root:
             return ROOT_NODE
         number = node.inode | _EXCLUDED_BIT if node.inner is EXCLUDED else stable_number(self._tree.identify(node))
@@ -75,7 +80,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         return number
 
     def find(self, number: int, on_found: NodeCallback) -> None:
-        """Wherever it lies. None: it was removed."""
+        """Find an object anywhere in the tree. ``on_found`` receives None if it was deleted."""
         node = self._lookup_indexed(number)
         if node is not None or number in self._deleted:
             on_found(node)
@@ -85,6 +90,7 @@ class StableInodeNumbers(LocalInodeNumbers):
             self._start_scan()
 
     def _start_scan(self) -> None:
+        """Rebuild the index in a thread, and then answer the lookups that are waiting."""
         self._scanning, waiting = True, self._waiting
         self._waiting = []
         root = self._tree.root
@@ -114,7 +120,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         self._executor.run_in_thread(scan, on_scanned)
 
     def _lookup_indexed(self, number: int) -> Node | None:
-        """By what was found last, if it is still there."""
+        """Return the node that the index has for a number, if the object is still at that location."""
         if number in self.nodes:
             return self.nodes[number]
         bucket = self._index.get(number & 0xFFFF, b"")
@@ -148,7 +154,7 @@ class StableInodeNumbers(LocalInodeNumbers):
                 self._tree.unref(ancestor)
 
     def _on_dropped(self, node: Node) -> None:
-        """The kernel has forgotten it; an NFS client may not have."""
+        """Index a node that the kernel has forgotten, because an NFS client may still refer to it."""
         if node.id is None:
             return
         number = stable_number(node.id)
@@ -163,7 +169,7 @@ class StableInodeNumbers(LocalInodeNumbers):
 
 
 def _walk(root_fd: int, inode: int, id_suffix: Callable[[int], bytes]) -> Iterator[tuple[int, int, int, bytes, bool]]:
-    """Number, inode, directory and name of all that has an id; and whether it is a directory itself."""
+    """Yield the stable number, inode, parent inode, name and directory flag of every object that has an ID."""
     todo = [(b"/proc/self/fd/%d" % root_fd, inode)]
     while todo:
         path, directory = todo.pop()

@@ -1,4 +1,4 @@
-"""A group's copy, taken hold of by one process: its directories, notes, lists and life."""
+"""Open a group's replica for exclusive use by one worker: its directories, metadata, log and incarnation."""
 
 from __future__ import annotations
 
@@ -31,38 +31,47 @@ from hasys.model.errors import Refused
 from hasys.replication.outside import LocalReplica
 
 MAX_SPOOL_BYTES = 10 << 30
-"""Bytes of a round that are packed here before they are sent: what else has changed goes out at once."""
+"""The maximum size of an outgoing spool. Changes that do not fit are sent directly."""
 _METADATA_FILES = ("notes", "lists", "shape")
-"""In one of the directories, for all of the group."""
+"""The files that one directory stores on behalf of the whole group."""
 _INCOMING_SPOOL = "round"
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What the node remembers of a copy, beside its own data: a disk that is not mounted looks like an empty one."""
+    """Records on the node's own disk that a replica exists, because an unmounted disk looks like an empty one.
+
+    The class name and the field names are stored in the file.
+    """
 
     path: str = ""
-    """The directory that has the notes; empty: an earlier version did not say."""
+    """The directory that holds the replica metadata. Empty if an earlier version wrote the file."""
     left: bool = False
-    """The node left the group, and anybody may have changed the files since."""
+    """Whether the node has left the group, so that any program may have changed the files since."""
 
 
 @dataclass(frozen=True, slots=True)
 class AtSite:
-    """What the node remembers of a copy that is not in step: 'hasys site recover' tells what is lost by it."""
+    """Records on the node's own disk how far a replica lags. ``hasys site recover`` uses it to report the data loss.
+
+    The class name and the field names are stored in the file.
+    """
 
     until: int = 0
-    """Seconds since 1970: the copy is as the writer's was then; 0: nobody knows."""
+    """The time at which the primary had this replica's state, in seconds since the epoch, or 0 if it is unknown."""
     clock: str = ""
-    """The node whose time that is."""
+    """The node whose clock ``until`` refers to."""
     mixed: bool = False
-    """It was being brought up to date: old and new files are mixed."""
+    """Whether a resync or a batch was in progress, so that old and new files are mixed."""
     modified: bool = False
-    """Another program has changed its files. ``mixed`` is set as well, so the replica does not start by itself."""
+    """Whether another program has changed the files.
+
+    ``mixed`` is set as well, so the replica does not start by itself.
+    """
 
 
 def read_lag(data_dir: Path, group: str) -> AtSite | None:
-    """None: nothing is to be said of the copy on this node."""
+    """Return how far the replica on this node lags, or None if nothing is recorded."""
     try:
         lag: AtSite = forms.decode(AtSite, lag_file(data_dir, group).read_bytes())
     except (FileNotFoundError, forms.DecodeError):
@@ -71,13 +80,16 @@ def read_lag(data_dir: Path, group: str) -> AtSite | None:
 
 
 def lag_file(data_dir: Path, group: str) -> Path:
-    """Where that stands."""
+    """Return the path of the file that records how far this replica lags."""
     return marker_file(data_dir, group).with_suffix(".site")
 
 
 class OpenReplica:
-    """From its beginning to the end of the process. One directory has the notes and the lists of all: the first one by
-    name when there was no copy."""
+    """A replica that this process holds until it exits.
+
+    One directory stores the metadata and the write-intent log for all of them. For a new replica, that is the first one
+    by name.
+    """
 
     def __init__(
         self,
@@ -87,8 +99,11 @@ class OpenReplica:
         on_failed: Callable[[str], None],
         on_layout_mismatch: Callable[[], None] = lambda: None,
     ) -> None:
-        """``on_failed``: the life of the copy is over; ``on_layout_mismatch``: a writer has other directories. Raises
-        :class:`Refused`, OSError."""
+        """Open and lock the replica. Raises :class:`Refused` and ``OSError``.
+
+        ``on_failed`` is called when a failure ends the replica's incarnation. ``on_layout_mismatch`` is called when a
+        primary has other directories.
+        """
         self.settings = settings
         directories = sorted(settings.directories, key=lambda entry: entry.name)
         if not directories:
@@ -106,13 +121,13 @@ class OpenReplica:
         )
         self._metadata_path = directories[0].path
         self._old_metadata_path = ""
-        """Another directory that had the notes before, and is none of the group's any more."""
+        """The directory that held the metadata before, and that no longer belongs to the group."""
         self._lag = read_lag(Path(settings.data_dir), settings.group)
         self._marker_written = marker == Known(self._metadata_path)
         self.incarnation = incarnation_of(run_dir, settings.group)
         self._roots: dict[str, int] = {}
         self._mount_ids: dict[str, int] = {}
-        with ExitStack() as undo:  # what stays open would keep the disk from being unmounted
+        with ExitStack() as undo:  # a descriptor left open would prevent unmounting the disk
             for entry in directories:
                 self._roots[entry.name], self._mount_ids[entry.name] = exposure.open_past_view(entry.path)
                 undo.callback(os.close, self._roots[entry.name])
@@ -140,7 +155,7 @@ class OpenReplica:
     def _open_metadata(
         self, directories: Sequence[Directory], metadata_writer: MetadataWriter, undo: ExitStack
     ) -> None:
-        """Open what there is, and hold the lock; ``undo`` lets go of it."""
+        """Open and lock the metadata file and the log. ``undo`` closes them again."""
         settings = self.settings
 
         for fd in self._roots.values():
@@ -164,8 +179,12 @@ class OpenReplica:
         undo.callback(self.log.close)
 
     def _check_layout(self, file: Path, *, left: bool) -> None:
-        """Of another directory, one that was excluded, or files that were moved to another disk, no list says anything:
-        then everything is compared, and what a join would take away is set aside."""
+        """Force a full resync that preserves all replaced files if the layout has changed or the node had left the
+        group.
+
+        The log says nothing about an added directory, a directory that used to be excluded, or files that were moved to
+        another disk.
+        """
         directories = self.settings.directories
         layout = repr(
             sorted(
@@ -216,11 +235,11 @@ class OpenReplica:
 
     @property
     def roots(self) -> Mapping[str, int]:
-        """Return the open, writable directories by name."""
+        """The descriptors of the writable directories, by name."""
         return self._roots
 
     def record_lag(self) -> None:
-        """Of a copy that is not in step, on the node's own disk."""
+        """Record on the node's own disk how far the replica lags, or remove that record if it does not lag."""
         metadata = self.metadata_file.metadata
         mixed = metadata.joining or metadata.modified
         lag = (
@@ -238,21 +257,24 @@ class OpenReplica:
             replace_file(file, forms.encode(lag))
 
     def incoming_spool(self) -> SpoolFile:
-        """Rounds that another site sends: half of the free space is left for what they change."""
+        """Return the spool for batches from another site. It leaves half of the free space for applying them."""
         return SpoolFile(self._metadata_fd, _INCOMING_SPOOL, self._metadata_writer, 0.5, sys.maxsize)
 
     def outgoing_spool(self, node: str) -> SpoolFile:
-        """Rounds for the copy on a node at another site. The disk belongs to the application."""
+        """Return the spool for batches to a node at another site.
+
+        It leaves most of the free space to the application.
+        """
         return SpoolFile(self._metadata_fd, f"round-{node}", self._metadata_writer, 0.1, MAX_SPOOL_BYTES)
 
     def stall_detectors(self) -> Sequence[DiskStallDetector]:
-        """To see whether they stand still."""
+        """Return a stall detector for each disk that holds one of the directories."""
         by_device = {os.fstat(fd).st_dev: fd for fd in self._roots.values()}
         metadata_dirs = (os.open(METADATA_DIR, os.O_RDONLY | os.O_DIRECTORY, dir_fd=fd) for fd in by_device.values())
         return [DiskStallDetector(metadata_dir) for metadata_dir in metadata_dirs]
 
     def seconds_since_verification(self) -> float:
-        """Seconds since this copy was last compared with another one; 0 when it begins to count."""
+        """Return the seconds since the replica was last verified. The first call starts the count and returns 0."""
         try:
             return max(0.0, time.time() - os.stat("compared", dir_fd=self._metadata_fd).st_mtime)
         except FileNotFoundError:
@@ -260,12 +282,12 @@ class OpenReplica:
             return 0.0
 
     def record_verification(self) -> None:
-        """Now. It outlives this worker: a group may move more often than it is compared."""
+        """Record the time of a verification on disk, because a group may move more often than it is verified."""
         os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
         os.utime("compared", dir_fd=self._metadata_fd)
 
     def mark_untrusted(self) -> None:
-        """Others may have written to the copy: the next worker begins another life, and all files are compared."""
+        """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
         self.write_tracker.mark_unprotected()
         with suppress(FileNotFoundError):
             os.unlink("shape", dir_fd=self._metadata_fd)
@@ -273,7 +295,7 @@ class OpenReplica:
         self.incarnation.end()
 
     def _migrate_metadata(self, path: str, target_fd: int) -> None:
-        """From the directory that had them: its object was deleted, and the others are still the same copy."""
+        """Copy the metadata from a directory that was removed from the group. The others are still the same replica."""
         try:
             metadata = Path(path, METADATA_DIR, "notes").read_bytes()
         except FileNotFoundError:
@@ -287,33 +309,35 @@ class OpenReplica:
         self._old_metadata_path = path
 
     def write_marker(self) -> None:
-        """There is a copy on this node from now on."""
+        """Record on the node's own disk that it has a replica, once the replica has metadata."""
         if self.metadata_file.initialized and not self._marker_written:
             self._marker_written = True
             ensure_private_directory(self._marker_file.parent)
             replace_file(self._marker_file, forms.encode(Known(self._metadata_path)))
             for name in _METADATA_FILES if self._old_metadata_path else ():
-                with suppress(OSError):  # the file that was just written says that they do not count
+                with suppress(OSError):  # harmless if it fails: the new marker supersedes these files
                     Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
 
 
 def _last_record(metadata: str) -> int:
-    """Return when a worker last wrote the notes or the lists, in nanoseconds since the epoch."""
+    """Return when a worker last wrote the replica metadata or the log, in nanoseconds since the epoch."""
     files = (Path(metadata, name) for name in ("notes", "lists"))
     return max((file.stat().st_mtime_ns for file in files if file.exists()), default=0)
 
 
 def _disable_cow(metadata_dir: str) -> None:
-    """btrfs writes elsewhere what is written again, for which a full disk has no room: not for new files in here."""
+    """Disable copy-on-write for new files in a directory, so that Btrfs can overwrite them on a full disk."""
     fd = os.open(metadata_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    with suppress(OSError):  # other file systems know no such flag
+    with suppress(OSError):  # other file systems do not support this flag
         kernel.set_flags(fd, on=kernel.NO_COW)
     os.close(fd)
 
 
 def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection[str]) -> None:
-    """This node keeps no copy any more, and anybody may change its files: should it come back, all of it is compared.
-    Raises OSError."""
+    """Record that this node no longer maintains the replica, so that any program may change its files.
+
+    If the node returns to the group, all files are compared. Raises ``OSError``.
+    """
     file = marker_file(data_dir, group)
     marker = _read_marker(file) or next(
         (Known(path) for path in paths if os.path.exists(f"{path}/{METADATA_DIR}/notes")), None
@@ -326,17 +350,17 @@ def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection
 
 
 def marker_file(data_dir: Path, group: str) -> Path:
-    """Where a node remembers its copy."""
+    """Return the path of the file that records that this node has a replica of the group."""
     return data_dir / "directories" / f"{group}.known"
 
 
 def incarnation_of(run_dir: Path, group: str) -> Incarnation:
-    """Of the group's copy on this node."""
+    """Return the incarnation tracker for the group's replica on this node."""
     return Incarnation(run_dir / "directories" / f"{group}.life")
 
 
 def _read_marker(file: Path) -> Known | None:
-    """None: there was no copy."""
+    """Read the marker file. Return None if the node has never had a replica."""
     try:
         content = file.read_bytes()
     except FileNotFoundError:

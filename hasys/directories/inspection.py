@@ -1,4 +1,4 @@
-"""Finds the files that other programs changed while hasys did not protect a replica.
+"""Find the files that other programs changed while hasys did not protect a replica.
 
 Every write, creation, deletion, rename and change of attributes sets the ctime of the file or of its directory, and no
 program can choose a ctime. The inspection compares each ctime with the watermark; it reads no file contents.
@@ -17,19 +17,19 @@ from hasys.directories.watermark import SECOND_NS, Boot, Watermark
 HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""
 IDLE_LAG_NS = SECOND_NS
-"""The same for an idle replica, with a margin. hasys changes such a replica only to give an ID to a file."""
+"""The same lag for an idle replica, with a margin. hasys changes such a replica only to give an ID to a file."""
 COMMIT_LAG_NS = 35 * SECOND_NS
-"""The same on a file system such as Btrfs, where fsync can make a file durable ahead of the watermark."""
+"""The same lag on a file system such as Btrfs, where fsync can make a file durable ahead of the watermark."""
 MAX_LAG_NS = 60 * SECOND_NS
 """A ctime this far beyond the watermark is not the work of hasys in any case."""
 _MAX_PATH_BYTES = 500
-"""Bytes of a path that a message shows."""
+"""The length at which a path is cut off in a message."""
 _OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 @dataclass(frozen=True, slots=True)
 class Cutoff:
-    """Tells the ctimes that hasys caused from those that another program caused."""
+    """Separates the ctimes that hasys caused from those that another program caused."""
 
     possible: int
     """A later ctime may be the work of another program."""
@@ -46,8 +46,8 @@ class Cutoff:
 def compute_cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
     """Compute the cutoff for one directory.
 
-    ``idle`` means that the write-intent lists show no change since the last checkpoint. ``ordered`` means that the
-    file system commits metadata in the order of the changes.
+    ``idle`` means that the write-intent log shows no change since the last checkpoint. ``ordered`` means that the file
+    system commits metadata in the order of the changes.
     """
     if mark.final:
         possible, certain = 0, 0
@@ -73,12 +73,12 @@ class Finding:
 
     path: str
     certain: bool
-    """The change is certainly not the work of hasys."""
+    """Whether the change is certainly not the work of hasys."""
     is_file: bool
 
     @property
     def rank(self) -> tuple[bool, bool]:
-        """Return its order of relevance. The name of a file tells a user more than that of its directory."""
+        """The sort key for relevance. The name of a file tells a user more than that of its directory."""
         return self.certain, self.is_file
 
     def __str__(self) -> str:

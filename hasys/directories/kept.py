@@ -1,4 +1,4 @@
-"""Lists the files that resyncs have set aside in the node's quarantine index."""
+"""Register the backup directories that resyncs have created in the node's quarantine index."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _index_lock = threading.Lock()
 
 
 def register_backups(settings: Settings, roots: Mapping[str, int]) -> str:
-    """Record each ``.hasys/kept-*`` directory that the index lacks, and return what failed, or "".
+    """Register each ``.hasys/kept-*`` directory that the index lacks. Return an error message, or an empty string.
 
     This includes those that a crash or an earlier release left. ``roots`` are the open directories by name. Call this
     in a thread.

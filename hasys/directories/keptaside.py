@@ -1,5 +1,9 @@
-"""What a join sets aside, in a hidden folder of the copy: deleted when nobody needs it any more, or kept for an
-operator where it lay, as a person looks for ``orders/invoice.pdf``."""
+"""The staging directory of a replica, ``.hasys/aside``, and the backups that are made from it.
+
+At the end of a resync, the staged objects are either deleted or preserved for the administrator. Preserved objects get
+their original paths back below a backup directory, because users look for a file by a path such as
+``orders/invoice.pdf``.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +18,14 @@ from hasys.directories.writeback import Executor
 from hasys.replication.changes import STAGING
 
 _TRASH_PREFIX = "gone"
-"""How the names of what is to be deleted begin."""
+"""The name prefix of entries that are waiting to be deleted."""
 _SPARE = "spare"
-"""An empty directory that replaces ``aside`` when its contents are kept. A full disk has no room to create one."""
+"""An empty directory that replaces ``aside`` when that becomes a backup. A full disk has no space to create one."""
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class StagingDirectory:
-    """Of one copy."""
+    """The staging directory of one replicated directory."""
 
     def __init__(self, tree: Tree, executor: Executor) -> None:
         self._tree = tree
@@ -30,7 +34,7 @@ class StagingDirectory:
         self._empty_trash()
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """See :class:`hasys.replication.port.ObjectStore`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.discard`."""
         staging, discarded, token = self._tree.ids[STAGING], [], os.urandom(4).hex()
         metadata_fd = kernel.open_beneath(_fd(self._tree.root), METADATA_NAME, os.O_RDONLY | os.O_DIRECTORY)
         for number, name in enumerate(names):
@@ -48,7 +52,7 @@ class StagingDirectory:
         return discarded
 
     def clear(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
-        """See :class:`hasys.replication.port.ObjectStore`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.clear_staging`."""
         staging, backups = self._tree.ids[STAGING], list[str]()
         if not os.listdir(_fd(staging)):
             return backups
@@ -72,7 +76,7 @@ class StagingDirectory:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            self._delete(self._trash_paths())  # that makes room, and somebody has to wait for it
+            self._delete(self._trash_paths())  # free space now; this deletion cannot run in the background
             self._open()
         self._empty_trash()
         return backups
@@ -83,11 +87,11 @@ class StagingDirectory:
             os.mkdir(self._path(_SPARE), 0o700)
 
     def has_backup(self, directory: str) -> bool:
-        """See :class:`hasys.replication.port.ObjectStore`."""
+        """Implement :meth:`hasys.replication.port.ObjectStore.has_backup`."""
         return os.path.isdir(self._path(os.path.basename(directory)))
 
     def _empty_trash(self) -> None:
-        """Delete what no join needs any more, also what an earlier process left."""
+        """Delete discarded objects in a thread, including those that an earlier process left."""
         if paths := self._trash_paths():
             self._executor.run_in_thread(lambda: self._delete(paths), lambda _: None)
 
@@ -112,7 +116,7 @@ class StagingDirectory:
         for name in (METADATA_NAME, METADATA_NAME + b"/aside"):
             with suppress(FileExistsError):
                 os.mkdir(name, 0o700, dir_fd=root)
-        with suppress(OSError):  # it is tried again when it is needed
+        with suppress(OSError):  # retried when the spare directory is needed
             self.create_spare()
         fd = kernel.open_beneath(root, METADATA_NAME + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
         node = Node(os.fstat(fd).st_ino, DIRECTORY, None, b"", None)
@@ -121,8 +125,11 @@ class StagingDirectory:
 
 
 def restore_paths(metadata_fd: int, backup_name: str, original_paths: Mapping[bytes, bytes]) -> list[str]:
-    """``original_paths``: of what lies in the folder, by its names there. What has no place, or one that is taken, stays as it
-    is. Returns the folder's path in its directory."""
+    """Move the objects in a backup directory to their original paths below it.
+
+    ``original_paths`` is keyed by their current names. An object whose path is unknown or in use stays where it is.
+    Returns a list with the path of the backup directory, relative to the replicated directory.
+    """
     backup_path = b"/proc/self/fd/%d/%s" % (metadata_fd, backup_name.encode())
     for name, path in original_paths.items():
         target = os.path.join(backup_path, path)
@@ -134,7 +141,10 @@ def restore_paths(metadata_fd: int, backup_name: str, original_paths: Mapping[by
 
 
 def _make_parents(top: bytes, path: bytes) -> None:
-    """Create the directories that lead to ``path``. Raises ``OSError`` instead of following a kept symbolic link."""
+    """Create the directories that lead to ``path``.
+
+    Raises ``OSError`` instead of following a preserved symbolic link.
+    """
     for name in path.split(b"/")[:-1]:
         top = os.path.join(top, name)
         with suppress(FileExistsError):

@@ -1,4 +1,4 @@
-"""Calls of Linux for files that Python does not offer, or not with all that they can do."""
+"""Linux file system calls that Python does not offer, or not with all of their options."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from contextlib import suppress
 from struct import Struct
 
 _OPENAT2 = 437
-"""The same on every machine."""
+"""The system call number, which is the same on every architecture."""
 _RESOLVE_FLAGS = 0x01 | 0x02 | 0x04 | 0x08
-"""No other file system, no magic link, no link at all, nothing above the directory."""
+"""RESOLVE_NO_XDEV, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH."""
 NOREPLACE, EXCHANGE = 1, 2
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 28, 1 << 2
@@ -27,11 +27,11 @@ _GET_FLAGS, _SET_FLAGS = 0x80086601, 0x40086602
 NO_COW, _IMMUTABLE_FLAGS = 0x00800000, 0x10 | 0x20
 """``FS_NOCOW_FL``; ``FS_IMMUTABLE_FL`` and ``FS_APPEND_FL``."""
 MAX_TIME_NS = (2**63 - 1) // 10**9 * 10**9
-"""Of times that the copies can tell each other, in nanoseconds: the year 2262; the earliest lies as far before 1970."""
+"""The latest time that a message can carry, in the year 2262. The earliest is equally far before 1970."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc_with_gil = ctypes.PyDLL(None, use_errno=True)
-"""Keeps the interpreter's lock: for calls that never wait."""
+"""Calls through this handle keep the GIL. It is only for calls that never block."""
 
 
 _int, _long, _bytes, _offset = ctypes.c_int, ctypes.c_long, ctypes.c_char_p, ctypes.c_int64
@@ -80,7 +80,7 @@ def _last_error() -> OSError:
 
 
 def open_beneath(directory: int, name: bytes, flags: int) -> int:
-    """Opens what has this name in the directory, and nothing else, whatever lies there."""
+    """Open a path below a directory, without following symbolic links or crossing into another file system."""
     how = _open_how_cache.get(flags)
     if how is None:
         how = _open_how_cache[flags] = _OpenHow(flags | os.O_CLOEXEC | os.O_NOFOLLOW, 0, _RESOLVE_FLAGS)
@@ -91,19 +91,22 @@ def open_beneath(directory: int, name: bytes, flags: int) -> int:
 
 
 def rename(directory: int, name: bytes, new_directory: int, new_name: bytes, flags: int) -> None:
-    """With NOREPLACE or EXCHANGE."""
+    """Call renameat2(2). ``flags`` is ``NOREPLACE`` or ``EXCHANGE``."""
     if _renameat2(directory, name, new_directory, new_name, flags) < 0:
         raise _last_error()
 
 
 def allocate(fd: int, mode: int, offset: int, length: int) -> None:
-    """fallocate(2) in all its modes."""
+    """Call fallocate(2) with any of its modes."""
     if _fallocate(fd, mode, offset, length) < 0:
         raise _last_error()
 
 
 def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:
-    """A disk that becomes full takes the beginning without an error, and refuses the rest."""
+    """Write all of the data or raise ``OSError``.
+
+    A disk that fills up accepts a short write before it reports an error.
+    """
     rest = memoryview(data)
     while rest:
         count = os.pwrite(fd, rest, offset)
@@ -111,7 +114,7 @@ def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:
 
 
 def seek_data(fd: int, offset: int) -> int:
-    """Where the next bytes lie that are no hole; the end of the file if there are none."""
+    """Return the first offset at or after ``offset`` that is not in a hole, or the end of the file if there is none."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA)
     except OSError as error:
@@ -121,20 +124,23 @@ def seek_data(fd: int, offset: int) -> int:
 
 
 def sync_file_system(fd: int) -> None:
-    """Writes everything back. Raises what failed since the last call with this descriptor."""
+    """Call syncfs(2). Raises ``OSError`` for any write-back error since the last call with this descriptor."""
     if _syncfs(fd) < 0:
         raise _last_error()
 
 
 def set_times(path: bytes, accessed: int | None, modified: int | None) -> None:
-    """In nanoseconds; -1: now, by the clock that files are stamped with; None: as it was. Follows links."""
+    """Set the times of a file in nanoseconds, following symbolic links.
+
+    :data:`TIME_NOW` stands for the current time of the clock that stamps files. None leaves a time unchanged.
+    """
     times = (_Timespec * 2)(_to_timespec(accessed), _to_timespec(modified))
     if _utimensat(-100, path, times, 0) < 0:
         raise _last_error()
 
 
 def clamp_time(time: int) -> int:
-    """What the other copies hear of a file's time."""
+    """Limit a file time to the range that replication messages can carry."""
     return max(-MAX_TIME_NS, min(time, MAX_TIME_NS))
 
 
@@ -147,11 +153,14 @@ def _to_timespec(time_ns: int | None) -> _Timespec:
 
 
 TIME_NOW = -(1 << 70)
-"""No time that a file can have."""
+"""A value for :func:`set_times` that no real file time can have."""
 
 
 def set_flags(fd: int, on: int = 0, off: int = 0) -> bool:
-    """As ``chattr`` does. False: nothing was to do. Raises OSError; many file systems know no such flags."""
+    """Set and clear inode flags like ``chattr``, and return whether anything changed.
+
+    Raises ``OSError``. Many file systems do not support these flags.
+    """
     flags = bytearray(8)
     fcntl.ioctl(fd, _GET_FLAGS, flags)
     current = int.from_bytes(flags, sys.byteorder)
@@ -162,14 +171,17 @@ def set_flags(fd: int, on: int = 0, off: int = 0) -> bool:
 
 
 def clear_immutable(fd: int) -> bool:
-    """No copy could follow what ``chattr +i`` and ``+a`` protect, from root too. False: that was not in the way."""
+    """Clear the flags of ``chattr +i`` and ``chattr +a``, and return whether any was set.
+
+    These flags block even root, so a replica could not apply changes to such a file.
+    """
     with suppress(OSError):
         return set_flags(fd, off=_IMMUTABLE_FLAGS)
     return False
 
 
 def set_xattr(target: int | bytes, name: bytes, value: bytes) -> None:
-    """An extended attribute. Its error names it: a file system may have less room for these than for files."""
+    """Set an extended attribute. An error names the attribute, because these may have tighter limits than files."""
     try:
         os.setxattr(target, name, value)
     except OSError as error:
@@ -178,7 +190,7 @@ def set_xattr(target: int | bytes, name: bytes, value: bytes) -> None:
 
 
 def set_private_xattr(target: int | bytes, name: str, value: bytes, follow: bool) -> None:
-    """An extended attribute of hasys' own, also of a locked file."""
+    """Set one of hasys's own extended attributes, even on an immutable file."""
     try:
         os.setxattr(target, name, value, follow_symlinks=follow)
     except PermissionError:
@@ -193,9 +205,10 @@ def set_private_xattr(target: int | bytes, name: str, value: bytes, follow: bool
 
 
 def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int, int, int, bytes]]:
-    """Inode, where to go on after it, type and name, from ``start`` on: what fits into ``size`` bytes, or all if 0.
+    """Yield the inode, the next position, the type and the name of each entry from position ``start`` on.
 
-    The file system's own positions: they stay right while names come and go.
+    Reads as many entries as fit into ``size`` bytes, or all if ``size`` is 0. The positions are the file system's own,
+    so they stay valid while entries are added and removed.
     """
     os.lseek(directory, start, os.SEEK_SET)
     while True:
@@ -212,8 +225,11 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
 
 
 def raise_priority() -> None:
-    """Applications wait for this process, here or on another node. With ``sched(7)``'s autogroups a nice value only
-    counts within a session, and the session's among all."""
+    """Raise the CPU priority of this process, because applications on this or another node wait for it.
+
+    With autogroups (see ``sched(7)``), a nice value counts only within a session, so the session's value is set as
+    well.
+    """
     with suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, _PRIORITY)
     if os.getsid(0) == os.getpid():
@@ -222,10 +238,11 @@ def raise_priority() -> None:
 
 
 def enable_impersonation() -> None:
-    """From now on this thread may take another's identity for files, and keeps the rights of root but one.
+    """Let this thread take on other users' file system identities, while keeping all capabilities except one.
 
-    Quotas, and what the disk keeps back for root, count for it as for anybody else. The kernel knows that it must not
-    wait for this thread when it needs memory, and that others wait for it.
+    Without CAP_SYS_RESOURCE, quotas and the blocks reserved for root apply to the thread as to any user. The thread is
+    also marked as an I/O flusher, so the kernel knows that other I/O depends on it and does not wait for it when
+    reclaiming memory.
     """
     _prctl(_PR_SET_IO_FLUSHER, 1, 0, 0, 0)  # since Linux 5.6
     if _prctl(_PR_SET_SECUREBITS, _NO_SETUID_FIXUP, 0, 0, 0) < 0:
@@ -239,6 +256,6 @@ def enable_impersonation() -> None:
 
 
 def set_fs_identity(uid: int, gid: int) -> None:
-    """What this thread makes belongs to them."""
+    """Set the user and the group that own the files that this thread creates."""
     _setfsgid(gid)
     _setfsuid(uid)

@@ -1,7 +1,7 @@
-"""The life of a copy: it ends with a reboot, an unmount, or when something could not be written back.
+"""The incarnation of a replica, which ends with a reboot, an unmount or a write-back error.
 
-After each of these something may be gone that was done and not synced. What ended it is noted beside the worker's
-socket, which ends with the boot: the copy's own disk may just be what failed.
+Each of these events can lose changes that were made but not synced. The state is stored next to the worker's socket, in
+a directory that a reboot clears, because the replica's own disk may be what has failed.
 """
 
 from __future__ import annotations
@@ -19,38 +19,43 @@ from hasys.procfs import boot_id
 
 _EMPTY_PATH = 0x1000
 _STATX_MNT_ID, _STATX_MNT_ID_UNIQUE = 0x1000, 0x4000
-"""Number of a mount: one that a later mount may get again, or (Linux 6.8) one that none ever gets."""
+"""Request a mount ID that a later mount may reuse, or (since Linux 6.8) one that is never reused."""
 _MASK, _NUMBER = Struct("=I"), Struct("=Q")
 _MNT_ID_OFFSET = 144
-"""``stx_mnt_id`` in ``struct statx``."""
+"""The offset of ``stx_mnt_id`` in ``struct statx``."""
 _STATMOUNT, _MNT_ID_REQUEST, _STATMOUNT_BASIC, _PARENT_ID_OFFSET = 457, Struct("=IIQQ"), 2, 48
-"""The call of Linux 6.8, ``struct mnt_id_req``, and ``mnt_parent_id`` in ``struct statmount``."""
+"""For statmount(2) of Linux 6.8: the call number, ``struct mnt_id_req``, the mask, and the offset of
+``mnt_parent_id``.
+"""
 _STATX_BTIME, _BTIME_OFFSET, _TIME = 0x800, 80, Struct("=qI")
-"""``stx_btime``."""
+"""The mask bit, the offset and the layout of ``stx_btime``."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Known:
-    """What the file says."""
+    """The contents of the state file. The class name and the field names are stored in it."""
 
     name: str = ""
-    """Of the present life; empty: it has ended."""
+    """The name of the current incarnation, or empty if it has ended."""
     mounts: Mapping[str, int] = field(default_factory=dict)
-    """Directory -> the mount that it was opened in."""
+    """The ID of the mount in which each directory was opened."""
     ended: int = 0
-    """So many lives ended by :meth:`Incarnation.end`."""
+    """The number of incarnations that :meth:`Incarnation.end` has ended."""
 
 
 class Incarnation:
-    """Of the copy that lies in a group's directories."""
+    """Tracks the incarnation of a group's replica on this node."""
 
     def __init__(self, file: Path) -> None:
-        """``file``: below the folder for what ends with the boot."""
+        """Use ``file`` for the state. It must be in a directory that a reboot clears."""
         self._file = file
 
     def name(self, mounts: Mapping[str, int]) -> str:
-        """Another one in each life. ``mounts``: directory -> mount that it lies in; one more or one less ends no
-        life."""
+        """Return the name of the current incarnation, and start a new one if the boot or a mount has changed.
+
+        ``mounts`` maps each directory to the ID of its mount. Adding or removing a directory does not end an
+        incarnation.
+        """
         boot, state = boot_id(), self._read_state()
         if not (
             state.name.startswith(f"{boot}.")
@@ -65,7 +70,10 @@ class Incarnation:
         return state.name
 
     def end(self) -> None:
-        """Something is lost, or may be. Raises OSError when that cannot be written down."""
+        """End the incarnation, because data was or may have been lost.
+
+        Raises ``OSError`` if that cannot be recorded.
+        """
         replace_file(self._file, forms.encode(_Known(ended=self._read_state().ended + 1)))
 
     def _read_state(self) -> _Known:
@@ -77,14 +85,16 @@ class Incarnation:
 
 
 def mount_id(directory: int) -> int:
-    """Of the mount that a directory was opened in."""
+    """Return the ID of the mount in which a directory was opened."""
     number: int = _NUMBER.unpack_from(_statx(directory, b"", _STATX_MNT_ID | _STATX_MNT_ID_UNIQUE), _MNT_ID_OFFSET)[0]
     return number
 
 
 def parent_mount_id(directory: int, fallback: int) -> int:
-    """Of the mount that the one stands on in which a directory was opened. ``fallback``: as the table of mounts has
-    it, for a kernel whose numbers are used again."""
+    """Return the ID of the parent of the mount in which a directory was opened.
+
+    ``fallback`` is that ID from the mount table. It is used on kernels that have no unique mount IDs.
+    """
     request, buffer = (
         _MNT_ID_REQUEST.pack(_MNT_ID_REQUEST.size, 0, mount_id(directory), _STATMOUNT_BASIC),
         ctypes.create_string_buffer(1024),
@@ -96,14 +106,17 @@ def parent_mount_id(directory: int, fallback: int) -> int:
 
 
 def birth_time(directory: int, name: str) -> int:
-    """When something in it was made: the same for no copy of that. 0: the file system does not say."""
+    """Return the creation time of an entry in nanoseconds, or 0 if the file system does not record it.
+
+    A copy of the entry never has the same creation time.
+    """
     buffer = _statx(directory, name.encode(), _STATX_BTIME)
     seconds, fraction = _TIME.unpack_from(buffer, _BTIME_OFFSET)
     return seconds * 10**9 + fraction if _MASK.unpack_from(buffer)[0] & _STATX_BTIME else 0
 
 
 def _statx(directory: int, name: bytes, mask: int) -> ctypes.Array[ctypes.c_char]:
-    """``struct statx``."""
+    """Call statx(2), and return the raw ``struct statx``."""
     buffer = ctypes.create_string_buffer(256)
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.statx(directory, name, 0 if name else _EMPTY_PATH, mask, buffer) < 0:

@@ -1,7 +1,8 @@
-"""One connection between the workers of two nodes: mutual TLS, messages in order, never a wait of the loop.
+"""Connections between the workers of two nodes: mutual TLS, ordered messages, and no blocking of the event loop.
 
-Who dials says in one plain line which group is meant (:mod:`.door`); the rest is TLS. What is sent in one turn of the
-loop goes out at its end. How much the network did not take, :meth:`TlsLink.backlog` tells whoever may send less.
+The client first names the group in one plain-text line (see :mod:`hasys.directories.door`); everything after that is
+TLS. The messages of one event loop iteration are sent together at its end. Senders that can slow down check
+:meth:`TlsLink.backlog`.
 """
 
 from __future__ import annotations
@@ -26,18 +27,18 @@ from hasys.replication.outside import Buffer
 from hasys.replication.wire import FrameDecoder, pack
 
 TIMEOUT_SECONDS = 3.0
-"""Seconds for a connection and its handshake, and without an acknowledgement of the other kernel."""
+"""The timeout for connecting, for the handshake, and for TCP acknowledgments."""
 _PUSH_BYTES = 1 << 17
-"""Bytes that do not wait for the end of the turn: the other end begins with them."""
+"""This much data is sent without waiting for the end of the iteration, so that the other end can start on it."""
 _ALIVE_FRAME = b"".join(pack(Alive()))
 
 
 class ConnectError(HasysError):
-    """There is no connection; the text says why."""
+    """The connection could not be established. The message says why."""
 
 
 def dial(addresses: Sequence[str], port: int, group: str, node: str, settings: Settings) -> TlsSocket:
-    """To the worker of that group on that node. Waits. Raises :class:`ConnectError`."""
+    """Connect to the group's worker on another node. Blocks, and raises :class:`ConnectError`."""
     reason = "it has no address"
     for address in addresses:
         sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
@@ -53,7 +54,7 @@ def dial(addresses: Sequence[str], port: int, group: str, node: str, settings: S
 
 
 def _describe_error(error: Exception) -> str:
-    """What a person needs to know of it."""
+    """Return a short description of a connection error for users."""
     if isinstance(error, TimeoutError):
         return "no answer"
     if isinstance(error, ssl.SSLEOFError | ConnectionResetError):
@@ -62,7 +63,10 @@ def _describe_error(error: Exception) -> str:
 
 
 def accept(sock: socket.socket, settings: Settings, nodes: Sequence[str]) -> TlsSocket:
-    """The other end. Waits. Raises :class:`ConnectError` also for a node that is none of these."""
+    """Complete the handshake of an incoming connection.
+
+    Blocks, and raises :class:`ConnectError`, also if the peer is not one of ``nodes``.
+    """
     try:
         sock.settimeout(TIMEOUT_SECONDS)
         return _start_tls(sock, settings, *nodes, server=True)
@@ -72,6 +76,7 @@ def accept(sock: socket.socket, settings: Settings, nodes: Sequence[str]) -> Tls
 
 
 def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: bool) -> TlsSocket:
+    """Set the TCP options, perform the TLS handshake, and check that the peer is one of ``nodes``."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(TIMEOUT_SECONDS * 1000))
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -87,7 +92,11 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
 
 
 class TlsLink:
-    """Fits :class:`hasys.replication.outside.Link`."""
+    """Implements :class:`hasys.replication.outside.Link` over TLS.
+
+    The native fast path accesses ``open``, ``pipe``, ``quiet``, :meth:`send`, :meth:`push`, :meth:`fail`, :meth:`ready`
+    and :meth:`heard` by name.
+    """
 
     def __init__(
         self,
@@ -99,23 +108,26 @@ class TlsLink:
         on_drained: Callable[[], None] = lambda: None,
         hooks: FastPathHooks = FastPathHooks(),  # noqa: B008
     ) -> None:
-        """``on_idle``: nothing more is there to read for now; ``on_broken``: it ended, and not by :meth:`close`; ``on_drained``:
-        the network took some of what waited."""
+        """Register an established connection with the event loop.
+
+        ``on_idle`` is called when there is nothing more to read for now. ``on_broken`` is called when the connection
+        ends other than by :meth:`close`. ``on_drained`` is called when the network has accepted part of the backlog.
+        """
         self._loop = loop
         self._sock = sock
         self._fd = sock.fileno()
         self._on_message, self._on_idle, self._on_broken, self._on_drained = on_message, on_idle, on_broken, on_drained
         self._decoder = FrameDecoder()
         self.open = True
-        """Messages may come and go."""
+        """Whether messages can be sent and received."""
         self.rate_limiter: RateLimiter | None = None
-        """It leaves room on the line for others."""
+        """Limits the send rate, to leave bandwidth on a WAN link for other traffic."""
         self._lock = threading.Lock()
-        """Of the connection: :meth:`send_keepalive` comes from another thread."""
+        """Protects the TLS state, because :meth:`send_keepalive` is called from another thread."""
         self.quiet = False
         self._failed = False
         self._push_scheduled = self._awaiting_writable = False
-        """Something is to go out at the end of the turn; the network takes no more for now."""
+        """Whether a push is scheduled for the end of this iteration, and whether the socket's send buffer is full."""
         self.pipe = None if fastpath.DISABLED_REASON else sock.pipe(self._lock, hooks, loop.syncs)
         self._io_handler = self.ready
         if self.pipe is not None:
@@ -124,14 +136,14 @@ class TlsLink:
         loop.watch(self._fd, self._io_handler)
         loop.call_soon(self._read)  # the first messages may have come with the last bytes of the handshake
 
-    # ------------------------------------------------------------ as the rules want it
+    # ------------------------------------------------------------ Link interface
     def send(self, parts: Sequence[Buffer]) -> None:
         if not self.open or self._failed:
             return None
         if len(parts) > 1 and len(parts[1]) < TLS_RECORD_BYTES // 2:
-            parts = (b"".join(parts),)  # a record costs more than a copy
+            parts = (b"".join(parts),)  # an extra TLS record costs more than a copy
         try:
-            with self._lock:  # until all of the frame is encrypted
+            with self._lock:  # held until the whole frame is encrypted
                 self.quiet = False
                 for part in parts:
                     for piece in (part,) if len(part) <= _PUSH_BYTES else _split(part):
@@ -146,7 +158,10 @@ class TlsLink:
         return None
 
     def fail(self, error: OSError) -> None:
-        """A frame did not go out as a whole: who misses one must not get the next."""
+        """Break the connection after a frame was sent only in part.
+
+        A receiver that misses a frame must not get the next.
+        """
         if not self._failed:
             self._failed, self.pipe, text = True, None, str(error)
             self._loop.call_soon(lambda: self._break(text))
@@ -157,16 +172,19 @@ class TlsLink:
     def close(self, reason: str) -> None:
         if self.open:
             self.push()
-            self.open, self.pipe, self._io_handler = False, None, self.ready  # the fast path refers to this object
+            # break the reference cycle with the fast path
+            self.open, self.pipe, self._io_handler = False, None, self.ready
             self._loop.unwatch(self._fd)
             with self._lock, suppress(OSError):
                 self._sock.close()
 
-    # ------------------------------------------------------------ out
+    # ------------------------------------------------------------ sending
     def send_keepalive(self) -> None:
-        """A sign of life, if nothing was sent since the last one was due. From any thread: the loop may wait for a
-        disk."""
-        with self._lock, suppress(OSError):  # the loop will see it, too
+        """Send a keepalive if nothing was sent since the previous call.
+
+        Any thread may call this, because the event loop may be blocked on a disk.
+        """
+        with self._lock, suppress(OSError):  # the event loop notices the error too
             if self.open and self.quiet and not self._sock.stuck:
                 self._sock.encrypt(_ALIVE_FRAME)
                 self._sock.push()
@@ -175,14 +193,17 @@ class TlsLink:
             self.quiet = True
 
     def shut_down(self) -> None:
-        """The other end sees it closed at once. From any thread: the loop may wait for a disk."""
+        """Shut the socket down, so that the other end notices at once.
+
+        Any thread may call this, because the event loop may be blocked on a disk.
+        """
         with self._lock, suppress(OSError):
             if self.open:
                 with socket.socket(fileno=os.dup(self._fd)) as duplicate:
                     duplicate.shutdown(socket.SHUT_RDWR)
 
     def push(self) -> None:
-        """All that was sent in this turn goes out together."""
+        """Send everything that was queued in this event loop iteration."""
         self._push_scheduled = False
         if not self.open:
             return
@@ -199,9 +220,9 @@ class TlsLink:
             reason = str(e)
             self._loop.call_soon(lambda: self._break(reason))
 
-    # ------------------------------------------------------------ in
+    # ------------------------------------------------------------ receiving
     def ready(self, events: int) -> None:
-        """The network has something, or takes something."""
+        """Handle the socket becoming readable or writable."""
         if events & WRITABLE:
             self.push()
             self._on_drained()
@@ -209,7 +230,7 @@ class TlsLink:
             self._read()
 
     def _read(self) -> None:
-        """All that has come."""
+        """Read and deliver everything that has arrived."""
         if not self.open or self._failed:
             return
         reason, delivered = "", True
@@ -230,7 +251,7 @@ class TlsLink:
             self._break(reason)
 
     def heard(self, error: Exception | None = None) -> None:
-        """The fast path has read what came, or this was wrong."""
+        """Finish a read that the native fast path has performed, or handle the error that it got."""
         if error is not None and not isinstance(error, HasysError | OSError):
             raise error
         if self.open:
@@ -239,13 +260,13 @@ class TlsLink:
             self._break(str(error))
 
     def _deliver(self) -> bool:
-        """The messages that are complete now. False: the fast path has dealt with all."""
+        """Deliver the messages that are complete. Return False if the native fast path has handled all of them."""
         if self.pipe is not None:
             return self.pipe.hear(self, self._on_message)
         buffer = self._decoder.get_buffer(DECRYPT_BUFFER_BYTES)
         with self._lock:
             size = self._sock.decrypt(buffer)
-        del buffer  # what nobody sees any more is used again
+        del buffer  # a buffer without views can be reused
         for number, message in self._decoder.decode(size):
             self._on_message(self, number, message)
             if not self.open:
@@ -264,11 +285,14 @@ def _split(data: Buffer) -> Iterator[memoryview]:
 
 
 class KeepaliveSender:
-    """Signs of life of a process whose loop may wait for its disk: a thread of its own gives them."""
+    """Sends keepalives from its own thread, because the event loop may be blocked on a disk."""
 
     def __init__(self, timeout: float, disks: Sequence[DiskStallDetector] = ()) -> None:
-        """``timeout``: seconds without a sign after which the other end gives this copy up; a disk that stood still
-        for so long ends the links."""
+        """Start the thread.
+
+        The other end drops this replica after ``timeout`` seconds without a keepalive. If a disk stalls for that long,
+        the connections are shut down instead.
+        """
         self.links: tuple[TlsLink, ...] = ()
         self._timeout = timeout
         self._disks = disks

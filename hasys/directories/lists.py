@@ -1,7 +1,8 @@
-"""The lists of what may differ from other copies: ``.hasys/lists``, a file to which everything is appended.
+"""The write-intent log on disk: the append-only file ``.hasys/lists``.
 
-What is asked for while the disk writes is written together, with one sync. Each entry has a checksum: the last one may
-be torn, and was then never answered. The file has room ahead, so that a sync writes few blocks, and a full disk none.
+Entries that are queued while the disk is busy are written together, with one sync. Each entry has a checksum. The last
+one may be torn, in which case it was never reported as written. The file is preallocated, so that a sync writes few
+blocks and needs no new ones on a full disk.
 """
 
 from __future__ import annotations
@@ -21,42 +22,44 @@ from hasys.replication.outside import Callback, Checkpoint, IntentRecord
 
 _NAME, _TEMP_NAME = "lists", "lists.new"
 PREALLOCATE_BYTES = 1 << 20
-"""Bytes of zeros ahead."""
+"""The amount of zeros that is written ahead of the last entry."""
 _HEADER = Struct(">III")
-"""Length of an entry, checksum, kind."""
+"""The length, the checksum and the kind of an entry."""
 _RECORD = Struct(">16sQQBH")
 _ID_BYTES = 16
 OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS = range(1, 8)
-"""Kinds of entries; NAMELESS: records as they were before they had names."""
+"""The kinds of entries. ``NAMELESS`` holds records in the older format, which had no names."""
 
 
 @dataclass(slots=True)
 class _Segment:
+    """The encoded records that were logged between one checkpoint and the next."""
+
     checkpoint: Checkpoint
     durable: bool = False
     records: set[bytes] = field(default_factory=set)
 
 
 class IntentLogFile:
-    """Fits :class:`hasys.replication.outside.WriteIntentLog`."""
+    """Implements :class:`hasys.replication.outside.WriteIntentLog`."""
 
     def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
-        """``dir_fd``: descriptor of the copy's own directory. Raises OSError."""
+        """Open and load the log. ``dir_fd`` is the replica's ``.hasys`` directory. Raises ``OSError``."""
         self._dir_fd = dir_fd
         self._writer = writer
         self._segments: list[_Segment] = []
         self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=dir_fd)
         self._end = self._load()
-        """Used by the scribe's thread alone from now on."""
+        """The offset of the next entry. From now on, only the writer's thread uses it."""
         self._queued: list[tuple[bytes, Callback]] = []
         self._writes_in_flight = 0
         self._compacted_size = self._size = self._end
-        """Bytes of the file when it was written anew, and now."""
+        """The size of the log in bytes after the last compaction, and now."""
 
     def close(self) -> None:
         os.close(self._fd)
 
-    # ------------------------------------------------------------ as the rules want it
+    # ------------------------------------------------------------ WriteIntentLog interface
     def durable_checkpoints(self) -> Sequence[Checkpoint]:
         return [segment.checkpoint for segment in self._segments if segment.durable]
 
@@ -69,7 +72,7 @@ class IntentLogFile:
         )
 
     def record_count(self) -> int:
-        """How many stand in all lists; those that stand in several count more than once."""
+        """Return the number of records in all segments. A record that is in several segments counts once for each."""
         return sum(len(segment.records) for segment in self._segments)
 
     def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
@@ -92,8 +95,9 @@ class IntentLogFile:
     def clear(self, on_done: Callback) -> None:
         self._log_entry(CLEAR, b"", on_done)
 
-    # ------------------------------------------------------------ the file
+    # ------------------------------------------------------------ file I/O
     def _log_entry(self, kind: int, body: bytes, on_done: Callback = lambda: None) -> None:
+        """Apply an entry in memory, and queue it for writing."""
         self._apply(kind, body)
         self._queued.append((_encode_entry(kind, body), on_done))
         if len(self._queued) == 1:
@@ -101,7 +105,7 @@ class IntentLogFile:
             self._writer.submit(self._prepare_write, self._on_written)
 
     def _prepare_write(self) -> Callable[[], list[Callback]]:
-        """All that waits, or the whole file without what counts no more."""
+        """Return the job that appends the queued entries, or that compacts the file if it has grown too much."""
         queued, self._queued = self._queued, []
         data, callbacks = b"".join(entry for entry, _ in queued), [callback for _, callback in queued]
         self._size += len(data)
@@ -117,7 +121,7 @@ class IntentLogFile:
             callback()
 
     def _append(self, data: bytes, callbacks: list[Callback]) -> list[Callback]:
-        """In the scribe's thread."""
+        """Append entries and sync them. This runs in the writer's thread."""
         write_all(self._fd, data, self._end)
         os.fdatasync(self._fd)
         self._end += len(data)
@@ -127,11 +131,11 @@ class IntentLogFile:
         return callbacks
 
     def _extend(self, size: int) -> None:
-        with suppress(OSError):  # a full disk: what is left of the room has to do
+        with suppress(OSError):  # on a full disk, the remaining preallocated space has to suffice
             os.pwrite(self._fd, bytes(PREALLOCATE_BYTES), size)
 
     def _replace(self, compacted: bytes, data: bytes, callbacks: list[Callback]) -> list[Callback]:
-        """In the scribe's thread. On a full disk the file goes on as it is."""
+        """Replace the file with its compacted form, or only append on a full disk. This runs in the writer's thread."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
         fd = os.open(_TEMP_NAME, flags, 0o600, dir_fd=self._dir_fd)
         try:
@@ -155,7 +159,10 @@ class IntentLogFile:
                 yield _encode_entry(DURABLE, segment.checkpoint.name)
 
     def _load(self) -> int:
-        """Where the next entry goes. What stands behind it, a torn one, is wiped out."""
+        """Replay the file, and return the offset of the next entry.
+
+        A torn entry at that offset is overwritten with zeros.
+        """
         raw = os.pread(self._fd, os.fstat(self._fd).st_size, 0)
         offset = 0
         while offset + _HEADER.size <= len(raw):
@@ -172,7 +179,7 @@ class IntentLogFile:
             os.fsync(self._dir_fd)
         return offset
 
-    # ------------------------------------------------------------ what an entry means
+    # ------------------------------------------------------------ replaying entries
     def _apply(self, kind: int, body: bytes) -> None:
         segments = self._segments
         if kind == OPEN:

@@ -1,4 +1,4 @@
-"""Hears of every change in the machine's table of mounts, as soon as it happens."""
+"""Detect every change to the machine's mount table as soon as it happens."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hasys.model.mounts import MOUNTINFO_PATH
 
 
 class MountWatcher:
-    """For one loop."""
+    """Invokes a callback in the event loop whenever the mount table changes."""
 
     def __init__(self, loop: EventLoop, on_change: Callable[[], None]) -> None:
         self._loop = loop
@@ -19,8 +19,8 @@ class MountWatcher:
         self._fd = -1
 
     def begin(self) -> None:
-        """From now on; what changed just before is looked at too. Again: nothing more."""
+        """Start to watch, and invoke the callback once for any earlier change. Further calls do nothing."""
         if self._fd < 0:
             self._fd = os.open(MOUNTINFO_PATH, os.O_RDONLY | os.O_CLOEXEC)
-            self._loop.watch(self._fd, lambda _: self._on_change(), select.EPOLLPRI)  # Linux, fs/proc_namespace.c
+            self._loop.watch(self._fd, lambda _: self._on_change(), select.EPOLLPRI)  # see fs/proc_namespace.c in Linux
             self._loop.call_soon(self._on_change)

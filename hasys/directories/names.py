@@ -1,4 +1,4 @@
-"""Names in directories: finding, making, removing, renaming, linking, listing."""
+"""FUSE requests for directory entries: lookup, create, remove, rename, link and readdir."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _DEFAULT_ACL_XATTR = "system.posix_acl_default"
 
 
 class NamespaceHandlers:
-    """Requests about what a directory has."""
+    """Handles the FUSE requests that read or change the entries of a directory."""
 
     def __init__(self, context: RequestContext, cache_limiter: CacheLimiter) -> None:
         self._context = context
@@ -62,12 +62,12 @@ class NamespaceHandlers:
             Op.RENAME2: self.rename_with_flags,
         }
 
-    # ---- finding ----
+    # ---- lookup
 
     def lookup(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """What has this name."""
+        """Handle LOOKUP."""
         name = bytes(body[:-1])
-        if name in (b".", b".."):  # the kernel's NFS server: it has the number alone
+        if name in (b".", b".."):  # from the kernel's NFS server, which has only the node ID
             self._lookup_by_id(unique, node_id, want_parent=name == b"..")
             return
         try:
@@ -80,7 +80,7 @@ class NamespaceHandlers:
         self._cache_limiter.check()
 
     def _lookup_by_id(self, unique: int, node_id: int, *, want_parent: bool) -> None:
-        """By a number that the kernel has forgotten, or that another copy gave."""
+        """Look up a node, or its parent, by an ID that the kernel has forgotten or that another replica issued."""
 
         def on_found(node: Node | None) -> None:
             node = node.parent or node if node is not None and want_parent else node
@@ -102,11 +102,11 @@ class NamespaceHandlers:
             on_found(node)
 
     def forget(self, _unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """The kernel gives back what it was told so often."""
+        """Handle FORGET: the kernel releases a number of lookups of one node."""
         self._forget(node_id, UINT64.unpack_from(body)[0])
 
     def batch_forget(self, _unique: int, _node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """The same for several."""
+        """Handle BATCH_FORGET, which is FORGET for several nodes."""
         count = int.from_bytes(body[:4], "little")
         for node_id, lookups in FORGET_ONE.iter_unpack(body[8 : 8 + count * FORGET_ONE.size]):
             self._forget(node_id, lookups)
@@ -122,16 +122,16 @@ class NamespaceHandlers:
             self._tree.drop_if_unused(node)
 
     def read_link(self, unique: int, node_id: int, _body: memoryview, _uid: int, _gid: int) -> None:
-        """Where it leads."""
+        """Handle READLINK."""
         fd = self._tree.open(self._context.node(node_id))
         self._context.connection.answer(unique, os.readlink(b"", dir_fd=fd))
 
     def read_dir(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Names from a position on, which is the file system's own."""
+        """Handle READDIR. The positions are those of the underlying file system."""
         self._read_dir(unique, node_id, body, self._encode_dirent)
 
     def read_dir_plus(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """The same with what a LOOKUP of each would say."""
+        """Handle READDIRPLUS, which also looks up each entry."""
         self._read_dir(unique, node_id, body, self._encode_dirent_plus)
 
     def _read_dir(
@@ -170,25 +170,25 @@ class NamespaceHandlers:
                 inode = self._context.number(node) if self._context.inode_numbers.stable else inode
         return entry + dirent(inode, next_position, kind, name)
 
-    # ---- making ----
+    # ---- creation
 
     def make_node(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """A file, a named pipe, a socket or a device."""
+        """Handle MKNOD: create a regular file, a named pipe, a socket or a device."""
         mode, device, umask, _ = MKNOD_IN.unpack_from(body)
         self._create_object(unique, node_id, bytes(body[MKNOD_IN.size : -1]), mode, umask, (uid, gid), device)
 
     def make_directory(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """An empty one."""
+        """Handle MKDIR."""
         mode, umask = MKDIR_IN.unpack_from(body)
         self._create_object(unique, node_id, bytes(body[MKDIR_IN.size : -1]), mode | modes.S_IFDIR, umask, (uid, gid))
 
     def make_symlink(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """A symbolic one."""
+        """Handle SYMLINK."""
         name, target, _ = bytes(body).split(b"\0", 2)
         self._create_object(unique, node_id, name, modes.S_IFLNK | 0o777, 0, (uid, gid), target=target)
 
     def create(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """A file, to be used at once."""
+        """Handle CREATE: create a file and open it."""
         _, mode, umask, _ = CREATE_IN.unpack_from(body)
         name = bytes(body[CREATE_IN.size : -1])
         open_reply = OPEN_OUT.pack(0, KEEP_CACHE, 0)
@@ -208,6 +208,7 @@ class NamespaceHandlers:
         target: bytes = b"",
         reply_suffix: bytes = b"",
     ) -> None:
+        """Create an object of any type with the caller's identity, give it an ID, and replicate it."""
         parent = self._context.node(node_id)
         replicator = self._context.replicator_in(parent)
         parent_id = self._tree.identify(parent)
@@ -252,13 +253,13 @@ class NamespaceHandlers:
             raise OSError(errno.EPERM, "hidden")
 
     def _inherited_xattrs(self, parent: Node, node: Node) -> tuple[tuple[bytes, bytes], ...]:
-        """An access list, if the directory has one for what is made in it."""
+        """Return the extended attributes of a new object if its directory has a default ACL."""
         if _DEFAULT_ACL_XATTR not in os.listxattr(self._tree.open(parent)):
             return ()
         return self._context.disk.read_xattrs(node)
 
     def link(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """One more name."""
+        """Handle LINK."""
         node, parent = self._context.node(UINT64.unpack_from(body)[0]), self._context.node(node_id)
         name = bytes(body[UINT64.size : -1])
         self._refuse_reserved(parent, name)
@@ -280,10 +281,10 @@ class NamespaceHandlers:
 
         self._context.run_change(unique, self._context.replicator_in(parent), touched, apply)
 
-    # ---- removing and renaming ----
+    # ---- removal and renaming
 
     def remove(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """A name; the object too, if it was the last one."""
+        """Handle UNLINK and RMDIR. Removing the last name deletes the object."""
         parent, name = self._context.node(node_id), bytes(body[:-1])
         parent_id = self._tree.identify(parent)
         if isinstance(parent.inner, dict) and name in parent.inner and not isinstance(parent.inner[name], dict):
@@ -298,11 +299,11 @@ class NamespaceHandlers:
         self._context.run_change(unique, self._context.replicator_in(parent), (TouchedDirectory(parent_id),), apply)
 
     def rename(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Over what is there."""
+        """Handle RENAME, which replaces an existing target."""
         self._rename(unique, node_id, UINT64.unpack_from(body)[0], 0, body[UINT64.size :])
 
     def rename_with_flags(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """RENAME_NOREPLACE and RENAME_EXCHANGE."""
+        """Handle RENAME2, which supports RENAME_NOREPLACE and RENAME_EXCHANGE."""
         target_node_id, flags, _ = RENAME2_IN.unpack_from(body)
         if flags not in (0, kernel.NOREPLACE, kernel.EXCHANGE):
             raise OSError(errno.EINVAL, "not offered")
@@ -346,14 +347,14 @@ class NamespaceHandlers:
 
 
 def _leads_to_excluded(parent: Node, name: bytes) -> bool:
-    """Whether this is an excluded directory, or leads to one."""
+    """Return whether an entry is an excluded directory or contains one."""
     return isinstance(parent.inner, dict) and name in parent.inner
 
 
 def _create_as(
     owner: tuple[int, int], umask: int, directory: int, name: bytes, mode: int, device: int, target: bytes
 ) -> None:
-    """The kernel of the directory below decides on group, mode and access list, as it would without us."""
+    """Create an object as the caller, so that the underlying file system decides its group, mode and ACL as usual."""
     old_umask = os.umask(umask)
     kernel.set_fs_identity(*owner)
     try:

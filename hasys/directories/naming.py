@@ -1,4 +1,4 @@
-"""Making, removing and renaming: the same for a change of this node's kernel and for one of another copy."""
+"""Create, remove and rename objects. Local FUSE requests and replicated changes share this code."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hasys.replication.port import ApplyError
 
 
 def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -> None:
-    """An object of any type."""
+    """Create a directory, a symbolic link, a regular file or a special file, depending on ``mode``."""
     if modes.S_ISDIR(mode):
         os.mkdir(name, modes.S_IMODE(mode), dir_fd=directory)
     elif modes.S_ISLNK(mode):
@@ -22,14 +22,14 @@ def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -
 
 
 def undo_create(tree: Tree, parent: Node, name: bytes) -> None:
-    """What was made just now could not be finished."""
+    """Remove an object whose creation could not be completed."""
     with suppress(OSError):
         remove(tree, parent, name, *tree.lookup(parent, name))
 
 
 def remove(tree: Tree, parent: Node, name: bytes, node: Node, stat: os.stat_result) -> None:
-    """A name, and with the last one the object."""
-    tree.open(node)  # whoever uses it goes on having it
+    """Remove a name. Removing the last name deletes the object."""
+    tree.open(node)  # keep the object usable for those that still refer to it
     is_dir = node.kind == DIRECTORY
     (os.rmdir if is_dir else os.unlink)(name, dir_fd=tree.open(parent))
     tree.remove_name(node, parent, name, is_dir or stat.st_nlink == 1)
@@ -42,11 +42,11 @@ def rename(
     target: tuple[Node, bytes, tuple[Node, os.stat_result] | None],
     flags: int,
 ) -> None:
-    """What is at the new place, if anything, is gone; or at the old one, if they are exchanged."""
+    """Rename an object. An existing object at the target is removed, or gets the old name in an exchange."""
     (parent, name, node), (new_parent, new_name, existing) = source, target
     if existing is not None:
         tree.open(existing[0])
-        if existing[0].inode == node.inode:  # two names of one file: nothing happens
+        if existing[0].inode == node.inode:  # two links to the same file: nothing happens
             return
     if flags:
         kernel.rename(tree.open(parent), name, tree.open(new_parent), new_name, flags)
@@ -64,12 +64,12 @@ def rename(
 
 
 def check_name(name: bytes) -> bytes:
-    """A name that an entry can have. Raises :class:`ApplyError`."""
+    """Return the name if it is valid for a directory entry. Raises :class:`ApplyError` otherwise."""
     if not name or b"/" in name or b"\0" in name or name in (b".", b".."):
         raise ApplyError(f"{format_name(name)} is no name")
     return name
 
 
 def format_name(name: bytes) -> str:
-    """For messages."""
+    """Return a name in quotes, for use in messages."""
     return repr(os.fsdecode(name))

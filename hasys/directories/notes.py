@@ -1,7 +1,8 @@
-"""What a copy knows of itself, in a file on its own file system: ``.hasys/notes``.
+"""The replica metadata file, ``.hasys/notes``, on the replica's own file system.
 
-The file has two places. Notes go to the one that is not the newest: a power cut leaves the old or the new ones, and a
-full disk has room for them. Whoever holds the lock of the file is the one process that touches the copy.
+The file has two slots, and each write goes to the older one. A power loss therefore leaves either the old or the new
+metadata, and a write needs no free space. The process that holds the lock on the file is the only one that may access
+the replica.
 """
 
 from __future__ import annotations
@@ -23,16 +24,19 @@ from hasys.replication.outside import Callback
 METADATA_DIR = ".hasys"
 _NAME = "notes"
 _SLOT_BYTES = 32 * 1024
-"""Bytes: a set of a hundred nodes takes a third."""
+"""The metadata for an in-sync set of a hundred nodes takes about a third of a slot."""
 _HEADER = Struct(">IIQ")
-"""Checksum of what follows, length, serial number."""
+"""The checksum of the body, its length, and the serial number."""
 
 
 class MetadataFile:
-    """Fits :class:`hasys.replication.outside.MetadataStore`."""
+    """Implements :class:`hasys.replication.outside.MetadataStore`."""
 
     def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
-        """``dir_fd``: of the copy itself. Raises :class:`Refused` when another process has the copy, and OSError."""
+        """Open and lock the file in the replica's ``.hasys`` directory, ``dir_fd``.
+
+        Raises :class:`Refused` if another process holds the replica, and ``OSError``.
+        """
         self._writer = writer
         self._fd = os.open(_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600, dir_fd=dir_fd)
         try:
@@ -46,13 +50,13 @@ class MetadataFile:
             os.fsync(dir_fd)
         self._serial, stored = max((_read_slot(self._fd, slot) for slot in (0, 1)), key=lambda result: result[0])
         self.initialized = stored is not None
-        """Notes were written here: this is a copy."""
+        """Whether metadata has ever been written here, which makes the directory a replica."""
         self.metadata = stored or Notes()
-        """As they were last written, or are being written."""
+        """The metadata that was written last, or that is being written."""
 
     def write(self, metadata: Notes, on_done: Callback) -> None:
-        """``on_done``: they are on the disk, and so is everything that the same scribe was asked for before."""
-        if metadata.line:  # A resync has ended or the replica has begun to write, so it is part of a history again.
+        """Write the metadata, and call ``on_done`` once it and all earlier jobs of the same writer are on disk."""
+        if metadata.line:  # A resync has ended or the replica has become the primary, so it is on a timeline again.
             metadata = replace(metadata, modified=False, released=False)
         self.metadata = metadata
         self.initialized = True
@@ -65,7 +69,7 @@ class MetadataFile:
         self._writer.submit(lambda: job, lambda _: on_done())
 
     def close(self) -> None:
-        """The copy belongs to nobody then."""
+        """Close the file, which releases the lock on the replica."""
         os.close(self._fd)
 
 
@@ -75,7 +79,7 @@ def _write_slot(fd: int, data: bytes, offset: int) -> None:
 
 
 def _read_slot(fd: int, slot: int) -> tuple[int, Notes | None]:
-    """Serial number and notes; 0: nothing whole stands there."""
+    """Return the serial number and the metadata in a slot, or 0 and None if the slot is empty or torn."""
     raw = os.pread(fd, _SLOT_BYTES, slot * _SLOT_BYTES)
     checksum, length, serial = _HEADER.unpack_from(raw)
     body = raw[_HEADER.size : _HEADER.size + length]

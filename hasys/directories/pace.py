@@ -1,8 +1,8 @@
-"""How fast a copy at another site gets what has changed: as fast as the line is, less what others need of it.
+"""Adapt the send rate to another site, so that replication leaves room for other traffic on the WAN link.
 
-A connection fills whatever routers keep for a line that is too narrow. Everybody else's packets then stand behind that,
-or are lost. So the sender looks how long its own packets take: clearly longer than the line alone means a queue, and
-until that is gone it sends less than arrives.
+An unlimited connection fills the router queues in front of a narrow link, and all other packets are then delayed or
+dropped. The sender therefore watches its own round-trip time. A time well above the minimum indicates a queue, and the
+sender stays below the delivery rate until that queue has drained.
 """
 
 from __future__ import annotations
@@ -11,31 +11,33 @@ import socket
 import struct
 
 MAX_QUEUE_DELAY_US = 30_000
-"""Microseconds that its packets may stand behind each other."""
+"""The queueing delay that is tolerated, in microseconds."""
 SAMPLE_SECONDS = 0.5
-"""Seconds between two looks."""
+"""The interval between two adjustments."""
 MIN_RATE = 8_000
-"""Bytes per second: so much goes out on any line."""
+"""The bytes per second that are sent on any link."""
 DECREASE_FACTOR, INCREASE_FACTOR = 0.8, 1.1
 UNLIMITED = 0xFFFF_FFFF
 _SO_MAX_PACING_RATE = 47
-"""socket(7)."""
+"""See socket(7)."""
 _TCP_INFO = struct.Struct("=68xI48xQ16xII")
-"""struct tcp_info (linux/tcp.h): tcpi_rtt, tcpi_bytes_acked, tcpi_notsent_bytes, tcpi_min_rtt (of five minutes)."""
+"""From ``struct tcp_info`` (linux/tcp.h): tcpi_rtt, tcpi_bytes_acked, tcpi_notsent_bytes, and tcpi_min_rtt, which
+covers five minutes.
+"""
 
 
 class RateLimiter:
-    """Of one connection."""
+    """Controls the pacing rate of one TCP connection."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.rate = UNLIMITED
-        """Bytes per second."""
+        """The current limit in bytes per second."""
         self._sock = sock
         self._sampled_at = 0.0
         self._acked_before = 0
 
     def adjust(self, now: float) -> None:
-        """Called often. Raises OSError."""
+        """Adjust the rate if the sample interval has passed. Call this often. Raises ``OSError``."""
         elapsed = now - self._sampled_at
         if elapsed < SAMPLE_SECONDS:
             return
@@ -50,8 +52,11 @@ class RateLimiter:
 
 
 def next_rate(rate: int, delivery_rate: float, queue_delay: int, has_backlog: bool) -> int:
-    """The next rate. ``delivery_rate``: bytes per second since the last look; ``queue_delay``: microseconds; ``has_backlog``: there is
-    more to send than may go out."""
+    """Return the next rate limit.
+
+    ``delivery_rate`` is the bytes per second since the last sample, and ``queue_delay`` is in microseconds.
+    ``has_backlog`` means that more data is waiting than may be sent.
+    """
     if not has_backlog:
         return rate
     if queue_delay > MAX_QUEUE_DELAY_US:

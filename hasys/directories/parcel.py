@@ -1,4 +1,4 @@
-"""A round for a copy at another site, as a file beside the copy's own notes: packed here, or collected there."""
+"""The spool file for a batch, stored next to the replica metadata on both the sending and the receiving side."""
 
 from __future__ import annotations
 
@@ -14,15 +14,17 @@ from hasys.replication.outside import Callback
 from hasys.replication.wire import FrameDecoder, pack
 
 _CHUNK_BYTES = 1 << 20
-"""Bytes that are read together, and written between two looks at the room that is left."""
+"""The size of one read, and the amount that is written between two checks of the free space."""
 
 
 class SpoolFile:
-    """Fits :class:`hasys.replication.outside.Spool`. Until it is sealed it has another name."""
+    """Implements :class:`hasys.replication.outside.Spool`. The file has a temporary name until it is sealed."""
 
     def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:
-        """``dir_fd``: descriptor of the copy's own directory; ``share``: of the free space, and no more than ``max_bytes``
-        bytes. Raises OSError."""
+        """Open the spool in the replica's ``.hasys`` directory, ``dir_fd``. Raises ``OSError``.
+
+        The spool may use the fraction ``share`` of the free space, up to ``max_bytes``.
+        """
         self.size = 0
         self._dir_fd = dir_fd
         self._name, self._temp_name = name, f"{name}.new"
@@ -31,26 +33,24 @@ class SpoolFile:
         self._checked_size = 0
         self._fd = -1
         with suppress(FileNotFoundError):
-            os.unlink(self._temp_name, dir_fd=dir_fd)  # nobody knows how much of it is on the disk
+            os.unlink(self._temp_name, dir_fd=dir_fd)  # it is unknown how much of an unsealed spool is on disk
         with suppress(FileNotFoundError):
             self._fd = os.open(name, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=dir_fd)
             self.size = os.fstat(self._fd).st_size
         self.sealed = self._fd >= 0
 
     def close(self) -> None:
-        """Of the descriptor; what was sealed stays."""
+        """Close the descriptor. A sealed spool stays on disk."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def free_bytes(self) -> int:
-        """See the port."""
         disk = os.fstatvfs(self._dir_fd)
         free = disk.f_bavail * disk.f_frsize
         return min(self._max_bytes, int(self._share * (free + self.size))) - self.size
 
     def add(self, message: ToReceiver) -> bool:
-        """See the port."""
         try:
             if self._fd < 0:
                 flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
@@ -71,7 +71,6 @@ class SpoolFile:
         return self.free_bytes() >= 0
 
     def read(self) -> Iterator[ToReceiver]:
-        """See the port."""
         decoder, offset = FrameDecoder(), 0
         while offset < self.size and self._fd >= 0:
             buffer = decoder.get_buffer(_CHUNK_BYTES)
@@ -84,7 +83,6 @@ class SpoolFile:
                 yield cast(ToReceiver, message)
 
     def seal(self, on_done: Callback) -> None:
-        """See the port."""
         self.sealed = True
         self._writer.submit(lambda: partial(self._sync, self._fd), lambda _: on_done())
 
@@ -94,7 +92,6 @@ class SpoolFile:
         os.fsync(self._dir_fd)
 
     def clear(self, on_done: Callback = lambda: None) -> None:
-        """See the port."""
         if self._fd < 0:
             return on_done()
         if not self.sealed:
@@ -104,7 +101,7 @@ class SpoolFile:
         return self._writer.submit(lambda: job, lambda _: on_done())
 
     def _remove(self, fd: int, was_sealed: bool) -> None:
-        """In the scribe's thread: it takes a while until the room of a large file is free."""
+        """Close and delete the file. This runs in the writer's thread, because freeing a large file takes a while."""
         os.close(fd)
         if was_sealed:
             os.unlink(self._name, dir_fd=self._dir_fd)

@@ -1,4 +1,4 @@
-"""How far another copy is: bytes and files that are left, how fast it goes, and since when it does not."""
+"""Estimate the progress of a resync: the remaining bytes and files, the rate, and the time without progress."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from dataclasses import dataclass
 from hasys.directories.notes import METADATA_DIR
 
 SMOOTHING_WEIGHT = 0.3
-"""Weight of the newest second in the rate."""
+"""The weight of the newest sample in the moving average of the rate."""
 FILE_COST_BYTES = 1 << 16
-"""A small file takes as long as so many bytes of a large one."""
+"""A small file takes as long as this many bytes of a large one."""
 
 MAX_EXACT_FILES, SAMPLE_INTERVAL = 100_000, 16
-"""After so many files only one of some is asked for its size."""
+"""Beyond ``MAX_EXACT_FILES`` files, only one file in every ``SAMPLE_INTERVAL`` is measured."""
 
 
 @dataclass(slots=True)
 class TreeSize:
-    """Of all that lies in some directories."""
+    """The total bytes and the number of files in some directory trees."""
 
     size: int = 0
     files: int = 0
 
 
 class ResyncProgress:
-    """Of one join."""
+    """The progress of one resync."""
 
     def __init__(self, now: float) -> None:
-        """``now``: seconds of a clock that never jumps."""
+        """Start to measure. ``now`` is the time of a monotonic clock, in seconds."""
         self.total: TreeSize | None = None
-        """None: it is not known how much there is."""
+        """The total amount of work, or None if it is unknown."""
         self.rate = 0.0
-        """Bytes a second."""
+        """The smoothed rate in bytes per second."""
         self._weighted_rate = 0.0
-        """The same, with what each file takes."""
+        """The same rate including the fixed cost of each file."""
         self._done = (0, 0)
         self._sampled_at = self._progressed_at = now
 
     def update(self, size: int, files: int, now: float) -> None:
-        """So much is done in all."""
+        """Record the total bytes and files that have been completed so far."""
         elapsed = now - self._sampled_at
         if elapsed < 0.5:
             return
@@ -55,28 +55,31 @@ class ResyncProgress:
         self._done, self._sampled_at = (size, files), now
 
     def remaining(self) -> TreeSize:
-        """Zeros: nobody knows."""
+        """Return the remaining work, or zeros if it is unknown."""
         total, (size, files) = self.total, self._done
         return TreeSize(max(0, total.size - size), max(0, total.files - files)) if total is not None else TreeSize()
 
     def seconds_left(self) -> float:
-        """Seconds until it is done; 0: nobody knows."""
+        """Return the estimated seconds until the resync is complete, or 0 if that is unknown."""
         remaining = self.remaining()
         return (
             (remaining.size + FILE_COST_BYTES * remaining.files) / self._weighted_rate if self._weighted_rate else 0.0
         )
 
     def seconds_stalled(self, now: float) -> float:
-        """Seconds without any progress."""
+        """Return the seconds since the last progress."""
         return now - self._progressed_at
 
 
 def measure_trees(directories: Iterable[str]) -> TreeSize:
-    """Reads all directories, and no file: of very many it asks some for their size. For a thread."""
+    """Measure directory trees without reading any file. With very many files, the size is estimated from a sample.
+
+    Call this in a thread.
+    """
     total, stack = TreeSize(), [(directory, True) for directory in directories]
     while stack:
         directory, is_root = stack.pop()
-        with suppress(OSError), os.scandir(directory) as entries:  # it has gone meanwhile
+        with suppress(OSError), os.scandir(directory) as entries:  # removed in the meantime
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False):
                     if not is_root or entry.name != METADATA_DIR:

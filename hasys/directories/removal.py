@@ -1,6 +1,6 @@
-"""Turns the replicated directories of a node back into ordinary ones when hasys is removed from it.
+"""Turn the replicated directories of a node back into ordinary ones when hasys is removed from it.
 
-Workers and their mounts outlive a stop of the node on purpose, because they protect the replicas. After a removal no
+Workers and their mounts outlive a stop of the node on purpose, because they protect the replicas. After a removal, no
 program would be left to take them away.
 """
 

@@ -1,4 +1,4 @@
-"""Whatever of a copy's own files must be on the disk: written by one thread, in the order in which it was asked for."""
+"""Write a replica's own files durably, one job at a time and in the order of submission."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class MetadataWriter:
-    """Nothing is written after something failed: the life of the copy is over."""
+    """Runs write jobs in a thread. After a failure it runs no more, because the replica's incarnation has ended."""
 
     def __init__(self, loop: EventLoop, on_failed: Callable[[str], None]) -> None:
         self._loop = loop
@@ -23,8 +23,11 @@ class MetadataWriter:
         self._broken = False
 
     def submit(self, prepare: Callable[[], Callable[[], T]], on_done: Callable[[T], None]) -> None:
-        """When its turn comes, ``prepare`` says in the loop what the thread is to write. That may raise OSError; ``on_done``
-        hears in the loop what it returned."""
+        """Queue a write.
+
+        When its turn comes, ``prepare`` is called in the event loop and returns the job for the thread. The job may
+        raise ``OSError``. Otherwise ``on_done`` receives its result in the event loop.
+        """
         self._jobs.append((prepare, on_done))
         self._start_next()
 

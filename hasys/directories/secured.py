@@ -1,4 +1,4 @@
-"""Mutual TLS over a socket, in few system calls: what ``ssl`` does with a socket takes one or two for each 16 KiB."""
+"""Mutual TLS over a socket with few system calls. An ``ssl`` socket needs one or two for every 16 KiB."""
 
 from __future__ import annotations
 
@@ -25,36 +25,39 @@ from hasys.replication.outside import Buffer
 from hasys.replication.pending import PendingWrites
 
 TLS_RECORD_BYTES = 16384
-"""Bytes that TLS encrypts together."""
+"""The maximum plaintext size of a TLS record."""
 _RECV_BYTES = 1 << 17
-"""Bytes that one system call takes: they fit into a processor's cache."""
+"""The size of one read from the socket. It fits into a processor's cache."""
 DECRYPT_BUFFER_BYTES = _RECV_BYTES + 2 * TLS_RECORD_BYTES
-"""For what these are when decrypted, with the beginning of a record that came before."""
+"""The space for the plaintext of one read, including a partial record from the previous read."""
 _WOULD_BLOCK = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 @dataclass(frozen=True, slots=True)
 class FastPathHooks:
-    """Short ways for the fast path, past the messages."""
+    """The objects through which the native fast path handles frames without creating messages."""
 
     files: tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...] = ()
-    """Of each directory: what is found there, and what was written."""
+    """For each directory, the located nodes by ID and the files written since the last sync."""
     get_session: Callable[[Any], object] | None = None
-    """:meth:`hasys.replication.receiver.Receiver.fast_path_session`"""
+    """See :meth:`hasys.replication.receiver.Receiver.fast_path_session`."""
     confirmed: Callable[[Any, int, bool], None] | None = None
-    """:meth:`hasys.replication.writer.Primary.confirmed`"""
+    """See :meth:`hasys.replication.writer.Primary.confirmed`."""
     pending: PendingWrites | None = None
-    """What that answers."""
+    """The requests that those acknowledgments complete."""
 
 
 class TlsSocket:
-    """One end. Encrypting is one thing, and sending another: many messages may go out together.
+    """One end of a TLS connection.
 
-    What the network does not take waits here.
+    Encrypting is separate from sending, so that many messages can be sent together. Data that the network does not
+    accept is buffered here. The native fast path accesses ``stuck`` and :meth:`keep` by name.
     """
 
     def __init__(self, sock: socket.socket, settings: Settings, server: bool) -> None:
-        """The files are read each time: a renewed certificate is used from the next connection on."""
+        """Wrap a socket. The certificate files are read each time, so a renewal takes effect with the next
+        connection.
+        """
         self._sock = sock
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
         context = tls_context(Path(settings.ca), Path(settings.certificate), Path(settings.key), server=server)
@@ -62,11 +65,13 @@ class TlsSocket:
         self._recv_buffer = memoryview(bytearray(_RECV_BYTES))
         self._unsent: deque[memoryview] = deque()
         self.stuck = 0
-        """Bytes that the network did not take."""
+        """The number of bytes that the network has not accepted yet."""
 
     def handshake(self, timeout: float) -> str:
-        """Waits, for so many seconds at most. The name of the node that is there. Raises OSError and
-        :class:`hasys.mutual.NotANodeCertificate`."""
+        """Perform the TLS handshake, blocking for at most ``timeout`` seconds, and return the name of the peer node.
+
+        Raises ``OSError`` and :class:`hasys.mutual.NotANodeCertificate`.
+        """
         deadline = time.monotonic() + timeout
         while True:
             try:
@@ -78,7 +83,7 @@ class TlsSocket:
                     raise ConnectionError("the other end closed the connection") from None
             except ssl.SSLError:
                 with suppress(OSError):
-                    self._send_blocking(deadline)  # it hears why
+                    self._send_blocking(deadline)  # send the alert that tells the peer why
                 raise
         self._send_blocking(deadline)
         self._sock.setblocking(False)
@@ -92,29 +97,29 @@ class TlsSocket:
         return self._sock.fileno()
 
     def create_rate_limiter(self) -> RateLimiter:
-        """For whoever leaves room to others."""
+        """Return a rate limiter for this connection."""
         return RateLimiter(self._sock)
 
     def close(self) -> None:
         self._sock.close()
 
-    # ------------------------------------------------------------ out
+    # ------------------------------------------------------------ sending
     def encrypt(self, data: Buffer) -> None:
-        """It goes out with the next :meth:`push`."""
+        """Encrypt data, which the next :meth:`push` sends."""
         self._tls.write(data)
 
     @property
     def unpushed(self) -> int:
-        """Bytes that were encrypted since the last :meth:`push`."""
+        """The number of bytes that were encrypted since the last :meth:`push`."""
         return self._out.pending
 
     @property
     def waiting(self) -> int:
-        """Bytes that did not go out yet, for whatever reason."""
+        """The total number of bytes that have not been sent yet."""
         return self.stuck + self._out.pending
 
     def push(self) -> None:
-        """As much as the network takes now. Raises OSError."""
+        """Send as much as the network accepts without blocking. Raises ``OSError``."""
         if self._out.pending:
             self._unsent.append(memoryview(self._out.read()))
             self.stuck += len(self._unsent[-1])
@@ -131,25 +136,31 @@ class TlsSocket:
                 self._unsent.popleft()
 
     def keep(self, rest: bytes) -> None:
-        """Encrypted, and the network did not take it."""
+        """Buffer encrypted data that the network has not accepted."""
         self._unsent.append(memoryview(rest))
         self.stuck += len(rest)
 
     def pipe(self, lock: threading.Lock, hooks: FastPathHooks, syncs: AsyncFsync | None) -> fastpath.extension.Pipe:
-        """The same connection for the fast path, which reads all of it from now on."""
+        """Return the native fast path for this connection, which does all reading from now on."""
         tls, native_syncs = self._tls._sslobj, syncs if isinstance(syncs, fastpath.extension.Syncs) else None  # type: ignore[attr-defined]
         arguments = hooks.files, hooks.get_session, hooks.confirmed, hooks.pending, native_syncs
         return fastpath.extension.Pipe(self, tls, self._in, self._out, lock, wire, *arguments)
 
-    # ------------------------------------------------------------ in
+    # ------------------------------------------------------------ receiving
     def take(self) -> int:
-        """Bytes that the network had; 0: the other end closed the connection. Raises OSError."""
+        """Read from the socket, and return the number of bytes. 0 means that the peer has closed the connection.
+
+        Raises ``OSError``.
+        """
         size = self._sock.recv_into(self._recv_buffer)
         self._in.write(self._recv_buffer[:size])
         return size
 
     def decrypt(self, buffer: memoryview) -> int:
-        """Bytes of all whole records that are there, if there is :data:`DECRYPT_BUFFER_BYTES` for them. Raises OSError."""
+        """Decrypt the complete records that have arrived, and return the number of bytes.
+
+        All of them fit if the buffer has :data:`DECRYPT_BUFFER_BYTES`. Raises ``OSError``.
+        """
         read, end = self._tls.read, 0
         try:
             while self._in.pending and len(buffer) - end >= TLS_RECORD_BYTES:

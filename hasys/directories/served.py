@@ -1,4 +1,4 @@
-"""The file system that covers a directory: the kernel's requests over the tree that lies below."""
+"""The FUSE file system that covers a replicated directory and serves requests from the directory underneath."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from hasys.replication.writer import Primary
 
 
 class FuseFileSystem:
-    """One mount, from its beginning to its end. A writer that begins anew makes another one."""
+    """One FUSE mount. A primary that starts again creates a new one."""
 
     def __init__(
         self,
@@ -37,10 +37,11 @@ class FuseFileSystem:
         name: str = "hasys",
         stable_inodes: bool = False,
     ) -> None:
-        """Mounted when this returns; requests wait until the loop runs.
+        """Mount the file system. Requests wait until the event loop runs.
 
-        ``on_ended``: it was unmounted or aborted. ``on_disk_error`` hears of an error of this disk; True: another copy takes
-        over, so nobody is answered. ``stable_inodes``: files have the same numbers on every copy, for an NFS server.
+        ``on_ended`` is called when the mount has been unmounted or aborted. ``on_disk_error`` is called with each error
+        of the local disk; if it returns True, another replica takes over and the request gets no reply. With
+        ``stable_inodes``, files have the same inode numbers on every replica, as an NFS server needs.
         """
         self._tree = disk.tree
         self._loop = loop
@@ -74,7 +75,7 @@ class FuseFileSystem:
         loop.watch(self.connection.fd, ready)
 
     def close(self) -> None:
-        """Ends the connection: whatever still waits for an answer fails."""
+        """Close the FUSE connection. Every request that still waits for a reply fails."""
         self._loop.unwatch(self.connection.fd)
         self.connection.close()
 

@@ -1,7 +1,7 @@
-"""Tells a disk that stands still from one that is slow: the kernel counts what a disk has completed.
+"""Distinguish a stalled disk from a slow one, using the kernel's count of completed requests.
 
-While a database writes back gigabytes an fsync may take seconds, and the disk completes something all the time. One
-that was asked and completes nothing will keep the application waiting until somebody looks at it.
+While a database writes back gigabytes, an fsync may take seconds, but the disk keeps completing requests. A disk that
+has outstanding requests and completes none blocks the application until an administrator intervenes.
 """
 
 from __future__ import annotations
@@ -13,14 +13,16 @@ from contextlib import suppress
 from pathlib import Path
 
 _COMPLETED_FIELDS, _IN_FLIGHT_FIELD = (0, 4, 11, 15), 8
-"""Fields of ``/sys/dev/block/*/stat``: reads, writes, discards and flushes; how many requests are on their way."""
+"""The fields of ``/sys/dev/block/*/stat`` for completed reads, writes, discards and flushes, and for requests in
+flight.
+"""
 
 
 class DiskStallDetector:
-    """Of the disk below one directory."""
+    """Watches the disk that holds one directory."""
 
     def __init__(self, directory: int) -> None:
-        """``directory``: of the copy itself, where a file may be written to."""
+        """Watch the disk of ``directory``, an open ``.hasys`` directory in which a probe file may be written."""
         self._directory = directory
         device = os.fstat(directory).st_dev
         self._stat_file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
@@ -29,7 +31,10 @@ class DiskStallDetector:
         self._probe: threading.Thread | None = None
 
     def seconds_stalled(self) -> float:
-        """For so long it was asked and has completed nothing. 0 as well where the kernel does not count."""
+        """Return how long the disk has had outstanding requests without completing any.
+
+        Return 0 if there are no statistics.
+        """
         try:
             fields = [int(field) for field in self._stat_file.read_text("ascii").split()]
         except (OSError, ValueError):
@@ -38,7 +43,8 @@ class DiskStallDetector:
         if completed != self._completed or not fields[_IN_FLIGHT_FIELD]:
             self._completed, self._since = completed, now
         elif self._probe is None or not self._probe.is_alive():
-            # Some kernels count a request for ever that was completed long ago: one of our own tells.
+            # Some kernels count a completed request as in flight forever. A probe write shows whether the disk still
+            # works.
             self._probe = threading.Thread(target=self._write_probe, name="probe", daemon=True)
             self._probe.start()
         return now - self._since

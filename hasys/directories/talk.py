@@ -1,7 +1,9 @@
-"""What an agent and the worker of a group's directories say to each other: one JSON object a line, over a unix socket.
+"""The control protocol between an agent and a group's directory worker: JSON lines over a Unix socket.
 
-The worker listens, the agent connects and says :class:`Settings` first. When the agent dies the worker serves on, and
-the next agent finds it. Only one agent is listened to, the newest.
+The worker listens. The agent connects and sends :class:`Settings` first. If the agent dies, the worker keeps serving
+and the next agent reconnects. The worker uses only the newest connection.
+
+The names of the message classes and of their fields are the wire format, and must not change.
 """
 
 from __future__ import annotations
@@ -16,60 +18,62 @@ from hasys.directories import forms
 from hasys.model.copyset import Change, CopySet, Notes
 
 MAX_LINE_BYTES = 1 << 20
-"""Bytes."""
 
 
 def control_socket(run_dir: Path, group: str) -> Path:
-    """Where a group's worker listens for the agent."""
+    """Return the path at which a group's worker listens for the agent."""
     return run_dir / "directories" / f"{group}.sock"
 
 
 def handoff_socket(run_dir: Path, group: str) -> Path:
-    """Where it takes connections of other nodes, one a datagram (:mod:`.door`)."""
+    """Return the path at which a worker receives connections from other nodes, one for each datagram.
+
+    See :mod:`hasys.directories.door`.
+    """
     return run_dir / "directories" / f"{group}.door"
 
 
 def greeting(group: str) -> bytes:
-    """What a worker that dials another node's says first, in plain text: whom it means."""
+    """Return the plain-text line with which a connecting worker names the group that it wants to reach."""
     return f"hasys directories 1 {group}\n".encode()
 
 
-# ---- the agent says ----
+# ---- from the agent
 
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """One of the group's."""
+    """One replicated directory of the group."""
 
     name: str
-    """Of its object."""
+    """The name of the directory's resource."""
     path: str
     exclude: tuple[str, ...] = ()
-    """Directories below it that stay local."""
+    """The subdirectories that are not replicated."""
     hidden: bool = False
-    """Where the group does not run nothing is seen there; otherwise all of it, to be read only."""
+    """Whether the path looks empty on nodes where the group is not running. Otherwise it is readable there."""
     exported: bool = False
-    """An NFS server offers it: files have the same numbers on every node."""
+    """Whether an NFS server exports the directory, so that files need the same inode numbers on every node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Where another node takes connections."""
+    """The addresses at which another node accepts replication connections."""
 
     addresses: tuple[str, ...]
     port: int
     far: bool = False
-    """At another site: nothing waits for its copy, which goes from one whole state to the next."""
+    """Whether the node is at another site, so that its replica is asynchronous and no write waits for it."""
     may_write: bool = True
-    """Whether this node's replica accepts that node as its writer."""
+    """Whether this node's replica accepts that node as its primary."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Said first, and again when something of it changed."""
+    """The worker's configuration. It is the first message, and is sent again whenever it changes."""
 
     identity: str
-    """Of the group's directories, the same on every node and for ever."""
+    """Identifies the group's directories. It is the same on every node and never changes."""
     group: str
     node: str
     directories: tuple[Directory, ...]
@@ -79,30 +83,34 @@ class Settings:
     certificate: str
     key: str
     data_dir: str
-    """Of the node. There it is noted that a copy exists: a disk that is not mounted is not taken for a new one."""
+    """The node's data directory. A marker there records the replica, so that an unmounted disk is not taken for a new
+    one.
+    """
     loss_timeout: float = 2.0
-    """Seconds without a sign of life after which a copy may be left behind."""
+    """The seconds without contact after which a replica may be dropped."""
     slow_timeout: float = 5.0
-    """Seconds that a change may take longer on a copy that gives signs of life than here."""
+    """The seconds by which a change may take longer on a reachable replica than locally."""
     join_limit: int = 0
-    """Bytes a second that are sent to a copy that is behind; 0: as fast as it goes."""
+    """The bytes per second that are sent to a replica that is not in sync, or 0 for no limit."""
     compare_every: float = 0.0
-    """Seconds between comparisons of everything; 0: only on command."""
+    """The seconds between two verifications, or 0 to verify only on request."""
     round_every: float = 30.0
-    """Seconds from one round of a copy at another site to the next."""
+    """The seconds between two batches to a replica at another site."""
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """The guard permits the start: write from now on. Only once in a worker's life; :class:`State` tells when the
-    directories are mounted."""
+    """Tells the worker to become the primary, because the guard permits the start.
+
+    A worker does this only once. :class:`State` reports when the directories are mounted.
+    """
 
     copies: CopySet
-    """As the store has it."""
+    """The in-sync set according to the store."""
     epoch: int
     on_oath: bool = False
     absent: tuple[str, ...] = ()
-    """Nodes that the cluster has lost: the first change does not wait for them."""
+    """The nodes that the cluster has lost. The first write does not wait for them."""
     keeps: bool = False
     """See :attr:`hasys.model.copyset.CopySet.kept`."""
     won: bool = False
@@ -115,7 +123,10 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """To the :class:`Ask` of that number; the fields are those of :class:`hasys.replication.outside.StoreResponse`."""
+    """The response to the :class:`Ask` with this number.
+
+    The other fields correspond to those of :class:`hasys.replication.outside.StoreResponse`.
+    """
 
     number: int
     copies: CopySet | None = None
@@ -125,96 +136,107 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """Unmount, bring the other copies up to date, and end. A writer whose directory is in use says who uses it."""
+    """Tells the worker to unmount, bring the other replicas up to date, and exit.
+
+    A primary whose directory is still in use reports that instead.
+    """
 
     to: str = ""
-    """The node at another site where the group goes: its copy gets a last round, and is in step then."""
+    """The node at another site to which the group moves. Its replica gets a final batch and is then in sync."""
 
 
 @dataclass(frozen=True, slots=True)
 class Compare:
-    """Compare everything with all other copies now."""
+    """Tells the primary to verify all other in-sync replicas now."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """Change nothing on this copy, which follows, until the agent says the next word, or for so many seconds. It is
-    answered by an :class:`Event` ``Holds``, then by another one, ``GoesOn``, whose text says why that was too early."""
+    """Tells a secondary replica to apply no changes until the agent's next message, or for at most ``seconds``.
+
+    The worker replies with the :class:`Event` ``Holds``, and later with ``GoesOn``. If the hold ended too early, the
+    text of ``GoesOn`` says why.
+    """
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class GoOn:
-    """After :class:`Hold`."""
+    """Ends a :class:`Hold`."""
 
 
-# ---- the worker says ----
+# ---- from the worker
 
 
 class Role(StrEnum):
-    """What a worker does."""
+    """The current role of a worker."""
 
     IDLE = "Idle"
-    """It has no settings yet, or cannot use its copy: ``trouble`` says why."""
+    """The worker has no settings yet, or cannot use its replica. ``State.trouble`` says why."""
     RECEIVING = "Receiving"
     BEGINNING = "Beginning"
     WRITING = "Writing"
-    """The directories are mounted: the application may start."""
+    """The worker is the primary and has mounted the directories, so the application may start."""
     ENDING = "Ending"
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """Another node's copy, as the writer sees it."""
+    """The status of another node's replica, as the primary sees it."""
 
     in_step: bool = False
     since: float = 0.0
-    """Seconds since 1970."""
+    """The time at which ``in_step`` last changed, in seconds since the epoch."""
     why: str = ""
-    """It is not in step."""
+    """The reason why the replica is not in sync."""
     bytes_left: int = 0
     files_left: int = 0
     rate: float = 0.0
-    """Bytes a second."""
+    """The resync rate in bytes per second."""
     still: float = 0.0
-    """Seconds without progress."""
+    """The seconds for which the resync has made no progress."""
     joining: bool = False
-    """It is brought up to date."""
+    """Whether the replica is being resynced."""
     seconds_left: float = 0.0
-    """0: nobody knows."""
+    """The estimated seconds until the resync is complete, or 0 if that is unknown."""
     far: bool = False
-    """It is at another site, and never in step."""
+    """Whether the replica is at another site, and so asynchronous rather than in sync."""
     until: float = 0.0
-    """Seconds since 1970: as this copy was then, the other one is; 0: it has no whole state."""
+    """The time at which the primary had the replica's state, in seconds since the epoch, or 0 if it has no consistent
+    state.
+    """
     current: bool = False
-    """Nothing has changed since."""
+    """Whether nothing has changed since ``until``."""
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """Said after ``Settings``, after each change, and each second while something is being sent."""
+    """The worker's status. It is sent after ``Settings``, after each change, and every second during a transfer."""
 
     role: str
-    """A :class:`Role`."""
+    """A value of :class:`Role`."""
     life: str = ""
-    """Of this copy: the store needs it to know a whole one. Empty: there is no copy."""
+    """The incarnation of the local replica, by which the store recognizes an in-sync one.
+
+    Empty if there is no replica.
+    """
     notes: Notes | None = None
     trouble: str = ""
-    """Why this copy cannot be used: one line, with what mends it."""
+    """The reason why the replica cannot be used, as one line that includes the remedy."""
     copies: CopySet | None = None
-    """The writer's."""
+    """The in-sync set, if this worker is the primary."""
     nodes: Mapping[str, Standing] = field(default_factory=dict)
-    """The writer's view of the others."""
+    """The primary's view of the other replicas."""
     directories: tuple[Directory, ...] = ()
-    """Of this copy. When the settings have others, the next worker takes those."""
+    """The directories that this worker holds. If the settings have others, the next worker uses those."""
     listed: int = 0
-    """Places where a copy that is not in step may differ, roughly."""
+    """The approximate number of places in which a replica that is not in sync may differ."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """The writer asks the store for a change of the set, for the set of this generation."""
+    """The primary's request to the store to change this generation of the in-sync set."""
 
     number: int
     change: Change
@@ -223,10 +245,10 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """For the history of the group."""
+    """An event for the group's history."""
 
     kind: str
-    """As ``CopyLeft``, ``CopyJoined``, ``CopiesDiffer``."""
+    """The kind of event, such as ``DirectoryCopies``, ``CopyOutdated`` or ``FilesSetAside``."""
     text: str
     node: str = ""
 
@@ -236,20 +258,23 @@ ToAgent: TypeAlias = State | Ask | Event
 
 
 def encode_line(message: ToWorker | ToAgent) -> bytes:
-    """With its end."""
+    """Encode a message as one line, including the newline."""
     return forms.encode(message) + b"\n"
 
 
 class Lines:
-    """Cuts what arrives into messages of one side."""
+    """Splits the byte stream from one side into messages."""
 
     def __init__(self, kind: Any) -> None:
-        """``ToWorker`` or ``ToAgent``."""
+        """Create a decoder for ``kind``, which is ``ToWorker`` or ``ToAgent``."""
         self._kind = kind
         self._rest = b""
 
     def feed(self, data: bytes) -> list[Any]:
-        """Those that are complete now. Raises :class:`.forms.BadForm`."""
+        """Add received data, and return the messages that are now complete.
+
+        Raises :class:`hasys.directories.forms.DecodeError`.
+        """
         *lines, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > MAX_LINE_BYTES:
             raise forms.DecodeError(f"a line of more than {MAX_LINE_BYTES} bytes")

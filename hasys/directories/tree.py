@@ -1,8 +1,8 @@
-"""What lies in a directory: objects, the names they have, and open descriptors of those in use.
+"""The in-memory tree of a replicated directory: its objects, their names, and the descriptors of those in use.
 
-It works from a descriptor of the directory that was opened before anything was mounted over it, goes down one name at
-a time, and never follows a link. An object is kept while the kernel or another copy may name it, and what lies above it
-too, so that a rename is one change.
+The tree starts from a descriptor that was opened before anything was mounted over the directory. It descends one name
+at a time and never follows a symbolic link. A node is kept while the kernel or another replica may refer to it. Its
+ancestors are kept too, so that a rename updates only one node.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from hasys.replication.ids import preexisting_id
 
 METADATA_NAME = b".hasys"
 RESERVED_NAMES = frozenset({METADATA_NAME, b"lost+found"})
-"""In the root: what belongs to the copy itself, or to its file system. Nobody sees it, no other copy gets it."""
+"""The names in the root that belong to the replica itself or to its file system. They are hidden and not replicated."""
 ID_XATTR = "trusted.hasys.id"
 DIRECTORY, FILE, SYMLINK = modes.S_IFDIR >> 12, modes.S_IFREG >> 12, modes.S_IFLNK >> 12
 
@@ -32,44 +32,52 @@ _READ_ONLY_ERRNOS = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
 
 
 class _ExclusionMarker:
-    """One of two words for :attr:`Node.inner`."""
+    """The type of the two sentinel values of :attr:`Node.inner`."""
 
 
 EXCLUDED_ROOT, EXCLUDED = _ExclusionMarker(), _ExclusionMarker()
-"""An excluded directory, and what lies in one."""
+"""The markers for an excluded directory, and for anything inside one."""
 Exclusion: TypeAlias = "dict[bytes, Exclusion] | _ExclusionMarker | None"
 
 
 class Node:
-    """An object that somebody may name."""
+    """An object that the kernel or another replica may refer to.
+
+    The native fast path reads ``file`` (the open descriptor), ``id``, ``inner``, ``kind`` and ``name`` by name.
+    """
 
     __slots__ = ("absent_xattrs", "file", "id", "inner", "inode", "kind", "lookups", "name", "parent", "refs")
 
     def __init__(self, inode: int, kind: int, parent: Node | None, name: bytes, inner: Exclusion) -> None:
         self.inode: Final = inode
         self.kind: Final = kind
-        """The type, as in a directory's entry."""
+        """The file type, as in a directory entry."""
         self.parent = parent
-        """None: the root, or the name that we knew is gone."""
+        """The parent directory. None for the root, or if the only known name has been removed."""
         self.name: bytes | None = name
-        """None: its last name is gone."""
+        """The name in the parent. None if the last name has been removed."""
         self.inner = inner
-        """How it lies to excluded directories: a dict has the names that lead to some."""
+        """The relation to excluded directories: None, a marker, or a dict of the names that lead to excluded ones."""
         self.file: int | None = None
         self.id: ObjectId | None = None
         self.absent_xattrs = 0
-        """Extended attributes that it does not have, of those that the kernel asks for all the time: bits of LACKS."""
+        """Bits of ``ABSENT_XATTR_BITS`` for the frequently requested extended attributes that the object does not
+        have.
+        """
         self.lookups = 0
-        """What the kernel knows."""
+        """The kernel's lookup count."""
         self.refs = 0
-        """What else may name it: what lies in it, and other copies."""
+        """The number of other references: from the children of the node, and on behalf of other replicas."""
 
 
 class Tree:
-    """All calls come from one thread."""
+    """The nodes of one replicated directory. All calls must come from one thread."""
 
     def __init__(self, directory: int, exclude: Iterable[bytes] = (), id: ObjectId = ROOT) -> None:
-        """``exclude``: paths of directories that stay local, from the root on."""
+        """Create a tree from an open directory.
+
+        ``exclude`` has the relative paths of the directories that stay local.
+        """
         stat = os.fstat(directory)
         self.device = stat.st_dev
         self.root = Node(stat.st_ino, DIRECTORY, None, b"", _build_exclusions(exclude))
@@ -77,28 +85,34 @@ class Tree:
         self.nodes = {stat.st_ino: self.root}
         self.ids = {id: self.root}
         self.birth_time = 0
-        """Of this copy: objects of no other one have its marks."""
+        """The creation time of this replica.
+
+        It is mixed into the stored IDs, so that those of another replica are invalid.
+        """
         self.on_close: Callable[[Node, int], bool] = lambda _node, _fd: False
-        """Asked before a descriptor is closed; True: it is taken over."""
+        """Called before a descriptor is closed. It returns True to take over the descriptor."""
         self.on_dropped: Callable[[Node], None] = lambda _node: None
-        """Hears of each object that nobody needs any more."""
+        """Called for each node that is no longer needed."""
         self._hard_links: dict[Node, set[tuple[Node, bytes]]] = {}
-        """Of objects that have several, as far as they were seen."""
+        """The names seen so far for each object that has several."""
         self._opened: dict[Node, None] = {}
         self._recent: deque[Node] = deque(maxlen=8)
         self._max_open = min(4096, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4)
 
-    # ---- finding ----
+    # ---- lookup
 
     def lookup(self, parent: Node, name: bytes) -> tuple[Node, os.stat_result]:
-        """What has this name. Raises FileNotFoundError."""
+        """Return the node and the status for a name. Raises ``FileNotFoundError``.
+
+        The caller either takes a reference to the node or passes it to :meth:`drop_if_unused`.
+        """
         if name in RESERVED_NAMES and parent is self.root:
             raise _error(errno.ENOENT)
         directory = parent.file if parent.file is not None else self.open(parent)
         stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         node = self.nodes.get(stat.st_ino)
         if node is not None and not node.lookups and not node.refs:
-            self.drop_if_unused(node)  # nobody named it after all
+            self.drop_if_unused(node)  # it was looked up, but never referenced
             node = None
         if node is None:
             if stat.st_dev != self.device:
@@ -111,7 +125,7 @@ class Tree:
         return node, stat
 
     def stat(self, node: Node) -> os.stat_result:
-        """Its attributes now."""
+        """Return the current status of a node."""
         if node.file is not None:
             return os.fstat(node.file)
         if node.parent is None or node.name is None:
@@ -119,7 +133,10 @@ class Tree:
         return os.stat(node.name, dir_fd=self.open(node.parent), follow_symlinks=False)
 
     def open(self, node: Node) -> int:
-        """A descriptor that lasts until the next call: of a file to read and write, of the rest to name it."""
+        """Return a descriptor that is valid until the next call.
+
+        A regular file is opened for reading and writing, a directory for reading, and anything else with ``O_PATH``.
+        """
         self._recent.append(node)
         unopened = []
         ancestor = node
@@ -140,12 +157,12 @@ class Tree:
         return node.file
 
     def fd_or_path(self, node: Node) -> int | bytes:
-        """For calls that take a descriptor or a path, and follow links."""
+        """Return a descriptor or a path of the node, for calls that accept either and follow symbolic links."""
         fd = self.open(node)
         return fd if node.kind in _OPEN_FLAGS else b"/proc/self/fd/%d" % fd
 
     def identify(self, node: Node) -> ObjectId:
-        """Its id; what nobody gave one gets it."""
+        """Return the ID of an object, and assign one first if it has none."""
         if node.id is not None:
             return node.id
         if node.file is None and node.parent is not None:
@@ -167,15 +184,18 @@ class Tree:
         return id
 
     def id_xattr_value(self, node: Node, id: ObjectId) -> bytes:
-        """What marks an object with this id. `cp -a` and backups bring it to others: there it means nothing."""
+        """Return the value of the extended attribute that stores an object's ID.
+
+        ``cp -a`` and backups copy the attribute to other objects, where its suffix makes it invalid.
+        """
         return id + self.id_suffix(node.inode)
 
     def id_suffix(self, inode: int) -> bytes:
-        """Ends its mark."""
+        """Return the suffix that ties a stored ID to one inode of this replica."""
         return (inode ^ self.birth_time).to_bytes(8, "big")
 
     def find_other_name(self, node: Node) -> None:
-        """Another name of a file that lost the one by which we knew it: rare, and as long as it takes."""
+        """Search the tree for another name of a file whose known name was removed. This is rare, and may take long."""
         directories = [self.root]
         while directories:
             directory = directories.pop()
@@ -191,10 +211,10 @@ class Tree:
         for directory in directories:
             self.drop_if_unused(directory)
 
-    # ---- names that come and go ----
+    # ---- name changes
 
     def add_name(self, node: Node, parent: Node, name: bytes) -> None:
-        """It has this name, too."""
+        """Record an additional name of a node."""
         if node.parent is None:
             node.parent, node.name = parent, name
             parent.refs += 1
@@ -207,7 +227,10 @@ class Tree:
             parent.refs += 1
 
     def remove_name(self, node: Node, parent: Node, name: bytes, is_last: bool) -> None:
-        """This name is gone. Whoever still uses the object goes on having it, since :meth:`open` was called before."""
+        """Record that a name was removed.
+
+        The object stays usable, because the caller has called :meth:`open` before.
+        """
         names = self._hard_links.get(node)
         if names is not None:
             names.discard((parent, name))
@@ -218,11 +241,11 @@ class Tree:
                 node.parent, node.name = next(iter(names))
             else:
                 node.parent, node.name = None, None if is_last else b""
-                self._opened.pop(node, None)  # it stays open: nothing else leads to it
+                self._opened.pop(node, None)  # keep it open: no other path leads to it
         self.unref(parent)
 
     def move_name(self, node: Node, parent: Node, name: bytes, new_parent: Node, new_name: bytes) -> None:
-        """Renamed, with all that lies in it."""
+        """Record that a node was renamed. Its descendants move with it."""
         new_parent.refs += 1
         names = self._hard_links.get(node)
         if names is not None:
@@ -252,15 +275,15 @@ class Tree:
                 self.remove_name(node, parent, name, node.kind == DIRECTORY or links == 1)
                 self.drop_if_unused(node)
 
-    # ---- who needs it ----
+    # ---- reference counting
 
     def unref(self, node: Node) -> None:
-        """One use less."""
+        """Release one reference to a node."""
         node.refs -= 1
         self.drop_if_unused(node)
 
     def drop_if_unused(self, node: Node) -> None:
-        """Forgets it if nobody needs it, and what lay above it for its sake alone."""
+        """Forget a node that has no references, and any ancestors that were kept only for it."""
         while not node.refs and not node.lookups and node.inode in self.nodes:
             del self.nodes[node.inode]
             self.on_dropped(node)
@@ -277,7 +300,7 @@ class Tree:
             node.refs -= 1
 
     def _close_oldest(self) -> None:
-        """The half that was opened first, but for what the present call may use."""
+        """Close the older half of the open descriptors, except those that the current operation may be using."""
         for node in [
             candidate for candidate in list(self._opened)[: self._max_open // 2] if candidate not in self._recent
         ]:
@@ -305,6 +328,7 @@ def _open(directory: int, name: bytes, kind: int) -> int:
 
 
 def _build_exclusions(exclude: Iterable[bytes]) -> Exclusion:
+    """Turn the excluded paths into nested dicts, with ``EXCLUDED_ROOT`` at the leaves."""
     root: dict[bytes, Exclusion] = {}
     for path in exclude:
         *parents, last = path.split(b"/")
@@ -312,7 +336,7 @@ def _build_exclusions(exclude: Iterable[bytes]) -> Exclusion:
         for name in parents:
             child = level.setdefault(name, {})
             if not isinstance(child, dict):
-                break  # it lies in another excluded one
+                break  # it is inside another excluded directory
             level = child
         else:
             level[last] = EXCLUDED_ROOT

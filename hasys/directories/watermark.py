@@ -21,9 +21,9 @@ from hasys.directories import life
 
 SECOND_NS = 10**9
 INTERVAL_SECONDS = 0.2
-"""Seconds between two updates of the watermark."""
+"""The time between two updates of the watermark."""
 FINISH_TIMEOUT_SECONDS = 3.0
-"""Seconds that an ending worker waits for its final watermark. A busy disk can delay it by a journal commit."""
+"""How long an exiting worker waits for its final watermark. A busy disk can delay it by a journal commit."""
 _ATTRIBUTE = "trusted.hasys.watermark"
 _FORMAT = Struct(">qqI?")
 
@@ -39,7 +39,7 @@ class Watermark:
     boot: int = 0
     """The :attr:`Boot.id` of the last update, or 0 if it is unknown."""
     final: bool = False
-    """hasys changed nothing after this update."""
+    """Whether hasys changed nothing after this update."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class Heartbeat:
     """Advances watermarks from a thread of its own, so that a frozen file system does not block the worker's loop."""
 
     def __init__(self, directories: Iterable[int]) -> None:
-        """``directories`` are open ``.hasys`` directories."""
+        """Create a stopped heartbeat. ``directories`` are open ``.hasys`` directories."""
         self._directories = tuple(directories)
         self._boot = current_boot().id
         self._stopped = threading.Event()

@@ -1,7 +1,7 @@
-"""The one process that touches a group's copy on this node.
+"""The worker: the only process that accesses a group's replica on this node.
 
-It starts as a receiver, may be told once to write, and ends when it writes no more: no process serves two lives.
-Without an agent it goes on as it was.
+A worker starts as a receiver and may be told once to become the primary. It exits when it stops being the primary, so
+no process serves two incarnations. If the agent dies, the worker continues in its current role.
 """
 
 from __future__ import annotations
@@ -32,22 +32,22 @@ from hasys.model.errors import Refused
 from hasys.replication.receiver import Receiver
 
 OPEN_RETRY_SECONDS = 1.0
-"""Seconds until a copy that could not be used is tried again."""
+"""The delay before a replica that could not be opened is tried again."""
 REPORT_INTERVAL_SECONDS = 1.0
-"""Seconds between two looks at what the agent should know."""
+"""The interval at which the worker checks whether its status has changed."""
 REGISTER_RETRY_SECONDS = 30.0
-"""Seconds until a failed update of the quarantine index is retried."""
+"""The delay before a failed update of the quarantine index is retried."""
 SLOW_INSPECTION_SECONDS = 2.0
-"""Seconds after which the status shows that the replica is being inspected."""
+"""After this time, the status shows that the replica is being inspected."""
 
 T = TypeVar("T")
 
 
 class Worker:
-    """Runs until :meth:`run` returns the exit status."""
+    """The worker of one group. It runs until :meth:`run` returns the exit status."""
 
     def __init__(self, run_dir: Path, group: str) -> None:
-        """Hold the group's lock first."""
+        """Create the worker and its sockets. The caller must hold the group's lock."""
         self._run_dir = run_dir
         self._loop = EventLoop()
         self._agent = AgentChannel(self._loop, control_socket(run_dir, group), self._on_agent_message)
@@ -61,14 +61,14 @@ class Worker:
         self._error = ""
         self._finding: Finding | None = None
         self._configured_directories: tuple[talk.Directory, ...] = ()
-        """As the agent said last; the copy that is held may have others."""
+        """The directories in the latest settings. The open replica may have others."""
         self._layout_mismatch = False
-        """The writer has other directories than this copy."""
+        """Whether the primary has other directories than this replica."""
         self._mount_watcher = MountWatcher(self._loop, self._check_views)
         self._deferred_start: talk.Write | None = None
-        """It has to wait until a round is the copy's state."""
+        """A request to become the primary that has to wait until a batch has been applied."""
         self._frozen = False
-        """The copy was still until the agent said something."""
+        """Whether a ``Hold`` was in effect until the agent's next message."""
         self._last_state: State | None = None
         self._exit_status = 0
         self._exiting = False
@@ -77,13 +77,13 @@ class Worker:
         self._tick()
 
     def run(self) -> int:
-        """0: it was told to end, and has."""
+        """Run the event loop, and return the exit status. The status is 0 after a graceful shutdown."""
         self._loop.run()
         if self._opened is not None and not self._exit_status:
             self._opened.write_tracker.finish()
         return self._exit_status
 
-    # ------------------------------------------------------------ the agent
+    # ------------------------------------------------------------ agent
     def _on_agent_message(self, message: ToWorker) -> None:
         if self._frozen:
             self._frozen = False
@@ -106,7 +106,10 @@ class Worker:
         self._report_state()
 
     def _freeze(self, seconds: float) -> None:
-        """For somebody who clones the copy. A writer waits meanwhile; signs of life come from another thread."""
+        """Block until the agent's next message, so that the replica can be cloned.
+
+        The primary waits in the meantime. Keepalives continue, because another thread sends them.
+        """
         if self._receiver is None or self._primary is not None or self._receiver.stop_reason:
             self._agent.send(talk.Event("GoesOn", "the copy does not follow another one"))
             return
@@ -128,13 +131,13 @@ class Worker:
         self._loop.call_later(REPORT_INTERVAL_SECONDS, self._tick)
 
     def _record_lag(self) -> None:
-        """For the day on which the other site is lost: nobody else may be there to say it."""
+        """Record how far the replica lags. If the other site is lost, no other node may be left to report that."""
         opened, async_receiver = self._opened, self._receiver.async_receiver if self._receiver is not None else None
         if opened is not None and async_receiver is not None and not async_receiver.is_applying:
             opened.record_lag()
 
     def _apply_batch(self) -> None:
-        """A copy at another site makes its next state, piece by piece."""
+        """Apply a batch from another site step by step, and then carry out a deferred start."""
         receiver = self._receiver
         if receiver is None or receiver.async_receiver is None or self._primary is not None or receiver.stop_reason:
             return
@@ -145,7 +148,7 @@ class Worker:
             self._become_primary(request)
 
     def _report_state(self) -> None:
-        """What the agent should know, if it is not what was said last."""
+        """Send the status to the agent if it has changed since the last report."""
         if self._opened is not None:
             self._opened.write_marker()
         state = self._build_state()
@@ -171,17 +174,17 @@ class Worker:
             primary.role, opened.replica.incarnation, metadata, error, in_sync_set, nodes, directories, record_count
         )
 
-    # ------------------------------------------------------------ the copy
+    # ------------------------------------------------------------ replica
     def _configure(self, settings: Settings) -> None:
-        """The same again comes from each new agent."""
+        """Apply settings from the agent. Each new agent sends them again, even if they are unchanged."""
         is_first, self._last_state = self._settings is None, None
         self._configured_directories = settings.directories
-        if self._opened is not None:  # the next worker takes others
+        if self._opened is not None:  # only the next worker can open other directories
             self._opened.virtual_root.set_visible(directory.name for directory in settings.directories)
             settings = replace(settings, directories=self._opened.settings.directories)
         self._settings = settings
         self._agent.resend_requests()
-        if is_first:  # Otherwise the replica is held, or a retry is scheduled and will use these settings.
+        if is_first:  # Otherwise the replica is open, or a retry is scheduled and will use these settings.
             self._open_replica()
         elif self._primary is not None:
             self._primary.configure(settings)
@@ -192,7 +195,7 @@ class Worker:
         self._loop.call_soon(self._exit_if_layout_changed)
 
     def _exit_if_layout_changed(self) -> None:
-        """It began with other directories: so does the next worker, if the agent knows of others."""
+        """Exit if the primary has other directories and the settings do too, so that the next worker opens those."""
         opened = self._opened
         if (
             self._layout_mismatch
@@ -203,7 +206,7 @@ class Worker:
             self._shut_down()
 
     def _open_replica(self) -> None:
-        """Take the copy; until that works it is tried again and again."""
+        """Open the replica, and keep retrying until that succeeds."""
         settings = self._settings
         if self._receiver is not None or settings is None:
             return
@@ -234,7 +237,7 @@ class Worker:
         self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
 
     def _in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
-        """Run one step of taking the replica. If it fails, taking the replica is retried."""
+        """Run one step of opening the replica in a thread. If it fails, opening the replica is retried."""
 
         def attempt() -> Callable[[], None]:
             try:
@@ -288,7 +291,7 @@ class Worker:
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
 
     def _on_backup(self, backups: Sequence[str]) -> None:
-        """A join has set aside what only this copy had: somebody may want it."""
+        """Report and register the backups in which a resync has preserved files that only this replica had."""
         opened = self._opened
         paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
         resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
@@ -296,7 +299,7 @@ class Worker:
         self._register_backups()
 
     def _check_views(self) -> None:
-        """Nobody else may write to a copy that follows."""
+        """Fail a secondary replica whose read-only view is gone, because other programs may have written to it."""
         if self._primary is not None or self._opened is None or self._exiting:
             return
         directories = self._opened.settings.directories
@@ -305,7 +308,7 @@ class Worker:
         ]:
             self._opened.mark_untrusted()
             for directory in broken:
-                with suppress(OSError):  # the next worker says what is wrong
+                with suppress(OSError):  # the next worker reports the problem
                     exposure.restore_view(directory.path, directory.hidden)
             paths = " and ".join(directory.path for directory in broken)
             reason = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
@@ -315,7 +318,7 @@ class Worker:
                 self._on_replica_lost(reason)
 
     def _on_disk_failed(self, reason: str) -> None:
-        """The disk: what was not written back may be gone."""
+        """End the incarnation after a disk failure, which may have lost data that was not written back."""
         if self._opened is not None:
             self._opened.incarnation.end()
         if self._primary is not None:
@@ -326,11 +329,11 @@ class Worker:
             self._on_replica_lost(reason)
 
     def _on_replica_lost(self, reason: str) -> None:
-        """This copy's life is over; the next worker begins another one."""
+        """Exit because the incarnation has ended. The next worker starts a new one."""
         if self._primary is None:
             self._exit(1, f"the copy on this node has failed: {reason}")
 
-    # ------------------------------------------------------------ links of writers elsewhere
+    # ------------------------------------------------------------ connections from a primary
     def _on_handoff(self) -> None:
         _, descriptors, _, _ = socket.recv_fds(self._handoff_socket, 16, 1)
         for descriptor in descriptors:
@@ -362,16 +365,16 @@ class Worker:
         if self._receiver is not None:
             self._receiver.on_disconnected(link)
 
-    # ------------------------------------------------------------ writing
+    # ------------------------------------------------------------ primary role
     def _become_primary(self, request: talk.Write) -> None:
         opened, receiver = self._opened, self._receiver
         if opened is None or receiver is None or self._primary is not None:
-            return  # the state says why
+            return  # the status says why
         if not opened.metadata_file.initialized and request.copies.members.get(opened.replica.node):
             self._error = "there is no copy here, though the cluster knows of one: mount its disk"
             return
         if request.is_refused(opened.replica.node, opened.metadata_file.metadata):
-            return  # The state says why.
+            return  # the status says why
         if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
             self._deferred_start = request
             return
@@ -390,7 +393,7 @@ class Worker:
             self._exit(0, "")
 
     def _exit(self, status: int, reason: str) -> None:
-        """The process ends after this turn."""
+        """Make the process exit after this event loop iteration."""
         if self._exiting:
             return
         self._exiting, self._exit_status = True, status
@@ -401,7 +404,7 @@ class Worker:
 
 
 def _handshake(sock: socket.socket, settings: Settings) -> TlsSocket | str:
-    """In a thread."""
+    """Accept a connection from a permitted node, or return the error message. This runs in a thread."""
     try:
         return accept(sock, settings, [node for node, peer in settings.peers.items() if peer.may_write])
     except ConnectError as e:
@@ -417,12 +420,12 @@ def _describe_modified(settings: Settings, finding: Finding | None) -> str:
 
 
 def _describe_disk_error(error: OSError) -> str:
-    """What is wrong with a disk, and what to do."""
+    """Describe a disk error, with the remedy if the disk has failed."""
     remedy = ": unmount it, check it with fsck, and mount it again" if error.errno in DISK_FAILURE_ERRNOS else ""
     return f"{error.strerror}{remedy}"
 
 
 def log(text: str) -> None:
-    """For the log."""
+    """Write a line to the worker's log."""
     sys.stderr.write(f"{time.strftime('%H:%M:%S')} {text}\n")
     sys.stderr.flush()

@@ -1,4 +1,4 @@
-"""A group's directories while the application writes to them: mounted here, and sent to every other node."""
+"""The worker's primary role: mount the group's directories and replicate them to every other node."""
 
 from __future__ import annotations
 
@@ -29,16 +29,15 @@ from hasys.replication.peer import PeerState, ReplicationLimits
 from hasys.replication.writer import Primary
 
 OUTDATED_SECONDS = 600.0
-"""Seconds after which the last whole state of a copy at another site is too old for nobody to be told."""
+"""An event is raised when the last consistent state of a replica at another site is this old."""
 TICK_SECONDS = 0.25
-"""Seconds."""
 APP_TIME_FACTOR = 2
-"""The application has so much more time than the joins, if it needs it."""
+"""A busy application gets this many times as much of the worker's time as resyncs do."""
 MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.1, 2.0
 
 
 class PrimaryRole:
-    """From the order to write to the end of the process."""
+    """Runs the primary, from the agent's request to start until the process exits."""
 
     def __init__(
         self,
@@ -49,7 +48,9 @@ class PrimaryRole:
         exit_process: Callable[[int, str], None],
         on_state_changed: Callable[[], None],
     ) -> None:
-        """``exit_process`` ends the process; ``on_state_changed``: the agent should hear of it."""
+        """Create the role. ``exit_process`` ends the process, and ``on_state_changed`` reports the status to the
+        agent.
+        """
         self.settings = settings
         self.role = Role.BEGINNING
         self.error = ""
@@ -63,26 +64,26 @@ class PrimaryRole:
             opened.replica, agent, nodes, os.urandom, self._on_ended, self._on_event, limits, time.time_ns
         )
         self._spools: dict[str, SpoolFile] = {}
-        """Of rounds for copies at another site."""
+        """The spools for the replicas at another site, by node."""
         self._configure_remote()
         self._handover_node = ""
         self._outdated: set[str] = set()
-        """Of these copies that was told."""
+        """The remote replicas that have been reported as outdated."""
         self._started_at = time.time()
         self._file_systems: list[FuseFileSystem] = []
         self._links: dict[str, TlsLink] = {}
         self._redial_delays: dict[str, float] = {}
         self._work_scheduled = False
         self._last_change = 0, 0.0
-        """How many the application had made when that changed last, and when it did."""
+        """The number of changes that the application has made, and the time at which that number last changed."""
         self._verified_at = time.monotonic() - opened.seconds_since_verification()
-        """When everything was compared last, or the first turn for it came nearer."""
+        """The time of the last verification or, before the first one, the start of its interval."""
         self._membership_since: dict[str, tuple[bool, float]] = {}
         self._connection_errors: dict[str, str] = {}
         self._progress: dict[str, ResyncProgress] = {}
 
     def configure(self, settings: Settings) -> None:
-        """Nodes may have come, gone, or moved."""
+        """Apply new settings, in which nodes may have been added, removed or moved."""
         previous, self.settings = self.settings, settings
         self._primary.configure((settings.node, *settings.peers), _limits(settings))
         self._configure_remote()
@@ -104,7 +105,7 @@ class PrimaryRole:
         self._primary.configure_remote(self._spools)
 
     def begin(self, request: Write) -> None:
-        """Ask the store; then mount, and dial the others."""
+        """Ask the store to make this node the primary. Then mount the directories and connect to the other nodes."""
         on_started = partial(self._on_started, request.absent)
         self._primary.begin(request.copies, request.epoch, on_started, request.on_oath, request.keeps, request.won)
         self._tick()
@@ -137,10 +138,13 @@ class PrimaryRole:
             self._dial(node, peer)
         self._on_state_changed()
 
-    # ------------------------------------------------------------ the end
+    # ------------------------------------------------------------ shutdown and failures
     def shut_down(self, handover_node: str = "") -> None:
-        """Unmount, make all copies equal, end. Said again while a program uses the directory. ``handover_node``: see
-        :class:`talk.End`."""
+        """Unmount the directories, make all replicas identical, and exit.
+
+        The agent repeats the request while a program is using a directory. For ``handover_node``, see
+        :class:`hasys.directories.talk.End`.
+        """
         self._handover_node = handover_node
         if self.role == Role.WRITING:
             self.role = Role.ENDING
@@ -157,17 +161,20 @@ class PrimaryRole:
         self._on_state_changed()
 
     def verify(self) -> None:
-        """Everything, with all copies that are in step."""
+        """Start a full comparison with all in-sync replicas."""
         self._verified_at = time.monotonic()
         self._primary.verify()
         self._work()
 
     def on_failed(self, reason: str) -> None:
-        """This node's disk."""
+        """Stop being the primary, because the local disk has failed."""
         self._primary.on_failed(reason)
 
     def _on_disk_error(self, reason: str) -> bool:
-        """Another whole copy takes over, if there is one; else the application hears of it."""
+        """Fail over if the set has another replica, and return whether it has.
+
+        Otherwise the application gets the error.
+        """
         if len(self._primary.in_sync_set.record.members) == 1:
             return False
         self._opened.incarnation.end()
@@ -179,11 +186,13 @@ class PrimaryRole:
             self._on_ended("somebody unmounted the directory")
 
     def _on_ended(self, reason: str) -> None:
-        """Nothing is answered any more. The end of the process aborts what still waits, and whoever takes the copy next
-        takes away the dead mount."""
+        """Exit without replying to any more requests.
+
+        The end of the process aborts the requests that are still waiting, and the next worker removes the dead mount.
+        """
         self._exit(1, reason)
 
-    # ------------------------------------------------------------ the other nodes
+    # ------------------------------------------------------------ connections
     def _dial(self, node: str, peer: Peer) -> None:
         settings = self.settings
 
@@ -232,7 +241,7 @@ class PrimaryRole:
             self._dial(node, peer)
 
     def _check_remote_lag(self) -> None:
-        """Of the copies at another site: somebody has to hear when one of them gets old."""
+        """Raise an event for each replica at another site that has become outdated."""
         for node in self._spools:
             status, now = self._replica_status(node, self._primary.in_sync_set.record), time.time()
             if status.current or now - (status.until or self._started_at) < OUTDATED_SECONDS:
@@ -248,7 +257,7 @@ class PrimaryRole:
                 self._agent.send(Event("CopyOutdated", f"the copy on {node} {lag}{detail}", node))
 
     def _maintain_links(self) -> None:
-        """Dial anew what ended, whoever closed it."""
+        """Reconnect every closed connection, whichever side closed it, and adjust the rate limits."""
         for node, link in list(self._links.items()):
             if not link.open:
                 del self._links[node]
@@ -256,7 +265,7 @@ class PrimaryRole:
             elif link.rate_limiter is not None:
                 link.rate_limiter.adjust(time.monotonic())
 
-    # ------------------------------------------------------------ time
+    # ------------------------------------------------------------ scheduling
     def _tick(self) -> None:
         self._primary.tick(time.monotonic())
         self._maintain_links()
@@ -269,8 +278,10 @@ class PrimaryRole:
         self._loop.call_later(TICK_SECONDS, self._tick)
 
     def _work(self) -> None:
-        """One piece of each join in a turn: requests of the application stand behind little. While it changes
-        something, it gets more of the time than the joins."""
+        """Do one step of each resync per event loop iteration, so that the application's requests wait only briefly.
+
+        While the application is writing, it gets more of the time than the resyncs.
+        """
         if self._work_scheduled:
             return
         started, changes = time.monotonic(), self._primary.change_count
@@ -288,7 +299,7 @@ class PrimaryRole:
         self._work_scheduled = False
         self._work()
 
-    # ------------------------------------------------------------ what the agent hears
+    # ------------------------------------------------------------ status for the agent
     def _on_event(self, text: str) -> None:
         if text.endswith(VERIFIED_SUFFIX):
             self._opened.record_verification()
@@ -296,12 +307,15 @@ class PrimaryRole:
         self._on_state_changed()
 
     def status(self) -> tuple[CopySet, Mapping[str, Standing]]:
-        """The set, and how the other copies are."""
+        """Return the in-sync set and the status of each other replica."""
         in_sync_set = self._primary.in_sync_set.record
         return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
 
     def logged_record_count(self) -> int:
-        """Places where a copy that is not in step may differ, to one digit: who reads it wants to see it grow."""
+        """Return the number of places in which a replica that is not in sync may differ.
+
+        The number is rounded to one significant digit, because users only need to see its growth.
+        """
         if self._primary.in_sync_set.record.members.keys() >= self.settings.peers.keys():
             return 0
         return int(float(f"{self._opened.log.record_count():.0e}"))
@@ -324,6 +338,7 @@ class PrimaryRole:
         )
 
     def _sync_status(self, node: str, in_sync_set: CopySet) -> Standing:
+        """Return the status of a replica with respect to the in-sync set, including the progress of its resync."""
         is_member, reason = (
             node in in_sync_set.members,
             self._primary.drop_reason(node) or self._connection_errors.get(node, "not connected yet"),
@@ -343,7 +358,7 @@ class PrimaryRole:
         progress = self._progress.get(node)
         if progress is None:
             progress = self._progress[node] = ResyncProgress(now)
-            if not peer.common_checkpoint:  # all of it is compared
+            if not peer.common_checkpoint:  # everything is compared
                 self._measure_total(progress)
         if peer.common_checkpoint:
             progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
@@ -376,10 +391,13 @@ def _limits(settings: Settings) -> ReplicationLimits:
 
 
 def _unmount(paths: list[str]) -> str:
-    """In a thread: the kernel may still ask something. Who uses one of them, or nothing."""
+    """Unmount the paths, and return an error message or an empty string.
+
+    This runs in a thread, because the kernel may still send requests.
+    """
     for path in paths:
         if path not in mount.mount_points(path):
-            continue  # an earlier try got so far
+            continue  # an earlier attempt has unmounted it
         try:
             mount.unmount(path)
         except OSError as e:

@@ -1,6 +1,6 @@
-"""The fast path: the inner loop of replicated directories in C, for what needs no decision.
+"""The native fast path: the inner loop of replicated directories in C, for requests that need no decision.
 
-Without it Python does the same, slower. ``HASYS_FASTPATH=off`` in the worker's environment leaves it out.
+Without it, Python does the same work more slowly. ``HASYS_FASTPATH=off`` in the worker's environment disables it.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ if TYPE_CHECKING:
 else:
     try:
         from hasys.fastpath import _native as extension
-    except ImportError:  # hasys was installed where there was no compiler
+    except ImportError:  # hasys was installed without a C compiler
         extension = None
 
 DISABLED_REASON = (
     "HASYS_FASTPATH=off" if os.environ.get("HASYS_FASTPATH") == "off" else "" if extension else "it was not built"
 )
-"""Why it is not used; "": it is."""
+"""The reason why the fast path is not used, or an empty string if it is used."""

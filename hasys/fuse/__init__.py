@@ -1,1 +1,1 @@
-"""The kernel's FUSE protocol, spoken by our own process: structures, mount and loop."""
+"""A direct implementation of the kernel's FUSE protocol: structures, mounting and the event loop."""

@@ -1,4 +1,4 @@
-"""The kernel's requests, as they come out of /dev/fuse, and the answers to them."""
+"""Read FUSE requests from /dev/fuse and send the replies."""
 
 from __future__ import annotations
 
@@ -10,39 +10,42 @@ from typing import TypeAlias
 from hasys.fuse.protocol import BUFFER_BYTES, IN_HEADER, INIT_IN, MAJOR, OUT_HEADER, InitFlag, Op, init_out
 
 Handler: TypeAlias = Callable[[int, int, memoryview, int, int], None]
-"""Number of the request, node, what the operation's own structure begins, and who asks: user and group.
+"""Handles one request, given its unique ID, the node ID, the body after the header, and the caller's UID and GID.
 
-The bytes stay as they are for as long as somebody holds a view of them. An OSError becomes the answer.
+The body stays valid for as long as a view of it exists. An ``OSError`` from the handler becomes the reply.
 """
 _DISCONNECTED_ERRNOS = {errno.ENODEV, errno.ECONNABORTED, errno.EPERM}
-"""Unmounted, aborted, or aborted before it was mounted."""
+"""The file system was unmounted, aborted, or aborted before it was mounted."""
 _REQUESTS_PER_ITERATION = 8
-"""Requests that are taken in one turn: what they send to other nodes goes out together."""
+"""The requests of one event loop iteration share their network writes to other nodes."""
 _NO_REPLY_OPS = {Op.FORGET, Op.BATCH_FORGET}
 
 
 class FuseConnection:
-    """One mount."""
+    """The connection to the kernel for one mount.
+
+    The native fast path accesses ``fd``, :meth:`ready`, :meth:`handle` and :meth:`refuse` by name.
+    """
 
     def __init__(self, fd: int, on_ended: Callable[[], None]) -> None:
         self.fd = fd
         self.handlers: dict[int, Handler] = {}
-        """By operation. What has none is answered with ENOSYS, and the kernel remembers that."""
+        """The handlers by operation. An operation without one fails with ENOSYS, which the kernel remembers."""
         self.on_initialized: Callable[[], None] = lambda: None
-        """Called when the kernel has had its first answer."""
+        """Called after the reply to INIT has been sent."""
         self.features = InitFlag(0)
-        """What the kernel and we agreed upon."""
+        """The features that were negotiated with the kernel."""
         self._on_ended = on_ended
         self._buffers: list[bytearray] = []
 
     def ready(self, _events: int) -> None:
-        """There are requests: for :meth:`.loop.Loop.watch`."""
+        """Process the pending requests. This is the callback for :meth:`hasys.fuse.loop.EventLoop.watch`."""
         for _ in range(_REQUESTS_PER_ITERATION):
             if not self._process_next():
                 return
 
     def _process_next(self) -> bool:
-        """Take one; False: there is none."""
+        """Read and handle one request. Return False if there is none, or if the connection has ended."""
         buffer = self._free_buffer()
         try:
             size = os.readv(self.fd, (buffer,))
@@ -51,13 +54,13 @@ class FuseConnection:
         except OSError as error:
             if error.errno in _DISCONNECTED_ERRNOS:
                 self._on_ended()
-            elif error.errno not in (errno.ENOENT, errno.EINTR):  # the program that asked was killed meanwhile
+            elif error.errno not in (errno.ENOENT, errno.EINTR):  # the calling program was killed in the meantime
                 raise
             return False
         return self.handle(memoryview(buffer)[:size])
 
     def handle(self, request: memoryview) -> bool:
-        """One request. False: the connection has ended."""
+        """Dispatch one request. Return False if the connection has ended."""
         _, operation, unique, node_id, uid, gid, _, extended, _ = IN_HEADER.unpack_from(request)
         handler = self.handlers.get(operation)
         if handler is None:
@@ -73,19 +76,19 @@ class FuseConnection:
         return self.fd >= 0
 
     def answer(self, unique: int, payload: bytes = b"") -> None:
-        """It was done."""
+        """Send a successful reply."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size + len(payload), 0, unique) + payload,))
 
     def answer_large(self, unique: int, payload: memoryview | bytes) -> None:
-        """The same without copying the payload once more."""
+        """Send a successful reply without copying the payload."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size + len(payload), 0, unique), payload))
 
     def refuse(self, unique: int, error: int) -> None:
-        """It was not."""
+        """Send an error reply with this errno."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size, -error, unique),))
 
     def close(self) -> None:
-        """Whatever still waits for an answer fails, and answers go nowhere."""
+        """Close the connection. Requests that still wait for a reply fail, and later replies are discarded."""
         os.close(self.fd)
         self.fd = -1
 
@@ -93,7 +96,7 @@ class FuseConnection:
         try:
             os.writev(self.fd, parts)
         except OSError as error:
-            if error.errno not in (errno.ENOENT, errno.EBADF):  # nobody waits for it any more
+            if error.errno not in (errno.ENOENT, errno.EBADF):  # the request no longer waits for a reply
                 raise
 
     def _init(self, unique: int, body: memoryview) -> None:
@@ -106,10 +109,10 @@ class FuseConnection:
         self.on_initialized()
 
     def _free_buffer(self) -> bytearray:
-        """A buffer that nobody has a view of any more."""
+        """Return a request buffer that no view refers to any more, or a new one."""
         for buffer in self._buffers:
             try:
-                buffer.pop()  # a bytearray cannot shrink under a view
+                buffer.pop()  # a bytearray cannot shrink while it has a view
             except BufferError:
                 continue
             buffer.append(0)
@@ -119,5 +122,8 @@ class FuseConnection:
 
 
 def notify(fd: int, code: int, payload: bytes) -> None:
-    """Something that the kernel did not ask for. It may wait for one of our answers: never in the loop's thread."""
+    """Send a notification to the kernel.
+
+    It may block until a request is answered, so never call it in the event loop.
+    """
     os.write(fd, OUT_HEADER.pack(OUT_HEADER.size + len(payload), code, 0) + payload)

@@ -1,4 +1,4 @@
-"""One thread that waits for everything at once: requests of the kernel, sockets, timers, results of other threads."""
+"""A single-threaded event loop for FUSE requests, sockets, timers and the results of worker threads."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ _JobQueue: TypeAlias = "SimpleQueue[_Job | None]"
 
 READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
 _MAX_EVENTS = 64
-"""That are taken in one turn."""
+"""The maximum number of epoll events that one iteration handles."""
 
 
 class Timer:
-    """Something that will be called."""
+    """A scheduled callback that can be cancelled."""
 
     __slots__ = ("callback",)
 
@@ -37,12 +37,12 @@ class Timer:
         self.callback: Callback | None = callback
 
     def cancel(self) -> None:
-        """Or not."""
+        """Prevent the callback from running."""
         self.callback = None
 
 
 class EventLoop:
-    """All methods but :meth:`soon` belong to the thread that runs it."""
+    """An epoll-based event loop with a thread pool. Only :meth:`call_soon` may be called from other threads."""
 
     def __init__(self, max_threads: int = 32) -> None:
         self._epoll = select.epoll()
@@ -51,15 +51,14 @@ class EventLoop:
         self._timer_sequence = count()
         self._callbacks: deque[Callback] = deque()
         self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self.watch(
-            self._wakeup_fd, lambda _: None, READABLE | select.EPOLLET
-        )  # each write is an event: nobody has to read
+        # edge-triggered, so the eventfd is never read
+        self.watch(self._wakeup_fd, lambda _: None, READABLE | select.EPOLLET)
         self._max_threads = max_threads
         self._threads: dict[_JobQueue, threading.Thread] = {}
         self._idle: list[_JobQueue] = []
-        """Of threads that wait for something to do."""
+        """The queues of the threads that wait for a job."""
         self._backlog: deque[_Job] = deque()
-        """What waits for a thread."""
+        """The jobs that wait for a thread."""
         self.syncs: AsyncFsync | None = None
         with suppress(OSError):
             syncs = self.syncs = AsyncFsync() if fastpath.DISABLED_REASON else fastpath.extension.Syncs()
@@ -68,7 +67,7 @@ class EventLoop:
         self._stopped = False
 
     def watch(self, fd: int, handler: Callable[[int], None], events: int = READABLE) -> None:
-        """``handler`` gets the events, as often as there are some. Called again it changes what is waited for."""
+        """Call ``handler`` with the events whenever the descriptor has some. Another call replaces the registration."""
         if fd in self._handlers:
             self._epoll.modify(fd, events)
         else:
@@ -76,24 +75,24 @@ class EventLoop:
         self._handlers[fd] = handler
 
     def unwatch(self, fd: int) -> None:
-        """Before it is closed. One that is not watched is fine."""
+        """Stop watching a descriptor, if it is watched. Call this before closing it."""
         if self._handlers.pop(fd, None) is not None:
             self._epoll.unregister(fd)
 
     def call_later(self, seconds: float, callback: Callback) -> Timer:
-        """Once, after so many seconds."""
+        """Schedule a callback to run once after a delay in seconds."""
         timer = Timer(callback)
         heapq.heappush(self._timers, (time.monotonic() + seconds, next(self._timer_sequence), timer))
         return timer
 
     def call_soon(self, callback: Callback) -> None:
-        """In one of the next turns. Any thread may say so."""
+        """Schedule a callback for this iteration or the next. Any thread may call this."""
         self._callbacks.append(callback)
         if threading.get_ident() != self._thread_id:
             os.eventfd_write(self._wakeup_fd, 1)
 
     def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
-        """``job`` takes long and runs in another thread; it raises nothing. ``on_done`` hears what it returned, here."""
+        """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop. The job must not raise."""
         if self._idle:
             self._idle.pop().put((job, on_done))
         elif len(self._threads) < self._max_threads:
@@ -107,11 +106,11 @@ class EventLoop:
             self._backlog.append((job, on_done))
 
     def _thread_main(self, queue: _JobQueue) -> None:
-        """In each of the threads."""
+        """Run the jobs of one pool thread until it receives None."""
         while (task := queue.get()) is not None:
             job, on_done = task
             self.call_soon(partial(self._on_job_done, queue, on_done, job()))
-            del task, job, on_done  # what they refer to
+            del task, job, on_done  # release what they refer to while this thread waits
 
     def _on_job_done(self, queue: _JobQueue, on_done: Callable[[Any], None], result: Any) -> None:
         if self._backlog:
@@ -121,9 +120,12 @@ class EventLoop:
         on_done(result)
 
     def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """fsync or fdatasync; ``on_done`` hears what failed, or "". The descriptor may be closed meanwhile."""
+        """Start an fsync or an fdatasync. ``on_done`` receives an error message, or an empty string on success.
+
+        The caller may close the descriptor in the meantime.
+        """
         if self.syncs is not None:
-            with suppress(OSError):  # too many at once, or a file system that cannot
+            with suppress(OSError):  # too many in flight, or not supported by the file system
                 return self.syncs.begin(fd, data_only, on_done)
         fd = os.dup(fd)
 
@@ -139,13 +141,13 @@ class EventLoop:
         return self.run_in_thread(job, on_done)
 
     def run(self) -> None:
-        """Until :meth:`stop`."""
+        """Run the loop until :meth:`stop` is called."""
         self._thread_id = threading.get_ident()
         handlers, poll = self._handlers, self._epoll.poll
         while not self._stopped:
             for fd, events in poll(self._poll_timeout(), _MAX_EVENTS):
                 handler = handlers.get(fd)
-                if handler is not None:  # an earlier one of this turn may have ended it
+                if handler is not None:  # an earlier handler of this iteration may have removed it
                     handler(events)
             for _ in range(len(self._callbacks)):
                 self._callbacks.popleft()()
@@ -153,11 +155,11 @@ class EventLoop:
                 self._run_due_timers()
 
     def stop(self) -> None:
-        """After this turn."""
+        """Stop the loop after the current iteration."""
         self._stopped = True
 
     def close(self) -> None:
-        """When it has ended. Waits for what runs in threads."""
+        """Release the resources of a stopped loop. This waits for the jobs that are still running in threads."""
         for queue in self._threads:
             queue.put(None)
         for thread in self._threads.values():

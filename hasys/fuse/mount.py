@@ -1,4 +1,4 @@
-"""Mounting, unmounting and aborting, with the calls of Linux themselves: no helper program is needed."""
+"""Mount, unmount and abort FUSE file systems with direct system calls, so that no helper program is needed."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ _INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _N
 
 
 def mount(path: str, covered_fd: int, name: str) -> int:
-    """Covers ``path``, and returns the descriptor at which the kernel's requests arrive.
+    """Mount a FUSE file system over ``path``, and return the descriptor on which its requests arrive.
 
-    ``covered_fd`` is a descriptor of the directory that is being covered: what its own mount forbids stays forbidden.
-    ``name`` is what ``df`` and ``mount`` show.
+    ``covered_fd`` is a descriptor of the directory that is being covered. The new mount inherits its nosuid, nodev and
+    noexec flags. ``name`` is the source that ``df`` and ``mount`` show.
     """
     device = open_device()
     restrictions = os.fstatvfs(covered_fd).f_flag
@@ -37,7 +37,7 @@ def mount(path: str, covered_fd: int, name: str) -> int:
 
 
 def open_device() -> int:
-    """A new connection to the kernel, which ends with its descriptor. Raises OSError with the mend."""
+    """Open a new FUSE connection, which lasts until its descriptor is closed. Raises ``OSError`` with the remedy."""
     try:
         device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as error:
@@ -46,23 +46,28 @@ def open_device() -> int:
 
 
 def unmount(path: str) -> None:
-    """EBUSY while a program uses it."""
+    """Unmount a file system. Raises ``OSError`` with EBUSY while a program is using it."""
     _call_libc("umount2", os.fsencode(path), _NOFOLLOW)
 
 
 def abort_connection(path: str) -> None:
-    """Every request fails at once, also those that wait. The mount stays, so nobody reaches what lies below."""
+    """Fail all current and future requests. The mount stays, so that no program can reach the directory underneath."""
     _force(path, 0)
 
 
 def force_unmount(path: str) -> None:
-    """The same, and the mount goes away. Only once its users are dead, who would write to what lies below."""
+    """Fail all requests and remove the mount.
+
+    Call this only once its users are dead, because they would otherwise write to the directory underneath.
+    """
     _force(path, _DETACH)
 
 
 def _force(path: str, flags: int) -> None:
-    """Only a mount of hasys that is seen there, whoever else unmounts it at the same time. The descriptor keeps it in
-    use, so without ``_DETACH`` it is not unmounted."""
+    """Force-unmount the topmost mount at the path only if it belongs to hasys, even during a concurrent unmount.
+
+    The open descriptor keeps the mount busy, so without ``_DETACH`` the connection is aborted but the mount stays.
+    """
     try:
         top = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -73,22 +78,25 @@ def _force(path: str, flags: int) -> None:
         if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in _mount_table()):
             _call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
     except OSError as e:
-        if e.errno not in (errno.EINVAL, errno.EBUSY):  # somebody else was faster; it stays
+        if e.errno not in (errno.EINVAL, errno.EBUSY):  # another process was faster, or the mount stays as intended
             raise
     finally:
         os.close(top)
 
 
 def mount_points(inside: str = "/") -> list[str]:
-    """Where file systems of hasys are mounted, at ``inside`` or below it, the deepest first."""
+    """Return the mount points of hasys file systems at or below ``inside``, deepest first."""
     return [entry.point for entry in mounts.mounts_under(_mount_table(), inside) if entry.type == _FS_TYPE]
 
 
 def raise_read_ahead(path: str) -> None:
-    """As far as a request reaches: FUSE begins with 128 KiB. Only once the kernel's first request was answered."""
+    """Raise the read-ahead from FUSE's default of 128 KiB to the request size.
+
+    Call this only after the reply to INIT.
+    """
     entry = mounts.mount_at(_mount_table(), path)
     if entry is not None and entry.type == _FS_TYPE:
-        with suppress(OSError):  # a container may not: it is slower then
+        with suppress(OSError):  # not permitted in some containers; reads are then slower
             Path(f"/sys/class/bdi/{entry.device}/read_ahead_kb").write_text(str(MAX_IO_BYTES >> 10), "ascii")
 
 

@@ -1,4 +1,7 @@
-"""The kernel's FUSE protocol as include/uapi/linux/fuse.h has it: operations, flags, structures. No I/O."""
+"""The operations, flags and structures of the FUSE protocol, as in include/uapi/linux/fuse.h.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +10,19 @@ from enum import IntEnum, IntFlag
 from struct import Struct
 
 MAJOR, MINOR = 7, 31
-"""Older than Linux 5.10. A newer kernel talks as that one did, but for the features of :class:`InitFlag` that we accept."""
+"""This protocol version predates Linux 5.10. Newer kernels speak it too, plus the accepted features of
+:class:`InitFlag`.
+"""
 ROOT_NODE = 1
 PAGE_SIZE = 4096
 MAX_IO_BYTES = 1 << 20
-"""Bytes of the largest write or read."""
+"""The size of the largest read or write request."""
 BUFFER_BYTES = MAX_IO_BYTES + PAGE_SIZE
-"""What one read of /dev/fuse must have room for."""
+"""The buffer size that one read from /dev/fuse needs."""
 
 
 class Op(IntEnum):
-    """What the kernel asks for."""
+    """The FUSE opcodes."""
 
     LOOKUP = 1
     FORGET = 2
@@ -72,7 +77,7 @@ class Op(IntEnum):
 
 
 class InitFlag(IntFlag):
-    """Features: the kernel offers, we accept."""
+    """The features that the kernel may offer in INIT and that the file system accepts."""
 
     ASYNC_READ = 1 << 0
     EXPORT_SUPPORT = 1 << 4
@@ -94,7 +99,7 @@ class InitFlag(IntFlag):
 
 
 class SetattrFlag(IntFlag):
-    """Which attributes a SETATTR has."""
+    """The attributes that a SETATTR request changes."""
 
     MODE = 1 << 0
     UID = 1 << 1
@@ -114,17 +119,21 @@ WRITE_KILL_SUIDGID = 1 << 2
 SETXATTR_ACL_KILL_SGID = 1 << 0
 FSYNC_DATA_ONLY = 1 << 0
 KEEP_CACHE = 1 << 1
-"""Of an open file. FOPEN_DIRECT_IO would double the speed of writing, but who reads meanwhile could see old pages."""
+"""FOPEN_KEEP_CACHE. FOPEN_DIRECT_IO would double the write speed, but a concurrent reader could see stale pages."""
 NOTIFY_INVAL_ENTRY = 3
 
 IN_HEADER = Struct("=IIQQIIIHH")
-"""Length, operation, unique, node, uid, gid, pid, length of extensions in units of 8, padding."""
+"""``fuse_in_header``: length, opcode, unique, node ID, UID, GID, PID, extension length in units of 8 bytes, padding."""
 OUT_HEADER = Struct("=IiQ")
-"""Length, -errno, unique."""
+"""``fuse_out_header``: length, negative errno, unique."""
 ATTR = Struct("=QQQQQQIIIIIIIIII")
-"""Inode, size, blocks, three times, their nanoseconds, mode, links, uid, gid, device, block size, flags."""
+"""``fuse_attr``: inode, size, blocks, three times, their nanoseconds, mode, links, UID, GID, device, block size,
+flags.
+"""
 ENTRY = Struct("=QQQQII" + ATTR.format[1:])
-"""Node, generation, how long name and attributes are valid, their nanoseconds, attributes."""
+"""``fuse_entry_out``: node ID, generation, cache times of the name and the attributes, their nanoseconds,
+attributes.
+"""
 ATTR_OUT = Struct("=QII" + ATTR.format[1:])
 INIT_IN = Struct("=IIII")
 INIT_OUT = Struct("=IIIIHHIIHHI7I")
@@ -152,13 +161,13 @@ INVAL_ENTRY = Struct("=QII")
 _UINT64_MASK = (1 << 64) - 1
 _WANTED_FEATURES = sum(InitFlag)
 _MAX_BACKGROUND = 64
-"""Requests that the kernel has under way without anybody waiting: read ahead, written back."""
+"""The number of background requests, such as read-ahead and write-back, that the kernel may have in flight."""
 _CACHE_SECONDS = 3600
-"""Seconds: nobody else changes what the kernel remembers."""
+"""The kernel may cache names and attributes for this long, because nothing else changes them."""
 
 
 def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
-    """The fields of ``fuse_attr``. ``inode``: another number than the file has here."""
+    """Return the fields of ``fuse_attr``. A nonzero ``inode`` replaces the file's local inode number."""
     accessed, modified, changed = stat.st_atime_ns, stat.st_mtime_ns, stat.st_ctime_ns
     return (
         inode or stat.st_ino,
@@ -181,31 +190,31 @@ def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
 
 
 def entry_out(node_id: int, stat: os.stat_result, inode: int = 0) -> bytes:
-    """The answer to a LOOKUP, and to whatever makes something."""
+    """Return the reply to LOOKUP, and to every request that creates a name."""
     return ENTRY.pack(node_id, 0, _CACHE_SECONDS, _CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
 
 NEGATIVE_ENTRY = ENTRY.pack(0, 0, _CACHE_SECONDS, *[0] * 19)
-"""The same for a name that is not there, to be remembered."""
+"""The reply to LOOKUP for a name that does not exist. The kernel caches it."""
 
 
 def attr_out(stat: os.stat_result, inode: int = 0) -> bytes:
-    """The answer to GETATTR and SETATTR."""
+    """Return the reply to GETATTR and SETATTR."""
     return ATTR_OUT.pack(_CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
 
 def dirent(inode: int, next_position: int, kind: int, name: bytes) -> bytes:
-    """One name of a READDIR; ``next_position`` is where reading goes on after it."""
+    """Return one entry of a READDIR reply. ``next_position`` is where reading continues after it."""
     return DIRENT.pack(inode, next_position, len(name), kind) + name + bytes(-len(name) % 8)
 
 
 def to_nanoseconds(seconds: int, nanoseconds: int) -> int:
-    """A time of the kernel's, which may lie before 1970, in nanoseconds."""
+    """Convert a time from the kernel to nanoseconds. ``seconds`` is unsigned on the wire, but may be before 1970."""
     return (seconds - (1 << 64) if seconds >> 63 else seconds) * 1_000_000_000 + nanoseconds
 
 
 def init_out(offered: int, readahead: int) -> tuple[InitFlag, bytes]:
-    """What we accept of what the kernel offers, and the answer to INIT."""
+    """Return the accepted subset of the offered features, and the reply to INIT."""
     accepted = InitFlag(offered & _WANTED_FEATURES)
     background = (_MAX_BACKGROUND, _MAX_BACKGROUND * 3 // 4)
     pages = MAX_IO_BYTES // PAGE_SIZE

@@ -1,6 +1,6 @@
-"""fsync without a thread that waits for it: the kernel does it by itself (io_submit(2)), and says when it is done.
+"""Asynchronous fsync through io_submit(2), which needs no waiting thread.
 
-A thread would cost Python more than the disk takes: each of its steps wants the interpreter's lock.
+In Python, a thread would add more latency than the disk does, because each of its steps needs the GIL.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from collections.abc import Callable
 from struct import Struct
 
 _SYSCALL_NUMBERS = {"x86_64": (206, 208, 209), "aarch64": (0, 4, 2)}
-"""Numbers of io_setup, io_getevents and io_submit."""
+"""The numbers of io_setup, io_getevents and io_submit, by architecture."""
 _IOCB = Struct("=QIIHhIQQqQII")
-"""``struct iocb``: what it is called, key, flags, command, priority, descriptor, four that stay 0, flags, event."""
+"""``struct iocb``: request ID, key, flags, command, priority, descriptor, four fields that stay 0, flags, eventfd."""
 _FSYNC, _FDSYNC, _IOCB_FLAG_RESFD = 2, 3, 1
 _IO_EVENT = Struct("=QQqq")
-"""``struct io_event``: what it is called, address of the request, result."""
+"""``struct io_event``: request ID, address of the request, and two results."""
 _MAX_IN_FLIGHT = 128
-"""That are under way."""
+"""The maximum number of concurrent fsyncs."""
 
 
 class AsyncFsync:
-    """All methods belong to one thread."""
+    """Submits fsyncs to the kernel and collects their results. All methods must be called from one thread."""
 
     def __init__(self) -> None:
-        """Raises OSError where the kernel does not do it."""
+        """Create the AIO context. Raises ``OSError`` if the kernel does not support it."""
         setup, self._getevents, self._submit = _SYSCALL_NUMBERS.get(platform.machine(), (-1, -1, -1))
-        self._syscall = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the interpreter's lock: none of these waits
+        self._syscall = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the GIL: none of these calls blocks
         self._syscall.restype = ctypes.c_long
         context = ctypes.c_ulong(0)
         self._invoke(setup, _MAX_IN_FLIGHT, ctypes.byref(context))
@@ -39,14 +39,16 @@ class AsyncFsync:
         self._callbacks: dict[int, Callable[[str], None]] = {}
         self._last_id = 0
         self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        """Has an event when something is done. Nobody has to read it."""
+        """An eventfd that signals completions. It does not have to be read."""
 
     def close(self) -> None:
         os.close(self.fd)
 
     def begin(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """``on_done`` hears what failed, or "". The descriptor may be closed at once. Raises OSError if nothing was
-        begun."""
+        """Submit an fsync. ``on_done`` receives an error message, or an empty string on success.
+
+        The caller may close the descriptor at once. Raises ``OSError`` if the request was not submitted.
+        """
         self._last_id += 1
         command = _FDSYNC if data_only else _FSYNC
         _IOCB.pack_into(self._request, 0, self._last_id, 0, 0, command, 0, fd, 0, 0, 0, 0, _IOCB_FLAG_RESFD, self.fd)
@@ -54,7 +56,7 @@ class AsyncFsync:
         self._callbacks[self._last_id] = on_done
 
     def done(self) -> None:
-        """Answer what is done."""
+        """Invoke the callbacks of the fsyncs that have completed."""
         count = self._invoke(self._getevents, self._context, 0, _MAX_IN_FLIGHT, self._events, None)
         for index in range(count):
             request_id, _, result, _ = _IO_EVENT.unpack_from(self._events, index * _IO_EVENT.size)

@@ -1,4 +1,4 @@
-"""How the copies of a directory stay the same: rules without I/O, clock or thread.
+"""The replication protocol for directories, as state machines without I/O, clocks or threads.
 
-The picture: docs/architecture/directories.md.
+See docs/architecture/directories.md for an overview.
 """

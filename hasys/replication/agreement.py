@@ -1,4 +1,4 @@
-"""The set of copies as its writer knows it, and the changes that the writer asks for, one at a time."""
+"""The primary's view of the in-sync set, and its requests to change the set."""
 
 from __future__ import annotations
 
@@ -12,34 +12,47 @@ from hasys.replication.outside import Callback, InSyncStore, LocalReplica, Store
 
 
 class InSyncSet:
-    """What counts is what the store answered last; what was asked and not answered may still come true."""
+    """The in-sync set as the primary knows it.
+
+    The store's latest response is authoritative. A request that got no response may still take effect. At most one
+    request is outstanding at a time.
+    """
 
     def __init__(
         self, replica: LocalReplica, store: InSyncStore, on_changed: Callback, on_ended: Callable[[str], None]
     ) -> None:
-        """``on_changed``: the set is another one, or may be asked for again; ``on_ended``: this node writes no more."""
+        """Create the view with an empty set.
+
+        ``on_changed`` is called when the set has changed or another request is possible. ``on_ended`` is called with
+        the reason when this node must stop being the primary.
+        """
         self._replica = replica
         self._store = store
         self._on_changed = on_changed
         self._on_ended = on_ended
         self.record = CopySet()
         self.stored_generation = 0
-        """The generation that stands in this copy's own notes."""
+        """The generation of the set that is durable in the local replica metadata."""
         self.request_pending = False
         self.unsure = False
-        """Something was asked for and not answered: the store may have another set than this."""
+        """Whether a request got no response, so that the store's set may differ from this one."""
         self._epoch = 0
         self.start_generation = 0
-        """The generation that this writer's begin made; 0: it does not write yet."""
+        """The generation at which this node became the primary, or 0 if it is not the primary."""
         self._pending_adds: dict[str, int] = {}
-        """Nodes that may have been added, and the generation for which that was asked."""
+        """The nodes that may have been added, each with the generation for which the request was made."""
         self._base_start: int | None = None
-        """What was decided without the store goes on from the record that began then."""
+        """The ``start_generation`` field of the store's record on which unreported local decisions are based, or None
+        if there are no such decisions.
+        """
         self._base_generation = 0
-        """The generation of that record; see :attr:`Notes.since`."""
+        """The generation of that record. See :attr:`Notes.since`."""
 
     def begin(self, record: CopySet, epoch: int, begin: Begin, on_started: Callback) -> None:
-        """Become the one that writes. Before that is asked for, the notes say that nobody older is served."""
+        """Ask the store to make this node the primary, and call ``on_started`` if it agrees.
+
+        Before the request is sent, the replica metadata records that older primaries must be rejected.
+        """
         self.record, self._epoch = record, epoch
         metadata = self._replica.metadata_store.metadata
         min_generation = max(metadata.floor, record.generation + 1)
@@ -54,12 +67,15 @@ class InSyncSet:
         self._replica.metadata_store.write(replace(metadata, floor=min_generation), send_request)
 
     def _has_unreported_changes(self, record: CopySet) -> bool:
-        """An earlier worker of this node went on alone, and the store may not have heard of it."""
+        """Return whether an earlier worker on this node changed the set locally without the store knowing it."""
         metadata = self._replica.metadata_store.metadata
         return metadata.copies.writer == self._replica.node and metadata.newest_set(record) is not record
 
     def _latest_record(self, record: CopySet) -> CopySet:
-        """The last set that this copy heard of, from whoever wrote. Raises ``Refused`` when it is good for nothing."""
+        """Return the newest set that either the store or this replica knows.
+
+        Raises ``Refused`` if an interrupted resync has left the replica inconsistent.
+        """
         metadata = self._replica.metadata_store.metadata
         if metadata.joining:
             raise Refused(
@@ -68,13 +84,16 @@ class InSyncSet:
         return metadata.newest_set(record)
 
     def _on_report_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
-        # The leader may have read the same decision in this replica's status, and then refuses the report as old.
+        """Continue the start after the store has responded to the report of earlier local decisions."""
+        # The leader may already have read the same decision from this replica's status. It then refuses the report as
+        # stale.
         is_newer = response.record is not None and response.record.generation > self.record.generation
         if response.decide_locally or (response.refusal and not is_newer):
             return self._on_begin_response(begin, on_started, response)
         return self.begin(response.record or self.record, self._epoch, begin, on_started)
 
     def _on_begin_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
+        """Complete, retry or abandon the start, depending on the store's response."""
         record, node = self.record, self._replica.node
         if response.decide_locally:
             try:
@@ -94,11 +113,14 @@ class InSyncSet:
         return on_started()
 
     def needed(self) -> set[str]:
-        """The nodes without whose copies nothing is confirmed."""
+        """Return the other nodes whose replicas must acknowledge every write."""
         return {*self.record.members, *self._pending_adds} - {self._replica.node}
 
     def request(self, change: Add | Drop | Settle) -> None:
-        """Ask for it, for the set as it is known now. What was decided alone is reported first."""
+        """Request a change to the current generation of the set, unless another request is outstanding.
+
+        If the store does not know about local decisions yet, they are reported first.
+        """
         if self.request_pending:
             return
         self.request_pending = True
@@ -107,7 +129,7 @@ class InSyncSet:
         self._store.request(change, self.record.generation, partial(self._on_response, change))
 
     def report_local_changes(self) -> bool:
-        """Tell the store what was decided without it; False: nothing was."""
+        """Report to the store the changes that were decided without it. Return False if there are none."""
         if self._base_start is None:
             return False
         if not self.request_pending:
@@ -128,20 +150,22 @@ class InSyncSet:
             self.unsure |= response.record is None
             if response.record is not None:
                 self.report_local_changes()
-            return None  # asked again at the next tick
+            return None  # retried at the next tick
         return self._on_changed()
 
     def _decide_locally(self, change: Change) -> None:
+        """Apply a change without the store. Replicas cannot be added this way."""
         if isinstance(change, Add | Report):
             return
         if self._base_start is None:
             self._base_start, self._base_generation = self.record.begun, self.record.generation
         self.record = apply_offline(self.record, change, self._replica.node, self._epoch)
         self.unsure = False
-        self._pending_adds.clear()  # nobody else can start while this node has the right to go on alone
+        self._pending_adds.clear()  # no other node can start while this one may continue without quorum
         self._persist()
 
     def _adopt(self, record: CopySet) -> None:
+        """Adopt a newer record from the store, or stop if it names another primary."""
         if record.begun != self.start_generation:
             return self._on_ended(f"{record.writer} writes now")
         self._base_start, self._base_generation = None, 0
@@ -152,6 +176,7 @@ class InSyncSet:
         return self._persist()
 
     def _persist(self) -> None:
+        """Write the current set to the replica metadata."""
         metadata_store, record = self._replica.metadata_store, self.record
         metadata = replace(
             metadata_store.metadata,

@@ -1,7 +1,10 @@
-"""A whole round, made on the copy that has collected it. Done again from its beginning after a crash, it ends the same.
+"""Apply a completely spooled batch to an asynchronous replica.
 
-First everything that has a name of something else goes aside; then each name gets what belongs to it, from there if it
-was here already; then come the bytes, and what they have changed of size and times.
+The operation is idempotent, so it can be restarted from the beginning after a crash. It has three phases:
+
+1. Every object whose name now belongs to another object moves to the staging directory.
+2. Each name gets its object, from the staging directory if the replica already had it.
+3. File data is written, and the sizes and times that the writes have changed are corrected.
 """
 
 from __future__ import annotations
@@ -17,11 +20,11 @@ from hasys.replication.port import ApplyError, ObjectStore
 
 _NO_OBJECT: ObjectId = b""
 ITEMS_PER_STEP = 64
-"""Names, or messages, in one turn."""
+"""The number of names or messages that one step processes."""
 
 
 class BatchApplier:
-    """Of one parcel."""
+    """Applies one batch in small steps."""
 
     def __init__(self, objects: ObjectStore, located: LocatedObjects, resync: ResyncReceiver, spool: Spool) -> None:
         self._objects = objects
@@ -31,15 +34,18 @@ class BatchApplier:
         self._names: dict[ObjectId, dict[bytes, ObjectId]] = {}
         self._fully_listed: set[ObjectId] = set()
         self._final_states: dict[ObjectId, PutObject] = {}
-        """How each object is in the end."""
+        """The state that each object must have at the end."""
         self._creatable: set[ObjectId] = set()
-        """It may never have been here."""
+        """The objects that this replica may never have had."""
         self._locations: dict[ObjectId, tuple[ObjectId, bytes]] = {}
         self._last_error = ""
         self._steps = self._run()
 
     def step(self) -> bool:
-        """Do a little; False: it is done. Raises :class:`ApplyError`: then it has to be done again from the beginning."""
+        """Do a small amount of work, and return False once the batch is applied.
+
+        Raises :class:`ApplyError`, after which the batch must be applied again from the beginning.
+        """
         return next(self._steps, True) is None
 
     def _run(self) -> Iterator[None]:
@@ -61,7 +67,7 @@ class BatchApplier:
                 yield
 
     def _index_message(self, message: object) -> None:
-        """What comes later counts."""
+        """Record what a message says about names and objects. A later message overrides an earlier one."""
         match message:
             case FullListing(directory):
                 self._fully_listed.add(directory)
@@ -76,10 +82,10 @@ class BatchApplier:
                 if message.may_create:
                     self._creatable.add(state.id)
 
-    # ---- names ----
+    # ---- directory entries
 
     def _locate(self, id: ObjectId) -> bool:
-        """Is it found: where it belongs, or aside?"""
+        """Try to locate an object at its final location or in the staging directory, and return whether that worked."""
         chain: dict[ObjectId, tuple[ObjectId, bytes]] = {}
         current = id
         while current and current != ROOT and current not in self._located and current not in chain:
@@ -90,7 +96,11 @@ class BatchApplier:
         return id == ROOT or id in self._located
 
     def _stage_conflicts(self) -> Iterator[None]:
-        """What lies in a directory that has to move is reached once that is aside. What never is was not here."""
+        """Move every object whose name belongs to another object to the staging directory.
+
+        The contents of a directory that has to move become reachable once that directory is staged. A directory that
+        never becomes reachable does not exist on this replica.
+        """
         remaining, wanted = list(self._names), self._locations.keys()
         while remaining:
             deferred = []
@@ -112,7 +122,7 @@ class BatchApplier:
         self._resync.stage_conflicts(directory, names)
 
     def _fill_names(self) -> Iterator[None]:
-        """What is here finds its place first: whatever is missing then is new."""
+        """Give each name its object. Existing objects are placed first, so that any object still missing is new."""
         remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
         may_create = False
         while remaining:
@@ -127,13 +137,14 @@ class BatchApplier:
             remaining, may_create = deferred, may_create or len(deferred) == len(remaining)
 
     def _place_object(self, directory: ObjectId, name: bytes, may_create: bool) -> bool:
+        """Put the right object under one name. Return False if that is not possible yet."""
         id = self._names[directory][name]
         put = self._final_states.get(id)
         if not self._locate(directory):
             return False
         entry = self._objects.entry(directory, name)
         in_place = entry is not None and entry.id == id
-        if put is None:  # it was only named because of what lies in it
+        if put is None:  # only listed as the ancestor of a changed object
             return in_place or self._resync.take(id, directory, name)
         try:
             self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
@@ -142,7 +153,7 @@ class BatchApplier:
             return False
         return True
 
-    # ---- bytes ----
+    # ---- file data
 
     def _write_data(self) -> Iterator[None]:
         for message in self._spool.read():

@@ -1,7 +1,7 @@
-"""A copy at another site: it goes from one whole state to the next.
+"""The receiving side of asynchronous replication to another site.
 
-It collects all of a round before it changes a byte. Then nobody else is needed to make the next state of it, and after
-a crash that is done again.
+An asynchronous replica moves from one consistent state to the next. It spools a complete batch before it changes any
+file. Applying the batch therefore needs no other node, and is repeated after a crash.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from hasys.replication.outside import Callback, LocalReplica, Spool
 from hasys.replication.port import ApplyError
 
 MAX_APPLY_ATTEMPTS = 10
-"""After so many a round is given up for which files are missing."""
+"""The number of attempts after which a batch that refers to missing files is abandoned."""
 
 
 class AsyncReceiver:
-    """The rounds of one copy, as long as its worker does not write."""
+    """Spools and applies the batches of one replica, for as long as its worker is not the primary."""
 
     def __init__(
         self,
@@ -32,17 +32,21 @@ class AsyncReceiver:
         on_backup: Callable[[Sequence[str]], None],
         on_failed: Callable[[str], None],
     ) -> None:
-        """``on_backup``: see :attr:`hasys.replication.receiver.Receiver.on_backup`; ``on_failed``: so is the disk."""
+        """Create an idle receiver.
+
+        For ``on_backup``, see :attr:`hasys.replication.receiver.Receiver.on_backup`. ``on_failed`` is called with the
+        reason when the replica has failed.
+        """
         self.spooling = False
         self.apply_error = ""
-        """Why the round that is here cannot be made the copy's state."""
+        """The reason why the spooled batch cannot be applied, or an empty string."""
         self._replica = replica
         self._spool = spool
         self._on_backup = on_backup
         self._on_failed = on_failed
         self._located = LocatedObjects(replica.objects)
         self._batch_name, self._message_count = b"", 0
-        """Of the round that is collected, and how many messages of it are here."""
+        """The name of the batch being spooled, and the number of its messages that have arrived."""
         self._resync: ResyncReceiver | None = None
         self._applier: BatchApplier | None = None
         self._failures = 0
@@ -51,21 +55,23 @@ class AsyncReceiver:
 
     @property
     def is_applying(self) -> bool:
-        """A whole round is being made the copy's state: nobody else may use the copy meanwhile."""
+        """Whether a complete batch is being applied. Nothing else may use the replica during that time."""
         return self._commit is not None
 
     def when_idle(self, on_done: Callback) -> None:
-        """Now, or once that is done."""
+        """Call ``on_done`` now, or as soon as the current batch is applied."""
         if self.is_applying:
             self._idle_callbacks.append(on_done)
         else:
             on_done()
 
-    # ---- collecting ----
+    # ---- spooling
 
     def begin(self, name: bytes, resync: ResyncReceiver | None) -> int:
-        """A round comes: how many of its messages are here? ``resync``: this is all that the copy still lacks of its
-        first whole state."""
+        """Start or resume spooling a batch, and return the number of its messages that are already spooled.
+
+        ``resync`` is given if this batch completes a resync, and so produces the first consistent state of the replica.
+        """
         self.spooling, self._resync = True, resync or self._resync
         if name != self._batch_name:
             self._batch_name, self._message_count = name, 0
@@ -73,10 +79,10 @@ class AsyncReceiver:
         return self._message_count
 
     def add(self, message: ToReceiver) -> bool:
-        """False: there is no room for it, and the copy stays as it is."""
+        """Spool one message. If the spool is full, discard the batch and return False; the replica is unchanged."""
         self._message_count += 1
         if isinstance(message, Located):
-            with suppress(ApplyError):  # it lies elsewhere here: the writer asks about bytes of what is in its place
+            with suppress(ApplyError):  # it has moved: the primary only compares files that have not
                 self._located.locate(message.id, message.parent, message.name)
         self.spooling = self._spool.add(message)
         if not self.spooling:
@@ -85,13 +91,16 @@ class AsyncReceiver:
         return self.spooling
 
     def pause(self) -> None:
-        """The connection broke: the rest may come by another one."""
+        """Suspend spooling after the connection broke. The batch can continue on a new connection."""
         self.spooling = False
         if not self.is_applying:
             self._located.clear()
 
     def commit(self, message: CommitBatch, on_done: Callback) -> bool:
-        """All of it is here. ``on_done``: the copy is like this. False: there is no room."""
+        """Spool the final message and start to apply the batch. Return False if the spool is full.
+
+        ``on_done`` is called once the replica has reached the state of the batch.
+        """
         if not self.add(message):
             return False
         self.spooling, self._commit, self._batch_name = False, message, b""
@@ -103,7 +112,7 @@ class AsyncReceiver:
         return True
 
     def _seal_after_resync(self, error: str) -> None:
-        """What the join brought is on the disk: after a crash the round alone is done again."""
+        """Seal the spool once the resynced data is durable, so that only the batch is repeated after a crash."""
         if error:
             return self._on_failed(error)
         return self._spool.seal(self._start_apply)
@@ -111,18 +120,18 @@ class AsyncReceiver:
     # ---- applying ----
 
     def resume(self) -> None:
-        """An earlier worker may have collected a whole round."""
+        """Apply a complete batch that an earlier worker left in the spool, and discard anything else."""
         if not self._spool.sealed:
             return self._spool.clear()
         (last,) = deque(self._spool.read(), maxlen=1) or (None,)
         metadata = self._replica.metadata_store.metadata
         if not isinstance(last, CommitBatch) or last.generation < metadata.floor:
-            return self._spool.clear()  # somebody newer has had this copy since
+            return self._spool.clear()  # a newer primary has used this replica since
         self._commit = last
         return self._start_apply()
 
     def _start_apply(self) -> None:
-        """Nothing of the copy changes before its notes say that it is a mixture."""
+        """Mark the replica as inconsistent in its metadata before any file changes."""
         metadata_store = self._replica.metadata_store
         metadata_store.write(replace(metadata_store.metadata, joining=True), self._create_applier)
 
@@ -132,14 +141,14 @@ class AsyncReceiver:
             self._replica.metadata_store.metadata,
             ResyncReceiver(self._replica.objects, self._located, preserve_all=False),
         )
-        if self._resync is None:  # its worker ended meanwhile: what that has set aside is kept all the same
+        if self._resync is None:  # the resync's worker has ended; its backups must still be preserved
             self._resync = ResyncReceiver(
                 self._replica.objects, self._located, preserve_all=metadata.line != metadata.copies.line
             )
         self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool)
 
     def work(self) -> bool:
-        """Do a little; False: there is nothing to do before something arrives."""
+        """Do a small amount of work. Return False if there is nothing to do until the next message arrives."""
         if self._applier is None:
             return False
         try:
@@ -153,7 +162,10 @@ class AsyncReceiver:
         return False
 
     def retry(self) -> None:
-        """There may be room now. If files are missing that should be here, the copy has to join anew."""
+        """Retry a batch that failed, because disk space may have been freed.
+
+        If files that should exist stay missing, the batch is abandoned and the replica needs a new resync.
+        """
         if not self.apply_error or self._applier is not None:
             return
         self._failures += self.apply_error == OBJECT_MISSING
@@ -163,7 +175,7 @@ class AsyncReceiver:
             self._spool.clear(partial(self._on_failed, f"its next state cannot be made: {self.apply_error}"))
 
     def _on_applied(self, error: str) -> None:
-        """All of it is on the disk: what is left aside belongs to nobody."""
+        """Empty the staging directory and restart the log, now that the applied batch is durable."""
         assert self._commit is not None
         assert self._resync is not None
         if error:
@@ -182,6 +194,7 @@ class AsyncReceiver:
         return self._replica.objects.sync(self._on_cleanup_synced)
 
     def _on_cleanup_synced(self, error: str) -> None:
+        """Mark the replica as consistent and the checkpoint as durable, and then delete the spool."""
         if error:
             return self._on_failed(error)
         assert self._commit is not None

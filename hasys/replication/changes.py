@@ -1,7 +1,8 @@
-"""All that can happen to what lies in a directory: the writer does it here, and sends the same to the others.
+"""The changes that can happen in a replicated directory.
 
-Objects are named by ids, never by paths: an object keeps its id whatever it is called. Names are bytes, as the kernel
-has them. Times are nanoseconds of the writer's clock.
+The primary applies each change locally and sends the same change to the other replicas. Objects are identified by IDs,
+never by paths, and keep their IDs when they are renamed. Names are bytes, as in the kernel. Times are nanoseconds
+according to the primary's clock.
 """
 
 from __future__ import annotations
@@ -10,19 +11,27 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 ObjectId: TypeAlias = bytes
-"""16 bytes that grow with time: the writer's generation, what it drew at random, and a number (:mod:`.ids`)."""
+"""16 bytes that increase over time: the primary's generation, a random value and a counter (see
+:mod:`hasys.replication.ids`).
+"""
 ROOT: ObjectId = bytes(16)
-"""The directory itself. A group with several has one tree: then the root lies on no disk, and they are its entries."""
+"""The ID of the replicated directory itself.
+
+In a group with several directories, the root is virtual and has them as its entries.
+"""
 STAGING: ObjectId = bytes(15) + b"\1"
-"""A directory of the copy's own, hidden: what a join finds in the wrong place waits there. It is reached by renames."""
+"""The ID of the hidden staging directory, ``.hasys/aside``.
+
+A resync renames objects that it finds in the wrong place into this directory.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Attributes:
-    """None: as it was."""
+    """New values for the attributes of an object. None leaves an attribute unchanged."""
 
     mode: int | None = None
-    """Permissions alone; the type of an object never changes."""
+    """The permission bits only, because the type of an object never changes."""
     uid: int | None = None
     gid: int | None = None
     size: int | None = None
@@ -32,26 +41,26 @@ class Attributes:
 
 @dataclass(frozen=True, slots=True)
 class Created:
-    """A new object, with all that it began with."""
+    """An object was created with these initial attributes."""
 
     parent: ObjectId
     name: bytes
     id: ObjectId
     mode: int
-    """Type and permissions."""
+    """The file type and the permission bits."""
     uid: int
     gid: int
     mtime: int
     device: int = 0
     target: bytes = b""
-    """Of a symbolic link."""
+    """The target of a symbolic link."""
     xattrs: tuple[tuple[bytes, bytes], ...] = ()
-    """Extended attributes that it got at once: an inherited ACL."""
+    """The extended attributes that the object got at creation, such as an inherited ACL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Linked:
-    """One more name for an object."""
+    """A hard link to an object was created."""
 
     id: ObjectId
     parent: ObjectId
@@ -60,43 +69,49 @@ class Linked:
 
 @dataclass(frozen=True, slots=True)
 class Removed:
-    """A name is gone, and its object with it, if that was the last one."""
+    """A name was removed. If it was the last name, the object was deleted."""
 
     parent: ObjectId
     name: bytes
     id: ObjectId
-    """Of what had the name: a copy that is being joined may have something else there."""
+    """The object that had the name. A replica that is being resynced may have another object there."""
 
 
 @dataclass(frozen=True, slots=True)
 class Renamed:
-    """What was at the new place is gone, or with ``exchange`` at the old one."""
+    """An object was renamed from ``name`` in ``parent`` to ``new`` in the directory ``to``.
+
+    An object that had the new name is removed, or gets the old name if ``exchange`` is set.
+    """
 
     parent: ObjectId
     name: bytes
     to: ObjectId
     new: bytes
     id: ObjectId
-    """Of what had the name."""
+    """The object that was renamed."""
     replaced: ObjectId = b""
-    """Of what was at the new place, if anything was."""
+    """The object that had the new name, or empty if there was none."""
     exchange: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """Bytes of a file."""
+    """Data was written to a file."""
 
     id: ObjectId
     offset: int
     data: bytes | memoryview
     mtime: int = 0
-    """That the file has now: the other copies have it at the next fsync or checkpoint at the latest. 0: nobody said."""
+    """The file's new modification time, or 0 if it is unknown.
+
+    The other replicas set it no later than the next fsync or checkpoint.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Allocated:
-    """As fallocate(2) has it: room, holes, zeros."""
+    """fallocate(2) was called to reserve space, punch a hole or zero a range."""
 
     id: ObjectId
     mode: int
@@ -107,7 +122,7 @@ class Allocated:
 
 @dataclass(frozen=True, slots=True)
 class AttributesChanged:
-    """Attributes of an object."""
+    """The attributes of an object were changed."""
 
     id: ObjectId
     attributes: Attributes
@@ -115,7 +130,7 @@ class AttributesChanged:
 
 @dataclass(frozen=True, slots=True)
 class XattrChanged:
-    """An extended attribute has a new value; None: it is gone."""
+    """An extended attribute was set, or removed if ``value`` is None."""
 
     id: ObjectId
     name: bytes

@@ -1,6 +1,7 @@
-"""Checkpoints: points in the order of all changes from which on two copies differ by little.
+"""Checkpoints, which bound the difference between two replicas.
 
-Each opens a new list, everywhere at the same point, and writes back what came before; then the list is *good* there.
+A checkpoint opens a new segment of the write-intent log at the same position in the change stream on every replica, and
+flushes all earlier changes to disk. Once that flush has completed on a replica, the checkpoint is *durable* there.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from hasys.replication.peer import ReplicationLimits
 
 
 class CheckpointManager:
-    """Those of one writer."""
+    """Creates the checkpoints of one primary and tracks on which replicas they are durable."""
 
     def __init__(
         self,
@@ -28,39 +29,43 @@ class CheckpointManager:
         on_failed: Callable[[str], None],
         on_progress: Callable[[], None],
     ) -> None:
-        """``on_progress``: some copy has come further."""
+        """Create the manager. ``on_progress`` is called when a checkpoint has become durable on some replica."""
         self.cover = IntentCache(b"")
-        """What the newest list covers."""
+        """The records that the newest log segment already contains."""
         self.dirty = True
-        """Something may differ from a copy that was equal at the newest good list."""
+        """Whether this replica may differ from one that was identical at the newest durable checkpoint."""
         self._replica = replica
         self.nodes = nodes
-        """Of the group: lists are kept until all of them have a newer one."""
+        """The nodes of the group. A log segment is kept until all of them have a newer durable checkpoint."""
         self._random_bytes = random_bytes
         self._send = send
         self._on_failed = on_failed
         self._on_progress = on_progress
         self._segment_names: list[bytes] = []
-        """Of the lists that this writer opened, the oldest first."""
+        """The names of the log segments that this primary has opened, oldest first."""
         self.latest = Checkpoint(b"", b"")
-        """Opened last."""
+        """The most recently opened checkpoint."""
         self.retained_segments: Callable[[], AbstractSet[bytes]] = frozenset
-        """States that a copy at another site may have now."""
+        """Returns the names of the checkpoints at which an asynchronous replica may currently be."""
         self._durable_by_node: dict[str, bytes] = {}
-        """The newest good list of each node that was heard."""
+        """The newest durable checkpoint of each node that has reported one."""
         self._running_syncs = 0
         self._opened_at = 0.0
         self._last_change = (0, 0.0)
 
     def begin(self) -> None:
-        """Go on with the lists that this copy has."""
+        """Continue from the newest durable checkpoint in the local log."""
         checkpoints = self._replica.log.durable_checkpoints()
         if checkpoints:
             self.cover = IntentCache(checkpoints[-1].max_id)
             self.dirty = any(True for _ in self._replica.log.records_since(checkpoints[-1].name))
 
     def open(self, max_id: ObjectId, broadcast: Callable[[StartCheckpoint], None]) -> bytes:
-        """A new list, here and at all who are told by ``broadcast``. Objects with ids above ``max_id`` are newer."""
+        """Start a checkpoint and return its name.
+
+        ``broadcast`` sends the checkpoint to the other replicas. Objects with an ID greater than ``max_id`` are newer
+        than the checkpoint.
+        """
         checkpoint = self.latest = Checkpoint(self._random_bytes(8), max_id)
         self._replica.log.open(checkpoint)
         self.cover = IntentCache(max_id)
@@ -79,11 +84,11 @@ class CheckpointManager:
             self._replica.log.mark_durable(name, partial(self.on_durable, self._replica.node, name))
 
     def on_durable(self, node: str, name: bytes) -> None:
-        """The copy there has everything before that list on its disk."""
+        """Record that a checkpoint is durable on a node, and drop or merge the segments that are no longer needed."""
         if name not in self._segment_names:
             return
         if self.is_durable_on(node, name):
-            return  # a later one was done first
+            return  # a later checkpoint completed first
         self._durable_by_node[node] = name
         if node == self._replica.node and name == self._segment_names[-1]:
             self.dirty = bool(self.cover)
@@ -99,7 +104,10 @@ class CheckpointManager:
         self._on_progress()
 
     def _merge_unneeded(self) -> None:
-        """A node that is away for long must not cost a list every half minute."""
+        """Merge the segments that are not the newest of any replica.
+
+        Otherwise the log would grow by one segment at every checkpoint while a node is away.
+        """
         newest = set(self._durable_by_node.values())
         retained = newest | self.retained_segments()
         last = max(self._segment_names.index(name) for name in newest)
@@ -110,21 +118,24 @@ class CheckpointManager:
 
     @property
     def is_syncing(self) -> bool:
-        """One is under way."""
+        """Whether a checkpoint is being flushed to the local disk."""
         return self._running_syncs > 0
 
     def is_durable_on(self, node: str, name: bytes) -> bool:
-        """Is that list, or a newer one, good there?"""
+        """Return whether the named checkpoint or a newer one is durable on the node."""
         newest, names = self._durable_by_node.get(node), self._segment_names
         return newest in names and name in names and names.index(newest) >= names.index(name)
 
     def is_clean_on(self, nodes: AbstractSet[str]) -> bool:
-        """Does nothing differ on any of these?"""
+        """Return whether all these nodes have the latest checkpoint and nothing has changed since."""
         last = self._segment_names[-1] if self._segment_names else b""
         return not self.dirty and all(self._durable_by_node.get(node) == last for node in nodes)
 
     def is_due(self, now: float, number: int, limits: ReplicationLimits) -> bool:
-        """Is it time for another one? ``number`` counts the changes."""
+        """Return whether the next checkpoint is due, and restart the interval if it is.
+
+        ``number`` is the sequence number of the latest change.
+        """
         if number != self._last_change[0]:
             self._last_change = (number, now)
         if self._running_syncs or not self.dirty:

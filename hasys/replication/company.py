@@ -1,4 +1,8 @@
-"""The other copies, from the writer's side: who takes part, who is needed, who has to leave the set or may enter it."""
+"""The primary's management of the other replicas.
+
+This module decides which replicas receive changes, which of them must acknowledge each write, and when a replica leaves
+or enters the in-sync set.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after 
 
 
 class ReplicaSet:
-    """All links of one writer."""
+    """The replicas that one primary is connected to."""
 
     def __init__(
         self,
@@ -39,15 +43,19 @@ class ReplicaSet:
         is_app_waiting: Callable[[], bool],
         on_required_updated: Callable[[], None],
     ) -> None:
-        """``is_app_waiting``: does the application wait for anything? ``on_required_updated``: look again who is needed."""
+        """Create the set without any connected replica.
+
+        ``is_app_waiting`` returns whether the application has outstanding requests. ``on_required_updated`` is called
+        after the required replicas have been recomputed.
+        """
         self.peers: dict[str, Peer] = {}
         self.missing: frozenset[str] = frozenset()
-        """Needed nodes from which nothing can come."""
+        """The required nodes that currently cannot acknowledge writes."""
         self.checkpoints: CheckpointManager
         self.id_generator: IdGenerator
         self.now = 0.0
         self.async_senders: dict[str, AsyncSender] = {}
-        """Of copies at another site: they are never in the set."""
+        """The senders for asynchronous replicas, by node. These replicas are not members of the in-sync set."""
         self._remote_checkpoints = RemoteCheckpoints(self.async_senders, replica.log, stream)
         self._replica = replica
         self._in_sync_set = in_sync_set
@@ -58,17 +66,17 @@ class ReplicaSet:
         self._is_app_waiting = is_app_waiting
         self._on_required_updated = on_required_updated
         self._last_contact: dict[str, float] = {}
-        """Since when nothing was heard of a node."""
+        """The time since which each node has been unreachable."""
         self._backoff = DropBackoff(limits.initial_backoff)
         self._drop_reasons: dict[str, str] = {}
-        """Why a copy got out of step, until it takes part again."""
+        """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
-        """What comparisons have found, by node, until a resync has repaired it. A checkpoint does not clear it."""
+        """The mismatches that verifications have found, by node. Only a resync clears them; a checkpoint does not."""
 
-    # ---- links ----
+    # ---- connections
 
     def on_connected(self, node: str, link: Link) -> None:
-        """A new link, in place of an earlier one."""
+        """Start the handshake on a new connection, which replaces any earlier one to that node."""
         if node in self.peers:
             self.on_disconnected(node, self.peers[node].link)
         self._last_contact.setdefault(node, self.now)
@@ -79,7 +87,7 @@ class ReplicaSet:
         )
 
     def on_disconnected(self, node: str, link: Link) -> None:
-        """Nothing comes from there any more, and nothing arrives."""
+        """Clean up after a connection has ended."""
         peer = self.peers.get(node)
         if peer is not None and peer.link is link:
             del self.peers[node]
@@ -89,25 +97,27 @@ class ReplicaSet:
                 self._remember_mismatches(peer, peer.join)
             if peer.async_sender is not None:
                 peer.async_sender.on_disconnected()
-            if peer.state >= PeerState.RESYNCING:  # a link alone is no sign of life
+            if peer.state >= PeerState.RESYNCING:  # a mere connection does not show that the replica works
                 self._last_contact[node] = peer.last_seen
             self.update_required()
 
     def mark_dead(self, node: str) -> None:
-        """It is known to be dead."""
+        """Stop waiting for a node that is known to be dead."""
         self._last_contact[node] = -self.limits.loss_timeout
         self.reconcile_membership()
 
     def close(self, reason: str) -> None:
-        """This node writes no more."""
+        """Close all connections, because this node is no longer the primary."""
         for peer in self.peers.values():
             peer.link.close(reason)
         self.peers.clear()
         self._stream.receivers = self._pending.needed = self._pending.followed = ()
 
     def tick(self, now: float) -> None:
-        """Who has been silent for too long, or slow? Such a link is closed; whether the copy is given up is another
-        question."""
+        """Close the connections to replicas that are unresponsive or too slow, and do the periodic work of the others.
+
+        :meth:`reconcile_membership` decides separately whether such a replica leaves the in-sync set.
+        """
         elapsed, self.now = now - self.now, now
         for peer in list(self.peers.values()):
             if peer.heard:
@@ -120,7 +130,8 @@ class ReplicaSet:
             if peer.followed and (stalls_often or self._pending.is_slow(peer, now, self.limits)):
                 self._backoff.record_drop(peer.node, now)
                 self._drop(peer, SLOW_DISK_REASON)
-                self._last_contact[peer.node] = now - self.limits.loss_timeout  # it was waited for long enough
+                # it has already been waited for long enough
+                self._last_contact[peer.node] = now - self.limits.loss_timeout
                 continue
             if peer.state == PeerState.WAITING:
                 self._admit(peer)
@@ -132,23 +143,24 @@ class ReplicaSet:
                 self._stream.send_to(peer, messages.Ping())
 
     def drop_reason(self, node: str) -> str:
-        """Why it does not take part, if that was decided here."""
+        """Return why this primary dropped the node's replica, or an empty string if it did not."""
         return self._drop_reasons.get(node, "")
 
     def disconnect(self, peer: Peer, reason: str) -> None:
-        """End a link."""
+        """Close the connection to a replica."""
         peer.link.close(reason)
         self.on_disconnected(peer.node, peer.link)
 
     def _drop(self, peer: Peer, reason: str) -> None:
+        """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
         self._on_event(f"the copy on {peer.node} is out of step: {reason}")
         self.disconnect(peer, reason)
 
-    # ---- what receivers say ----
+    # ---- messages from receivers
 
     def heard(self, peer: Peer, number: int, message: messages.ToPrimary) -> None:
-        """All but ``Applied`` and ``Flushed``."""
+        """Handle any message from a receiver except ``Applied`` and ``Flushed``."""
         match message:
             case messages.IntentRecords(records):
                 peer.records += records
@@ -182,6 +194,7 @@ class ReplicaSet:
                 self._drop(peer, reason)
 
     def _on_apply_failed(self, peer: Peer, message: messages.ApplyFailed) -> None:
+        """Schedule more resync work after a replica could not apply a message, or drop a replica that is required."""
         peer.failure_count += 1
         if peer.state == PeerState.ASYNC and peer.async_sender is not None and not message.records:
             return peer.async_sender.on_rejected(message.reason)
@@ -196,10 +209,10 @@ class ReplicaSet:
             self._drop(peer, message.reason)
         return None
 
-    # ---- taking part ----
+    # ---- admission and resync
 
     def _on_hello_reply(self, peer: Peer, reply: messages.HelloReply) -> None:
-        """A receiver has said how its copy is: is it equal, or what may differ?"""
+        """Determine from the handshake whether the replica is identical to the local one, and admit it."""
         peer.incarnation, peer.timeline, peer.common_checkpoint, peer.inconsistent = (
             reply.incarnation,
             reply.timeline,
@@ -212,16 +225,26 @@ class ReplicaSet:
         self._admit(peer)
 
     def _differences(self, peer: Peer) -> tuple[Checkpoint | None, list[IntentRecord]]:
+        """Return the newest common checkpoint and the records of everything that may differ, including known
+        mismatches.
+        """
         common, records = peer.differences(self._replica.log)
         return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
 
     def _remember_mismatches(self, peer: Peer, verifier: Verifier) -> None:
-        """Remember what a comparison has found. A replica of an earlier release does not record that itself."""
+        """Remember what a verification has found.
+
+        A replica that runs an earlier release does not record that itself.
+        """
         if verifier.mismatches:
             self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
 
     def _admit(self, peer: Peer) -> None:
-        """Let it take part: as a member, if it is whole and equal, else by a join, which needs that it is no member."""
+        """Start to send changes to a replica, if possible.
+
+        An identical replica that is still a member resumes as a member. Any other replica needs a resync, which can
+        start only after it has left the in-sync set.
+        """
         record = self._in_sync_set.record
         if self._backoff.is_delayed(peer.node, self.now):
             return self.reconcile_membership()
@@ -244,13 +267,13 @@ class ReplicaSet:
             return self.reconcile_membership()
         self._last_contact.pop(peer.node, None)
         self._drop_reasons.pop(peer.node, None)
-        self._stream.located.clear()  # it has to hear of all places
+        self._stream.located.clear()  # the new receiver knows no locations yet
         peer.sent_generation = record.generation
         self._stream.send_to(peer, messages.SetChanged(record))
         return self.update_required()
 
     def _resume_async(self, peer: Peer, common: Checkpoint) -> None:
-        """It has a whole state, and goes on to the next one."""
+        """Resume batches to an asynchronous replica that has a consistent state."""
         assert peer.async_sender is not None
         peer.state, record = PeerState.ASYNC, self._in_sync_set.record
         peer.sent_generation = record.generation
@@ -261,7 +284,7 @@ class ReplicaSet:
         return self.reconcile_membership()
 
     def _finish_async_resync(self, peer: Peer, sender: AsyncSender) -> None:
-        """It has everything that it was sent. When it has said so, the rest comes in rounds."""
+        """Switch an asynchronous replica from resync to batches once it has acknowledged everything that was sent."""
         if not peer.required_from:
             self._stream.number += 1
             peer.required_from = self._stream.number
@@ -277,7 +300,10 @@ class ReplicaSet:
         return None
 
     def work(self, under_load: bool) -> bool:
-        """Do one piece of each join; False: nothing can be done before something arrives, or the next tick."""
+        """Do one step of each resync, verification and batch.
+
+        Returns False if nothing can be done until a message arrives or the next tick.
+        """
         busy = False
         for peer in self.peers.values():
             if peer.state == PeerState.ASYNC and peer.async_sender is not None:
@@ -305,7 +331,7 @@ class ReplicaSet:
         return busy
 
     def _finish_resync(self, peer: Peer) -> None:
-        """Nothing is left to do: from now on it is needed, and what it still has to confirm is this checkpoint."""
+        """Make a resynced replica required, and send it the final checkpoint that it has to acknowledge."""
         self._stream.located.clear()
         peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
         self._remote_checkpoints.send_segments(peer)
@@ -313,14 +339,14 @@ class ReplicaSet:
         peer.final_checkpoint = self.checkpoint(peer)
 
     def verify(self) -> None:
-        """Compare everything with all copies of the set."""
+        """Start a full comparison with every in-sync replica."""
         for peer in self._pending.needed:
             if peer.state == PeerState.IN_SYNC and peer.join is None:
                 send = partial(self._stream.send_to, peer)
                 peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
 
     def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
-        """A copy that differs leaves, and what differs is on the list of what its join has to do."""
+        """Report the result of a verification. A replica that differs is dropped once the mismatches are logged."""
         peer.join = None
         verifier.close()
         if not verifier.mismatches:
@@ -332,7 +358,7 @@ class ReplicaSet:
         return self._replica.log.add(tuple(verifier.mismatches), drop)
 
     def checkpoint(self, resynced: Peer | None = None) -> bytes:
-        """At this point of the order, on all copies that are equal to this one."""
+        """Start a checkpoint at the current stream position on all required replicas, and return its name."""
 
         def broadcast(message: messages.StartCheckpoint) -> None:
             for peer in self._pending.needed:
@@ -344,28 +370,28 @@ class ReplicaSet:
         return self.checkpoints.open(self.id_generator.max_id(), broadcast)
 
     def checkpoint_for_batch(self) -> Checkpoint:
-        """The same for copies at another site, which have it later than all others."""
+        """Start and return the checkpoint of a batch. The asynchronous replica reaches it later than the others."""
         self.checkpoint()
         return self.checkpoints.latest
 
     def repeat_checkpoint(self) -> None:
-        """A copy of the set was not there at the last one."""
+        """Start another checkpoint, because an in-sync replica missed the previous one."""
         if not self.checkpoints.is_syncing:
             self.checkpoint()
 
     def retained_segments(self) -> frozenset[bytes]:
-        """See :attr:`CheckpointManager.retained_segments`."""
+        """Return the names of the log segments that asynchronous replicas still need."""
         return self._remote_checkpoints.retained_segments()
 
     def is_durable(self, name: bytes) -> bool:
-        """Is that list good on all copies of the set?"""
+        """Return whether the named checkpoint is durable on all in-sync replicas."""
         nodes = {self._replica.node, *self._in_sync_set.needed()}
         return not self._pending.blocked and all(self.checkpoints.is_durable_on(node, name) for node in nodes)
 
-    # ---- the set ----
+    # ---- in-sync set
 
     def on_set_changed(self) -> None:
-        """The store has answered."""
+        """Send the current in-sync set to the replicas, and update their states to match it."""
         record = self._in_sync_set.record
         for node in record.members:
             self._last_contact.setdefault(node, self.now)
@@ -380,7 +406,7 @@ class ReplicaSet:
                 if peer.join is not None:
                     peer.join.close()
                     peer.join = None
-                peer.state = PeerState.READY  # it came back equal while it was being dropped: it still has everything
+                peer.state = PeerState.READY  # it reconnected while being dropped, and is still identical
             elif peer.state == PeerState.READY and is_member:
                 if peer.join is not None:
                     peer.join.close()
@@ -389,7 +415,7 @@ class ReplicaSet:
         self.update_required()
 
     def update_required(self) -> None:
-        """Who is needed, and can anything be confirmed?"""
+        """Recompute which replicas must acknowledge each write, and whether writes can be acknowledged at all."""
         record, pending = self._in_sync_set.record, self._pending
         self._stream.receivers = tuple(peer for peer in self.peers.values() if peer.state >= PeerState.RESYNCING)
         pending.needed = tuple(peer for peer in self._stream.receivers if peer.needed)
@@ -402,7 +428,10 @@ class ReplicaSet:
         self._on_required_updated()
 
     def reconcile_membership(self) -> None:
-        """Ask for another set when that is what something waits for."""
+        """Request the next necessary change to the in-sync set, if there is one.
+
+        Dropping lost replicas comes first, then adding a ready one, then settling a request that got no response.
+        """
         in_sync_set = self._in_sync_set
         if in_sync_set.request_pending or not in_sync_set.start_generation:
             return None
@@ -420,7 +449,7 @@ class ReplicaSet:
     def _should_drop(self, node: str) -> bool:
         peer = self.peers.get(node)
         if peer is not None and peer.state == PeerState.WAITING:
-            return True  # it is there and not equal: it has to join, and until then nobody may start there
+            return True  # it differs and needs a resync; until then the group must not start there
         if node not in self.checkpoints.nodes:
             return True  # it has left the group
         if node in self.async_senders:

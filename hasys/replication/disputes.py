@@ -1,12 +1,12 @@
-"""Disputed objects: files and directories that a comparison found to differ between two in-sync replicas.
+"""Mismatches: files and directories that a verification found to differ between two in-sync replicas.
 
-No write explains such a difference, so neither version is known to be the correct one. The replica that answers the
-comparison writes a marked record to its write-intent log before it answers. The record has two effects:
+No write explains such a difference, so neither version is known to be correct. The replica that answers the
+verification writes a mismatch record to its write-intent log before it replies. The record has two effects:
 
-* The replica is no longer equal to any other, so its next connection starts a resync that covers the object.
-* The replica that this resync changes keeps its own version of the object.
+* The replica is no longer identical to any other, so its next connection starts a resync that covers the object.
+* The replica that this resync changes preserves its own version of the object.
 
-The writer sends the records of both sides to the replica that it resyncs. Both effects therefore also hold after a
+The primary sends the records of both sides to the replica that it resyncs. Both effects therefore also hold after a
 failover has reversed the roles.
 """
 
@@ -24,22 +24,31 @@ from hasys.replication.port import ObjectStore
 from hasys.replication.work import ALL_EXTENTS
 
 MISMATCH_MARKER = ALL_EXTENTS + 1
-"""The ``IntentRecord.extent_count`` that marks a dispute. Earlier releases read it as "every extent", and compare the object."""
+"""The ``IntentRecord.extent_count`` that marks a mismatch.
+
+Earlier releases read it as "every extent", and compare the object.
+"""
 
 
 def mismatched_ids(records: Iterable[IntentRecord]) -> set[ObjectId]:
-    """Return the objects that these records mark as disputed."""
+    """Return the objects that these records mark as mismatched."""
     return {record.id for record in records if record.extent_count == MISMATCH_MARKER}
 
 
 def record_for(objects: ObjectStore, id: ObjectId) -> IntentRecord:
-    """Return the record that disputes a located file, or the entries of a located directory. Raises ``Cannot``."""
-    # The object can be renamed before the resync starts. A resync searches the whole tree for a linked object.
+    """Return the mismatch record for a located file, or for the entries of a located directory.
+
+    Raises :class:`ApplyError`.
+    """
+    # The object can be renamed before the resync starts. A resync searches the whole tree for a hard-linked object.
     return replace(listing.build_record(objects, id, 0, MISMATCH_MARKER), hard_linked=True)
 
 
 def records_for_listing(objects: ObjectStore, request: Listing, reply: ListingReply) -> list[IntentRecord]:
-    """Return the records that dispute what one part of a directory listing found to differ. Raises ``Cannot``."""
+    """Return the mismatch records for the differences that one part of a directory listing has revealed.
+
+    Raises :class:`ApplyError`.
+    """
     if not reply.missing and not reply.different:
         return []
     directory = record_for(objects, request.directory)

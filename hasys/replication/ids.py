@@ -1,6 +1,7 @@
-"""Ids of objects: unique in all copies, also when two nodes ever wrote apart from each other, and growing with time.
+"""Generate object IDs.
 
-So an id says whether its object is newer than a list, and such an object needs no entry there.
+IDs are unique across all replicas, even after a split brain, and increase over time. An ID therefore shows whether its
+object is newer than a checkpoint. Such an object needs no record in that checkpoint's log segment.
 """
 
 from __future__ import annotations
@@ -11,23 +12,23 @@ _NONCE_BYTES = 4
 
 
 class IdGenerator:
-    """Those that one writer gives."""
+    """Generates the object IDs of one primary."""
 
     def __init__(self, generation: int, nonce: bytes) -> None:
-        """``generation`` is the one that its begin made; ``nonce``: four random bytes."""
+        """Start a sequence for the generation at which this node became the primary. ``nonce`` is four random bytes."""
         self._prefix = generation.to_bytes(4, "big") + nonce[:_NONCE_BYTES]
         self._count = 0
 
     def next(self) -> ObjectId:
-        """One that nobody has."""
+        """Return a new, unique ID."""
         self._count += 1
         return self._prefix + self._count.to_bytes(8, "big")
 
     def max_id(self) -> ObjectId:
-        """All later ids are greater, all earlier ones are not."""
+        """Return the current upper bound: every later ID is greater, and no earlier one is."""
         return self._prefix + self._count.to_bytes(8, "big")
 
 
 def preexisting_id(random: bytes) -> ObjectId:
-    """For an object that nobody gave one, since it lay there before hasys: older than every list."""
+    """Return an ID for an object that replication did not create. The ID is older than every checkpoint."""
     return bytes(4) + b"\1" + random[:11]

@@ -1,7 +1,8 @@
-"""What the writer does to make another copy the same: all that may differ is compared, or sent as it is now.
+"""The primary's side of a resync.
 
-The other copy gets every new change meanwhile. Whatever is sent is read and put into the stream in one turn, so it
-never carries older bytes than what went before it. What the other copy cannot do yet is done in another round.
+Everything that may differ is either compared or sent in its current state. The other replica receives all new changes
+in the meantime. Data is read and put into the stream in the same event loop iteration, so it is never older than the
+changes that precede it. Whatever the other replica cannot apply yet is repeated in another pass.
 """
 
 from __future__ import annotations
@@ -43,13 +44,13 @@ from hasys.replication.work import (
 )
 
 ERROR_DISPLAY_SECONDS = 30.0
-"""Seconds for which the status shows the last error of a resync."""
+"""How long the status shows the last error of a resync."""
 
 
 class ResyncSender:
-    """The work that is left for one copy."""
+    """Resyncs one replica in small steps."""
 
-    window, listing_size = MAX_PENDING_REQUESTS, LISTING_SIZE  # questions on their way, and names in each
+    window, listing_size = MAX_PENDING_REQUESTS, LISTING_SIZE  # maximum outstanding requests, and names per listing
 
     def __init__(
         self,
@@ -61,18 +62,22 @@ class ResyncSender:
         max_id: ObjectId,
         foreign: bool = False,
     ) -> None:
-        """``common``: the newest list that both copies have; ``records``: all in it and later, on either side;
-        ``located``: ids that the writer may name at any time; ``max_id``: greater ids arrive as changes; ``foreign``:
-        what lies there may never have been a part of a copy."""
+        """Prepare the first pass.
+
+        ``common`` is the newest checkpoint that both replicas have, and ``records`` are the records that either side
+        has logged since. ``located`` holds the IDs that the primary may refer to at any time. Objects with an ID
+        greater than ``max_id`` arrive as ordinary changes. ``foreign`` means that the other side's files may never have
+        been part of a replica.
+        """
         self.counters = ResyncCounters()
         self.clean_passes = 0
-        """Since something was impossible last."""
+        """The number of consecutive passes in which the other replica reported no failure."""
         self.last_error = ""
-        """What the other copy could not do last."""
+        """The last error that the other replica reported."""
         self.backoff = 0.0
-        """Seconds until it makes sense to go on: a full disk does not get emptier by asking."""
+        """Seconds until the resync continues. Retrying at once would not help with a full disk."""
         self._failed_passes = 0
-        """Rounds in which something was impossible, one after the other."""
+        """The number of consecutive passes in which the other replica reported a failure."""
         self._pass_failed = False
         self._since_failure = 0.0
         self._objects = objects
@@ -84,35 +89,37 @@ class ResyncSender:
         self._first_pass = True
         self._step = ListingStep.CLEAR
         self._full_scan = False
-        """Go through all directories: nobody knows where something lies."""
+        """Whether this pass visits every directory, because the location of some object is unknown."""
         self._full_scan_next = False
         self.plan = ResyncPlan()
         self._next_records: dict[IntentRecord, None] = {}
         self._stack: list[DirectoryScan] = []
-        """Those at which names are still to be looked at, the deepest last."""
+        """The directories that still have names to read, deepest last."""
         self._active: dict[ObjectId, DirectoryScan] = {}
-        """These, and those at which something is left to do."""
+        """The directories on the stack, and those that have unfinished work."""
         self._filled: set[ObjectId] = set()
         self._chunks: deque[EntryChunk] = deque()
-        """What the other copy has answered for, or need not."""
+        """The chunks that the other replica has replied to, or that need no reply."""
         self._pending_listings = 0
         self._blocks = BlockResync(objects, send, self.counters, self._on_file_done)
         self._deferred_links: list[tuple[DirectoryScan, DirEntry]] = []
-        """Further names of objects that may be there under another one: when all of them were looked at."""
+        """Missing hard links. The replica may have their objects under other names, so they wait until the end of the
+        pass.
+        """
         self._pinned: set[ObjectId] = set()
-        """Directories to which something is still to be added."""
+        """The directories that stay located because a deferred link has to be added to them."""
         self._start_pass(list(records))
 
-    # ---- rounds ----
+    # ---- passes
 
     def _start_pass(
         self, records: Sequence[IntentRecord], not_found: Mapping[ObjectId, ObjectWork] | None = None
     ) -> None:
-        """What the join may change stands in the other copy's own lists first."""
+        """Start a pass. The other replica first logs everything that the pass may change."""
         if self._common is not None:
             self._send_records(records)
         self.plan = ResyncPlan(records, not_found)
-        self._moved: set[ObjectId] = set()  # these got another name in this round
+        self._moved: set[ObjectId] = set()  # renamed during this pass
         self._step = ListingStep.CLEAR
         self._push_root()
 
@@ -126,7 +133,7 @@ class ResyncSender:
         self._push(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
 
     def _digest_depth(self, deep: bool, compared: bool, is_new: bool = False) -> DigestDepth:
-        """How closely to look at the entries of such a directory."""
+        """Return what the digests of a directory's entries have to cover."""
         if self._step == ListingStep.CLEAR:
             return DigestDepth.ATTRIBUTES if compared and self._foreign else DigestDepth.NONE
         if not compared or is_new:
@@ -138,7 +145,10 @@ class ResyncSender:
         self._active[directory.id] = directory
 
     def step(self) -> int | None:
-        """Do a little. The bytes that were sent; 0: answers have to come first; None: nothing is left."""
+        """Do a small amount of work, and return the number of bytes sent.
+
+        Returns 0 if replies have to arrive first, and None if the resync is complete.
+        """
         may_request = self._pending_listings + self._blocks.pending_compares < self.window
         sent = self._blocks.step(may_request)
         if sent is not None:
@@ -151,6 +161,7 @@ class ResyncSender:
         return 0 if self._pending_listings or self._blocks.pending_compares else self._advance_pass()
 
     def _advance_pass(self) -> int | None:
+        """Start the next phase or the next pass. Return None if no work is left."""
         if self._step == ListingStep.CLEAR:
             self._step = ListingStep.FILL
             self._push_root()
@@ -176,7 +187,11 @@ class ResyncSender:
         return 1
 
     def _create_deferred_links(self) -> None:
-        """What has other names that nobody has come across may be there under one of these: look everywhere first."""
+        """Create the hard links that were deferred.
+
+        If an object has names that this pass has not seen, the other replica may have it under one of them. A full scan
+        then comes first.
+        """
         deferred, self._deferred_links = self._deferred_links, []
         missing = Counter(entry.id for _, entry in deferred)
         for directory, entry in deferred:
@@ -207,15 +222,15 @@ class ResyncSender:
             self.last_error = ""
 
     def is_holding(self, id: ObjectId) -> bool:
-        """The other copy has to go on finding it, whether the kernel here needs it or not."""
+        """Return whether the other replica must keep an object located, even if the local kernel has forgotten it."""
         return id in self._blocks or id in self._locations.hard_links or id in self._active or id in self._pinned
 
     def _is_located(self, id: ObjectId) -> bool:
-        """May messages name it without telling first where it lies?"""
+        """Return whether messages may refer to an object without sending its location first."""
         return id in self._locations.located or id in self._active or self.is_holding(id)
 
     def close(self) -> None:
-        """The link is gone, or the join is over."""
+        """Release all located objects, because the resync has finished or the connection has ended."""
         for id in [*self._locations.hard_links, *self._pinned, *self._blocks.close(), *self._active]:
             if id != ROOT:
                 self._objects.forget(id)
@@ -225,11 +240,11 @@ class ResyncSender:
     # ---- directories ----
 
     def _is_created_since(self, id: ObjectId) -> bool:
-        """Made since the common list, and before every change was sent."""
+        """Return whether an object was created after the common checkpoint, but before the resync started."""
         return self._first_pass and id <= self._max_id and (self._common is None or id > self._common.max_id)
 
     def _scan_directory(self, directory: DirectoryScan) -> None:
-        """Ask about some of its names, or find those that lead on."""
+        """Read the next chunk of a directory, and either send it for comparison or queue it for traversal."""
         first = directory.names is None
         try:
             if directory.names is None:
@@ -243,7 +258,7 @@ class ResyncSender:
             names = directory.names[-self.listing_size :]
             del directory.names[-self.listing_size :]
             entries = self._objects.entries(directory.id, names[::-1], directory.depth)
-        except ApplyError:  # removed meanwhile, there too
+        except ApplyError:  # removed in the meantime, on both replicas
             self._stack.remove(directory)
             directory.names = []
             self._finish_directory(directory)
@@ -261,7 +276,7 @@ class ResyncSender:
             self._chunks.append(EntryChunk(directory, entries))
 
     def _process_chunk(self, chunk: EntryChunk) -> int:
-        """Some of its entries. The bytes that were sent, at least 1."""
+        """Process some entries of a chunk. Return the number of bytes sent, at least 1."""
         if not chunk.position:
             chunk.drop_unchanged(self._step == ListingStep.CLEAR, self.plan.work, self.counters)
             self._prepare_chunk(chunk)
@@ -280,7 +295,7 @@ class ResyncSender:
         return sent
 
     def _prepare_chunk(self, chunk: EntryChunk) -> None:
-        """What the join may change stands in the other copy's own lists first."""
+        """Prefetch the small files of a chunk, and have the other replica log everything that the chunk may change."""
         wanted = [entry for entry in chunk.entries if entry.name in chunk.missing or entry.id in self.plan.work]
         small = [entry.name for entry in wanted if 0 < entry.size <= SMALL_FILE_BYTES]
         if self._step == ListingStep.FILL and small:
@@ -289,7 +304,7 @@ class ResyncSender:
             self._send_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
 
     def _finish_directory(self, directory: DirectoryScan) -> None:
-        """If nothing is left to do at its names."""
+        """Complete a directory if none of its entries has work left."""
         if directory.open_chunks or directory.names:
             return
         id = directory.id
@@ -302,7 +317,7 @@ class ResyncSender:
         (self._pinned.add if directory.has_deferred_links else self._locations.release)(id)
 
     def _process_entry(self, chunk: EntryChunk, entry: DirEntry, missing: bool, different: bool) -> int:
-        """What there is to do at this entry. The bytes that were sent, or 1; 0: it was nothing."""
+        """Process one entry. Return the number of bytes sent, 1 for work without data, or 0 if there was no work."""
         directory = chunk.directory
         if S_ISDIR(entry.mode):
             if self._step == ListingStep.CLEAR:
@@ -320,7 +335,7 @@ class ResyncSender:
         return self._process_file(directory, entry, missing, different)
 
     def _descend(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
-        """Into a directory in which there may be something to do."""
+        """Queue a subdirectory if it may contain work. Return 1 if it was queued, otherwise 0."""
         work = self.plan.work.get(entry.id)
         deep = is_new or directory.recursive or (work is not None and work.recursive)
         compared = deep or work is not None or (directory.compared and self._is_created_since(entry.id))
@@ -335,9 +350,10 @@ class ResyncSender:
     # ---- files ----
 
     def _process_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
+        """Resync an entry that is not a directory. The result is that of :meth:`_process_entry`."""
         may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
         if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
-            return 0  # it went on, and is done under another name
+            return 0  # it was renamed, and is handled under its new name
         work = self.plan.work.pop(entry.id, None)
         if directory.depth == DigestDepth.DATA and not missing and not different and entry.size <= SMALL_FILE_BYTES:
             self.counters.add_completed(entry.size)
@@ -355,7 +371,10 @@ class ResyncSender:
         return int((missing or different or work is not None) and self._send_state(directory, entry, missing))
 
     def _send_small_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> int:
-        """All of it in one frame. 0: it is too large for that, or not there any more."""
+        """Send a small file in one frame, and return the bytes sent.
+
+        Return 0 if it is too large or no longer exists.
+        """
         result = self._objects.read_small_file(directory.id, entry)
         if result is None:
             return 0
@@ -365,11 +384,11 @@ class ResyncSender:
         return len(data) or 1
 
     def _send_state(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> bool:
-        """Say how all of it is but its bytes."""
+        """Send everything about an object except its data. Return False if it no longer has this name."""
         try:
             self._objects.locate(entry.id, directory.id, entry.name)
         except ApplyError:
-            return False  # it went on, and so does the change that moved it
+            return False  # it was moved, and that change is replicated as usual
         state = self._objects.get_state(entry.id)
         self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id)))
         self._objects.forget(entry.id)
@@ -378,7 +397,7 @@ class ResyncSender:
     def _queue_blocks(
         self, directory: DirectoryScan, entry: DirEntry, extents: Iterable[tuple[int, int]], is_new: bool
     ) -> None:
-        """The bytes of a file, or send them all."""
+        """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
         if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
             size = self._objects.get_state(entry.id).attributes.size or 0
             self._blocks.take(entry.id, extents, size, is_new and entry.links == 1, entry.links > 1)
@@ -386,10 +405,10 @@ class ResyncSender:
     def _on_file_done(self, file: FileTransfer) -> None:
         (self._objects.forget if file.hard_linked else self._locations.release)(file.id)
 
-    # ---- what the other copy says, and what happens meanwhile ----
+    # ---- replies and concurrent changes
 
     def on_reply(self, message: ListingReply | CompareReply) -> None:
-        """An answer to something that was asked here."""
+        """Handle the reply to a listing or to a block comparison."""
         if isinstance(message, CompareReply):
             return self._blocks.on_reply(message)
         directory = self._active.get(message.directory)
@@ -402,13 +421,16 @@ class ResyncSender:
         return None
 
     def on_apply_failed(self, records: Iterable[IntentRecord], reason: str) -> None:
-        """The other copy could not do this: it lacks something, or its names are wrong there."""
+        """Schedule the objects that the other replica could not update for the next pass.
+
+        The replica either lacks an object or has it under the wrong name.
+        """
         self.last_error, self._pass_failed = "" if reason == BACKED_UP_REASON else reason, True
         self._since_failure = 0.0
         for record in records:
             try:
                 location = self._objects.location(record.id)
-            except ApplyError:  # nobody needed it any more
+            except ApplyError:  # it is no longer located
                 location = None
             if location is None:
                 self._full_scan_next |= record.id != ROOT
@@ -420,14 +442,14 @@ class ResyncSender:
                 ] = None
 
     def defer_write(self, change: Written) -> None:
-        """It is not sent, since too much waits already: these bytes are compared later."""
+        """Schedule the range of a write for the next pass. The write is not sent because the backlog is too large."""
         (record,) = affected_records(change)
         self._next_records[listing.build_record(self._objects, change.id, record.first_extent, record.extent_count)] = (
             None
         )
 
     def on_rename(self, change: Renamed) -> None:
-        """Something moves while the join goes on: it must not slip from what is still to do to what was done."""
+        """Make sure that a concurrent rename does not move unprocessed objects into a part that is already done."""
         exchanged = [(change.replaced, change.to, change.parent)] if change.exchange else []
         for id, source, destination in [(change.id, change.parent, change.to), *exchanged]:
             self._moved.add(id)
@@ -441,12 +463,12 @@ class ResyncSender:
                     ] = None
 
     def _will_list(self, id: ObjectId) -> bool:
-        """Are the names in this directory compared later in this round?"""
+        """Return whether the entries of a directory will still be compared in this pass."""
         directory = self._active.get(id)
         if directory is not None:
             return directory.compared and (self._step == ListingStep.CLEAR or directory.names is None)
         return id not in self._filled and (id in self.plan.work or self._is_created_since(id))
 
     def _has_work(self, id: ObjectId) -> bool:
-        """Is there still something to do at it?"""
+        """Return whether this pass still has work to do on an object."""
         return id in self.plan.work or (id in self._active and self._active[id].compared) or self._is_created_since(id)

@@ -1,4 +1,4 @@
-"""What stands in the newest list already, so that most changes need no entry."""
+"""An in-memory index of the newest write-intent log segment, so that most changes need no new record."""
 
 from __future__ import annotations
 
@@ -9,17 +9,23 @@ from hasys.replication.outside import IntentRecord
 from hasys.replication.port import EXTENT_BYTES, Location, ObjectStore, Touched, TouchedDirectory, TouchedRange
 
 SEQUENTIAL_EXTENTS = 16
-"""So many extents are entered at once when a file is written from front to back."""
+"""The number of extents that are logged at once when a file is written sequentially."""
 _ATTRIBUTES_KEY = -1
 
 
 class IntentCache:
-    """What one list covers. Entries come in batches, numbered by who writes them to the disk."""
+    """The directories and extents that one log segment covers.
+
+    Records are logged in batches, which the caller numbers. The cache stores the batch of each record, so that a change
+    can wait until that batch is durable. The native fast path reads ``newest`` and ``extents`` by name.
+    """
 
     __slots__ = ("_directories", "extents", "newest")
 
     def __init__(self, newest: ObjectId) -> None:
-        """Objects with greater ids are newer than the list, and need no entries."""
+        """Create an empty cache. Objects with an ID greater than ``newest`` are newer than the segment and need no
+        records.
+        """
         self.newest = newest
         self._directories: dict[ObjectId, int] = {}
         self.extents: dict[ObjectId, dict[int, int]] = {}
@@ -28,7 +34,10 @@ class IntentCache:
         return bool(self._directories or self.extents)
 
     def required_batch(self, touched: Sequence[Touched]) -> int:
-        """The last batch that all of this stands in; 0: nothing needs an entry; -1: something has none."""
+        """Return the last batch that must be durable before the change may be made.
+
+        Returns 0 if the change needs no record, and -1 if some record is still missing.
+        """
         last, newest = 0, self.newest
         for item in touched:
             if type(item) is TouchedRange:
@@ -55,7 +64,7 @@ class IntentCache:
         return last
 
     def add_missing(self, touched: Sequence[Touched], batch: int) -> list[tuple[ObjectId, int, int]]:
-        """Id, first extent and their count of what has no entry yet; it has one from now on."""
+        """Assign the missing records to ``batch``, and return the ID, first extent and extent count of each."""
         added = []
         for item in touched:
             if isinstance(item, TouchedDirectory):
@@ -84,7 +93,7 @@ class IntentCache:
 
 
 def build_record(objects: ObjectStore, id: ObjectId, first: int = 0, count: int = 0) -> IntentRecord:
-    """Of something that is found: where it lies now, and whether it has more names than this one."""
+    """Return a record for a located object, with its current location and whether it has other hard links."""
     location = objects.location(id)
     if location is None:
         return IntentRecord(id, (), first, count)
@@ -99,9 +108,9 @@ def build_record(objects: ObjectStore, id: ObjectId, first: int = 0, count: int 
 def ancestry(
     objects: ObjectStore, id: ObjectId, known_ids: Container[ObjectId]
 ) -> tuple[list[tuple[ObjectId, Location]], bool]:
-    """Return the places of a located object and of its ancestors, up to the first known one, the topmost first.
+    """Return the locations of a located object and its ancestors up to the first known one, topmost first.
 
-    The second result is False if the chain ends at an object that has no name. Raises ``Cannot``.
+    The second result is False if the chain ends at an object that has no name. Raises :class:`ApplyError`.
     """
     chain: list[tuple[ObjectId, Location]] = []
     while id != ROOT and id not in known_ids:
@@ -114,5 +123,5 @@ def ancestry(
 
 
 def build_records(objects: ObjectStore, added: Sequence[tuple[ObjectId, int, int]]) -> tuple[IntentRecord, ...]:
-    """As they are written down."""
+    """Return the log records for the result of :meth:`IntentCache.add_missing`."""
     return tuple([build_record(objects, *item) for item in added])

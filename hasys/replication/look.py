@@ -1,6 +1,6 @@
-"""A comparison of everything with a copy that should be the same: it changes nothing.
+"""Online verification: a read-only comparison of all objects with an in-sync replica.
 
-Both sides answer for the same moment, since the questions stand in the order of all changes.
+The requests are ordered with the change stream, so both sides compare the same point in time.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from hasys.replication.port import BLOCK_BYTES, EXTENT_BYTES, SMALL_FILE_BYTES, 
 from hasys.replication.work import ALL_EXTENTS, EntryChunk, ObjectWork
 
 VERIFIED_SUFFIX = "was compared: it is the same"
-"""The end of what is told of a copy when nothing was found."""
+"""The end of the event text for a verification that found no difference."""
 
 
 class Verifier(ResyncSender):
-    """Goes the way of a join, and only writes down what it finds."""
+    """Traverses the tree like a resync, but only records the differences that it finds."""
 
     window = 8
-    """The application waits for this copy, and so for what stands before its changes."""
+    """Smaller than for a resync, because the application's writes to this replica queue behind the requests."""
 
     def __init__(
         self, objects: ObjectStore, send: Callable[[ToReceiver], None], located: AbstractSet[ObjectId], max_id: ObjectId
     ) -> None:
         self.mismatches: dict[IntentRecord, None] = {}
-        """What differs."""
+        """The records of the objects that differ."""
         super().__init__(objects, send, located, None, (), max_id)
 
     def _start_pass(
@@ -65,11 +65,11 @@ class Verifier(ResyncSender):
         return 0
 
     def on_reply(self, message: ListingReply | CompareReply) -> None:
-        """Bytes that differ are not sent now."""
+        """Record a block that differs instead of sending it."""
         if isinstance(message, CompareReply) and not message.same and message.size <= BLOCK_BYTES:
             self.mismatches[listing.build_record(self._objects, message.id, message.offset // EXTENT_BYTES, 1)] = None
             message = CompareReply(message.id, message.offset, message.size, same=True)
         super().on_reply(message)
 
     def on_rename(self, change: Renamed) -> None:
-        """What moves from one side of the search to the other is looked at next time."""
+        """Ignore renames. An object that moves into the part already verified is covered by the next verification."""

@@ -1,6 +1,7 @@
-"""What the application has touched since some moment: names, attributes, and blocks of files.
+"""The dirty set: the names, attributes and file pages that the application has changed since some point.
 
-A copy that is behind gets from time to time how all of that is now. What is marked stays found until it was told.
+An asynchronous replica periodically receives the current state of everything in the dirty set. A dirty object stays
+located until it has been sent.
 """
 
 from __future__ import annotations
@@ -25,47 +26,47 @@ from hasys.replication.changes import (
 from hasys.replication.port import ApplyError, ObjectStore
 
 PAGE_BYTES = 1 << 14
-"""Bytes of a file that are marked together."""
+"""The granularity at which file data is marked as dirty."""
 ENTRY_BYTES = 256
-"""So much as bytes counts what is told of a name, or of an object."""
+"""The estimated transfer size of one name or of one object's attributes."""
 FALLOC_FL_KEEP_SIZE = 1
-"""``FALLOC_FL_KEEP_SIZE``: alone, or without any flag, nothing that can be read differs but the size."""
+"""With only this flag, or with none, fallocate(2) changes nothing that a reader can see except the size."""
 
 
 @dataclass(slots=True)
 class DirtyFile:
-    """Of an object whose attributes may differ, what else may."""
+    """The dirty data of an object whose attributes are dirty."""
 
     pages: set[int] = field(default_factory=set)
     ranges: list[tuple[int, int]] = field(default_factory=list)
-    """From where to where: too much for single pages."""
+    """The start and end offsets of dirty ranges that are too large to track as pages."""
     layout_changes: list[Change] = field(default_factory=list)
-    """It was cut off, or got holes: to be done again before any bytes."""
+    """Truncations and punched holes, which must be replayed before any data is written."""
 
 
 class DirtySet:
-    """Hears of each change after it was made."""
+    """Collects each change after it has been applied locally."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self.names: dict[ObjectId, dict[bytes, None]] = {}
-        """By directory."""
+        """The dirty names, by directory."""
         self.fully_listed: set[ObjectId] = set()
-        """Directories that may have lost names of which nobody knows: what is not told is gone."""
+        """The directories that may have lost unknown names. They are sent in full, and any name not sent is removed."""
         self.files: dict[ObjectId, DirtyFile] = {}
         self.created: set[ObjectId] = set()
-        """Objects that the other copy never had."""
+        """The objects that the other replica has never had."""
         self.size = 0
-        """Bytes that it takes to tell all of it, roughly."""
+        """The estimated number of bytes needed to send the whole set."""
         self._objects = objects
         self._pinned: set[ObjectId] = set()
 
     def __bool__(self) -> bool:
         return bool(self.names or self.files)
 
-    # ---- what happens ----
+    # ---- changes
 
     def wrote(self, id: ObjectId, offset: int, size: int) -> None:
-        """Bytes of a file."""
+        """Mark the pages that a write has touched."""
         file = self.files.get(id)
         if file is None:
             file = self.mark_object(id)
@@ -82,7 +83,7 @@ class DirtySet:
             self.size += len(new) * PAGE_BYTES
 
     def on_change(self, change: Change) -> None:
-        """All that :mod:`.changes` knows."""
+        """Mark everything that a change has touched."""
         match change:
             case Written(id, offset, data):
                 self.wrote(id, offset, len(data))
@@ -92,7 +93,7 @@ class DirtySet:
             case Linked(id, parent, name):
                 self.name(parent, name)
                 if (location := self._objects.location(id)) is not None:
-                    self.name(location.parent, location.name)  # where the other copy finds it
+                    self.name(location.parent, location.name)  # the other replica finds the object by this name
             case Removed(parent, name, id):
                 self.name(parent, name)
                 self._release_if_unlinked(id)
@@ -113,16 +114,16 @@ class DirtySet:
                 self.mark_object(id)
 
     def _release_if_unlinked(self, id: ObjectId) -> None:
-        """Nobody else has to have it any more."""
+        """Drop an object that has lost its last name, because the other replica no longer needs it."""
         if id in self._pinned and self._objects.location(id) is None:
             self.files.pop(id, None)
             self._pinned.discard(id)
             self._objects.forget(id)
 
-    # ---- marks ----
+    # ---- marking
 
     def name(self, directory: ObjectId, name: bytes) -> None:
-        """It came, went, or belongs to something else."""
+        """Mark a name that was added, removed or given to another object."""
         names = self.names.get(directory)
         if names is None:
             self.pin(directory)
@@ -132,7 +133,7 @@ class DirtySet:
             self.size += ENTRY_BYTES
 
     def mark_object(self, id: ObjectId) -> DirtyFile:
-        """Its attributes may differ."""
+        """Mark the attributes of an object, and return its entry."""
         file = self.files.get(id)
         if file is None:
             self.pin(id)
@@ -141,13 +142,13 @@ class DirtySet:
         return file
 
     def mark_range(self, id: ObjectId, start: int, end: int) -> None:
-        """Many bytes of a file."""
+        """Mark a large range of a file."""
         if start < end:
             self.mark_object(id).ranges.append((start, end))
             self.size += end - start
 
     def pin(self, id: ObjectId) -> None:
-        """It stays found, wherever it goes."""
+        """Keep an object located, even if it is renamed, until this set is closed."""
         if id == ROOT or id in self._pinned:
             return
         with suppress(ApplyError):
@@ -157,13 +158,13 @@ class DirtySet:
                 self._pinned.add(id)
 
     def count(self) -> int:
-        """How many there are, roughly."""
+        """Return the approximate number of marks."""
         return self.size // PAGE_BYTES + len(self.files) + sum(map(len, self.names.values()))
 
-    # ---- all of it ----
+    # ---- the whole set
 
     def add(self, other: DirtySet) -> None:
-        """What was to be told and was not. ``other`` is over."""
+        """Merge in an older set that could not be sent, and close it."""
         for directory, names in other.names.items():
             for name in names:
                 self.name(directory, name)
@@ -179,7 +180,7 @@ class DirtySet:
         other.close()
 
     def close(self) -> None:
-        """Everything was told, or counts no more."""
+        """Empty the set and release its objects, because it was sent or is obsolete."""
         for id in self._pinned:
             self._objects.forget(id)
         for held in (self._pinned, self.names, self.files, self.fully_listed, self.created):
@@ -188,7 +189,7 @@ class DirtySet:
 
 
 def page_runs(pages: set[int], max_bytes: int) -> Iterator[tuple[int, int]]:
-    """From where to where, in order: pages beside each other together, up to so many bytes."""
+    """Yield the start and end offsets of runs of adjacent pages in order, each at most ``max_bytes`` long."""
     start = end = -1
     for page in sorted(pages):
         if page * PAGE_BYTES != end or end - start >= max_bytes:

@@ -1,7 +1,12 @@
-"""What the workers tell each other. All of :mod:`.changes` goes from the writer to the receivers too.
+"""The messages between the workers of a group.
 
-Each frame has a number. The writer counts its changes and orders up; the receiver's answer names the number it is for,
-and ``Applied`` speaks for all up to it. What belongs to a join alone carries the number of the change before it.
+The primary also sends every change of :mod:`hasys.replication.changes` to its receivers.
+
+Each frame carries a sequence number. The primary increments it for each change and each ordered request. A reply
+carries the number that it refers to, and ``Applied`` acknowledges everything up to its number. A message that belongs
+only to a resync carries the number of the preceding change.
+
+The order and the types of the fields define the wire format (see :mod:`hasys.replication.wire`).
 """
 
 from __future__ import annotations
@@ -17,27 +22,27 @@ from hasys.replication.outside import Checkpoint, IntentRecord
 from hasys.replication.port import DigestDepth, ObjectState
 
 RECORDS_PER_FRAME = 2048
-"""Records in one frame."""
+"""The maximum number of records in one frame."""
 MAX_ANCESTORS_PER_FRAME = 1 << 14
-"""A frame of records ends once they name this many directories above them. Each record of a deep tree is long."""
+"""A frame of records ends once they have this many ancestors in total, because the records of a deep tree are long."""
 
-# ---- the writer says ----
+# ---- from the primary
 
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The first frame."""
+    """The first message on a connection. The reply is ``HelloReply`` or ``StaleGeneration``."""
 
     identity: str
-    """Of the group's directories."""
+    """The identity of the group's directories."""
     in_sync_set: CopySet
     checkpoints: tuple[Checkpoint, ...]
-    """Of the writer's good lists, the newest first."""
+    """The primary's durable checkpoints, newest first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Located:
-    """Where an object lies that will be named."""
+    """The location of an object that later messages refer to by its ID."""
 
     id: ObjectId
     parent: ObjectId
@@ -46,20 +51,23 @@ class Located:
 
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """It will not be named again before it is located."""
+    """No message will refer to this object until it is located again."""
 
     id: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
 class IntentRecords:
-    """Enter these before anything that comes later. The receiver says the same of its own lists after a ``Hello``."""
+    """Records that the receiver must log before it processes any later message.
+
+    After a ``Hello``, the receiver uses the same message to send its own records.
+    """
 
     records: tuple[IntentRecord, ...]
 
 
 def chunk_records(records: Sequence[IntentRecord]) -> Iterator[IntentRecords]:
-    """In frames that are not too long."""
+    """Split records into messages that fit into a frame."""
     start = ancestors = 0
     for end, record in enumerate(records, 1):
         ancestors += len(record.ancestors)
@@ -70,7 +78,7 @@ def chunk_records(records: Sequence[IntentRecord]) -> Iterator[IntentRecords]:
 
 @dataclass(frozen=True, slots=True)
 class Flush:
-    """Write an object back, and answer with ``Flushed``."""
+    """A request to fsync an object. The reply is ``Flushed``."""
 
     id: ObjectId
     data_only: bool
@@ -78,128 +86,138 @@ class Flush:
 
 @dataclass(frozen=True, slots=True)
 class StartCheckpoint:
-    """Open a new list, write everything back, and answer with ``CheckpointDurable``."""
+    """A request to open a new log segment and flush everything to disk. The reply is ``CheckpointDurable``."""
 
     checkpoint: Checkpoint
     resync_failures: int = -1
-    """Nothing is left to do of a join whose receiver was ``ApplyFailed`` so often: the copy is no mixture any more."""
+    """For the final checkpoint of a resync, the number of ``ApplyFailed`` messages that the primary has handled;
+    otherwise -1.
+
+    If the receiver has sent exactly that many, it is consistent again.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class TruncateLog:
-    """Every node has this list: forget the older ones."""
+    """Every node has reached this checkpoint, so the older log segments can be deleted."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class MergeSegment:
-    """This list is nobody's newest: make it a part of the one before."""
+    """This segment is not the newest of any replica, and can be merged into its predecessor."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class OpenSegment:
-    """To a copy that joins: what comes now is listed since this list, which a copy at another site has."""
+    """The records that follow were logged since this checkpoint, which an asynchronous replica has reached.
+
+    It is sent to a replica at the end of its resync.
+    """
 
     checkpoint: Checkpoint
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentsDurable:
-    """The join is over: these lists are good, too."""
+    """The resync is complete, so these segments count as durable as well."""
 
     names: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SetChanged:
-    """The set has changed: write it down, and answer with ``SetStored``."""
+    """The in-sync set has changed and must be stored. The reply is ``SetStored``."""
 
     in_sync_set: CopySet
 
 
 @dataclass(frozen=True, slots=True)
 class StartResync:
-    """A join begins: note that the copy is a mixture before anything of it changes."""
+    """A resync starts. The receiver must mark itself as inconsistent before it changes any file."""
 
     full: bool
-    """There is no common list."""
+    """Whether the replicas have no common checkpoint, so that everything is compared."""
     keep: bool
-    """The copy went another way: set aside what would be overwritten."""
+    """Whether the replica is on another timeline, and must back up everything that would be overwritten."""
 
 
 class ListingStep(IntEnum):
-    """What to do with a directory's names."""
+    """What the receiver does with a directory listing."""
 
     CLEAR = 0
-    """Put aside what does not belong there."""
+    """Move the entries that do not belong in the directory to the staging directory."""
     FILL = 1
-    """Take from aside what belongs there, and say what is missing."""
+    """Restore the entries that belong in the directory from the staging directory, and report those still missing."""
     VERIFY = 2
-    """Only say what is missing or too much."""
+    """Only report the entries that are missing, different or extra."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """What a directory has, part by part. Answered with ``ListingReply``."""
+    """One part of the entries of a directory. The reply is ``ListingReply``."""
 
     directory: ObjectId
     step: ListingStep
     depth: DigestDepth
-    """What the digests speak for."""
+    """What the digests cover."""
     entries: tuple[tuple[bytes, ObjectId, bytes], ...]
-    """Name, id and digest, in the order of the names."""
+    """The name, ID and digest of each entry, sorted by name."""
     first: bool
     more: bool
-    """Others follow. What lies between two parts in the order of the names has gone meanwhile, or is too much."""
+    """Whether more parts follow. A name that sorts between two parts has been removed in the meantime, or is extra."""
 
 
 @dataclass(frozen=True, slots=True)
 class PutObject:
-    """An object is to be like this, and to have this name."""
+    """A request to give an object this state and this name."""
 
     parent: ObjectId
     name: bytes
     state: ObjectState
     may_create: bool = False
-    """It may be made: all of its bytes follow."""
+    """Whether the receiver may create the object, because all of its data follows."""
     stays_located: bool = True
-    """It may be named without being located anew."""
+    """Whether later messages may refer to the object without locating it again."""
     data: bytes | None = None
-    """All bytes of a small file."""
+    """The complete contents of a small file."""
 
 
 @dataclass(frozen=True, slots=True)
 class CompareBlock:
-    """Are these bytes the same? Answered with ``CompareReply``."""
+    """A request to compare a range of a file with a digest. The reply is ``CompareReply``."""
 
     id: ObjectId
     offset: int
     size: int
     digest: bytes
-    """Empty: they are a hole."""
+    """The digest of the range, or empty if the range is a hole."""
 
 
 @dataclass(frozen=True, slots=True)
 class BeginBatch:
-    """This copy is behind, and a round begins: collect what comes, and change nothing. Answered with ``BatchProgress``."""
+    """A batch starts or resumes. The reply is ``BatchProgress``.
+
+    The asynchronous replica spools the messages that follow, without changing any file.
+    """
 
     name: bytes
-    """Random. What was collected of another one counts no more."""
+    """The random name of the batch. Spooled messages of any other batch are discarded."""
 
 
 @dataclass(frozen=True, slots=True)
 class FullListing:
-    """A directory may have lost names of which nobody knows: those that are not told from here on are gone."""
+    """A directory may have lost unknown names. Every name that the rest of the batch does not list is removed."""
 
     directory: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
 class AbsentNames:
-    """These names are not there."""
+    """These names do not exist in the directory."""
 
     directory: ObjectId
     names: tuple[bytes, ...]
@@ -207,97 +225,100 @@ class AbsentNames:
 
 @dataclass(frozen=True, slots=True)
 class CommitBatch:
-    """That was all of the round: it makes the copy as the writer's was when this list was opened, and every copy of the
-    set has that on its disk. Answered with ``CheckpointDurable`` when it was done here."""
+    """The end of a batch. The reply is ``CheckpointDurable``, once the batch is applied.
+
+    The batch brings the replica to the primary's state at this checkpoint, which is already durable on every in-sync
+    replica.
+    """
 
     checkpoint: Checkpoint
     generation: int
-    """Of the set under which it was taken."""
+    """The generation of the in-sync set at the time of the checkpoint."""
     node: str
     time: int
-    """Nanoseconds since 1970 by that node's clock."""
+    """The time of the checkpoint on the clock of ``node``, in nanoseconds since the epoch."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unchanged:
-    """Nothing has changed since the last round, until this time."""
+    """Nothing has changed between the last batch and this time."""
 
     time: int
 
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """Are you there?"""
+    """A liveness probe. The reply is ``Alive``."""
 
 
-# ---- the receiver says ----
+# ---- from the receiver
 
 
 @dataclass(frozen=True, slots=True)
 class HelloReply:
-    """To ``Hello``, after the records since the common list."""
+    """The reply to ``Hello``. It follows the receiver's records since the common checkpoint."""
 
     incarnation: str
     timeline: str
     inconsistent: bool
     common_checkpoint: bytes
-    """The newest of the writer's lists that is good here too; empty: none."""
+    """The newest of the primary's checkpoints that is also durable on the receiver, or empty if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class StaleGeneration:
-    """To ``Hello``: this copy served somebody newer."""
+    """The reply to ``Hello`` from a replica that has already followed a newer primary."""
 
     min_generation: int
 
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """Everything up to this number was done, or answered with ``ApplyFailed``."""
+    """Everything up to the frame's number has been applied, or rejected with ``ApplyFailed``."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApplyFailed:
-    """Something could not be done here."""
+    """The receiver could not apply a message."""
 
     records: tuple[IntentRecord, ...]
-    """What may be wrong now; without the directories above."""
+    """The objects that may now be wrong. The records have no ancestors."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Flushed:
-    """To the ``Flush`` of that number: what came before it was done, too."""
+    """The reply to the ``Flush`` with the same number. It also acknowledges everything before that number."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckpointDurable:
-    """To ``StartCheckpoint``."""
+    """The reply to ``StartCheckpoint`` and to ``CommitBatch``."""
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class SetStored:
-    """To ``SetChanged``."""
+    """The reply to ``SetChanged``."""
 
     generation: int
 
 
 @dataclass(frozen=True, slots=True)
 class ListingReply:
-    """To each ``Listing``."""
+    """The reply to each ``Listing``."""
 
     directory: ObjectId
     missing: tuple[bytes, ...]
-    """Names; when clearing, of what is not here at all."""
+    """The missing names. In the ``CLEAR`` step, only those whose objects are not in the staging directory either."""
     different: tuple[bytes, ...]
-    """Names of what has another digest, or is too much."""
+    """The names that have another digest, or that are extra."""
 
 
 @dataclass(frozen=True, slots=True)
 class CompareReply:
-    """To ``CompareBlock``."""
+    """The reply to ``CompareBlock``."""
 
     id: ObjectId
     offset: int
@@ -307,23 +328,25 @@ class CompareReply:
 
 @dataclass(frozen=True, slots=True)
 class BatchProgress:
-    """To ``BeginBatch``."""
+    """The reply to ``BeginBatch``."""
 
     name: bytes
     count: int
-    """So many messages of it are here from an earlier connection."""
+    """The number of the batch's messages that were spooled from an earlier connection."""
     replicated_until: int
-    """The copy is as the writer's was at this time; 0: it has no whole state yet."""
+    """The time at which the primary had the replica's current state, or 0 if the replica has no consistent state
+    yet.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Alive:
-    """To ``Ping``: sent also while the disk is busy."""
+    """The reply to ``Ping``. It is sent even while the disk is busy."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicaFailed:
-    """This copy's life is over: its disk failed."""
+    """The receiver's disk has failed, which ends the incarnation of its replica."""
 
     reason: str
 

@@ -1,15 +1,17 @@
-"""A copy during its join: a mixture of its own state and the writer's.
+"""The receiving side of a resync.
 
-What has a name that belongs to something else is put aside, and taken from there when its place comes up.
+During a resync, the replica is inconsistent: it holds a mix of its own state and the primary's. An object whose name
+belongs to another object is moved to the staging directory, and is restored from there when its own location is listed.
 
-A resync deletes or overwrites an object only if the write-intent log explains the difference: then the writer has
-superseded that version, or never acknowledged it. Every other version is kept for the operator:
+A resync deletes or overwrites an object only if the write-intent log explains the difference, because the primary has
+then superseded that version or never acknowledged it. These versions are preserved for the administrator:
 
-* all of them, if the replica has diverged from the writer or shares no log with it;
-* disputed files, and the entries of disputed directories (:mod:`.disputes`);
-* objects without an id, because replication did not create them.
+* all of them, if the replica has diverged from the primary or shares no checkpoint with it;
+* mismatched files, and the entries of mismatched directories (see :mod:`hasys.replication.disputes`);
+* objects without an ID, because replication did not create them.
 
-A kept file is never written to. It is moved aside, and the writer sends its own version as a new file.
+A preserved file is never written to. It is moved to the staging directory, and the primary sends its own version as a
+new file.
 """
 
 from __future__ import annotations
@@ -45,19 +47,19 @@ from hasys.replication.sparse import nonzero_runs
 from hasys.replication.work import BACKED_UP_REASON
 
 BACKUP_PREFIX = b"kept "
-"""Begins the names of what is aside for the operator: an interrupted join must not take it back."""
+"""The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""
 OBJECT_MISSING = "it is not here"
-"""Why an object cannot be as the writer has it: only the writer can help."""
+"""The error for an object that does not exist on this replica. Only the primary can fix that."""
 DISCARD_BATCH_SIZE = 1000
-"""Names in ASIDE that are deleted at once."""
+"""The maximum number of staged objects that are deleted at once."""
 NO_TIMELINE = "own"
-"""In place of a line: these files were never a part of any copy."""
+"""The timeline in the name of a backup directory whose files were never part of a replica."""
 MAX_RESTORED_DEPTH = 256
-"""A kept object gets its original path back only if that path has at most this many components."""
+"""A preserved object gets its original path back only if that path has at most this many components."""
 
 
 class LocatedObjects:
-    """What this receiver has located, each object once."""
+    """The objects that a receiver has located. Each of them holds exactly one reference in the object store."""
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
@@ -67,22 +69,25 @@ class LocatedObjects:
         return id in self._ids
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """Raises :class:`ApplyError`."""
+        """Locate an object unless it is already located. Raises :class:`ApplyError`."""
         if id not in self._ids:
             self._objects.locate(id, parent, name)
             self._ids.add(id)
 
     def locate_ancestor(self, id: ObjectId) -> None:
-        """A directory above something that is found. Raises :class:`ApplyError`."""
+        """Locate a directory that contains a located object, and the directories above it.
+
+        Raises :class:`ApplyError`.
+        """
         for ancestor, location in ancestry(self._objects, id, self._ids)[0]:
             self.locate(ancestor, location.parent, location.name)
 
     def add_created(self, id: ObjectId) -> None:
-        """What is made is found."""
+        """Record an object that was just created, which the object store already counts as located."""
         self._ids.add(id)
 
     def forget(self, id: ObjectId) -> None:
-        """If it was found at all."""
+        """Release an object if it is located."""
         if id in self._ids:
             self._ids.remove(id)
             self._objects.forget(id)
@@ -93,20 +98,20 @@ class LocatedObjects:
             self.forget(id)
 
     def clear(self) -> None:
-        """The link is gone."""
+        """Release all objects, for example because the connection has ended."""
         for id in self._ids:
             self._objects.forget(id)
         self._ids.clear()
 
 
 class CompactIdSet:
-    """A set of ids that takes little room: half of all files may be in it."""
+    """A set of object IDs that needs little memory, because it may hold half of all files."""
 
     def __init__(self) -> None:
         self._buckets: dict[bytes, bytearray] = {}
 
     def add(self, id: ObjectId) -> None:
-        """It is in it from now on."""
+        """Add an ID to the set."""
         if id not in self:
             self._buckets.setdefault(id[-2:], bytearray()).extend(id)
 
@@ -120,15 +125,15 @@ class CompactIdSet:
 
 @dataclass(slots=True)
 class _ListingCursor:
-    """Of a directory that is being listed."""
+    """The local names of a directory whose listing arrives in several parts."""
 
     remaining: list[bytes]
-    """When that began, the last one first; without those that were listed."""
+    """The names that existed when the listing started and that no part has covered yet, in descending order."""
     created: set[bytes] = field(default_factory=set)
-    """The writer made them since."""
+    """The names that the primary has created since the listing started."""
 
     def pop_through(self, last: bytes | None) -> Iterator[bytes]:
-        """Those that the writer did not name, if they are not in the part that ends with this one; None: all."""
+        """Remove and yield the names up to ``last``, or all names if it is None. Newly created names are skipped."""
         while self.remaining and (last is None or self.remaining[-1] <= last):
             name = self.remaining.pop()
             if name not in self.created:
@@ -136,36 +141,39 @@ class _ListingCursor:
 
 
 class ResyncReceiver:
-    """Makes the copy what the writer says, however it is now."""
+    """Brings a replica from any state to the state that the primary describes."""
 
     def __init__(self, objects: ObjectStore, located: LocatedObjects, preserve_all: bool) -> None:
-        """``preserve_all``: nothing of this copy may be lost."""
+        """Read the staging directory. With ``preserve_all``, no version of any file on this replica may be lost."""
         self._objects = objects
         self._located = located
         self._preserve_all = preserve_all
         self._mismatched: set[ObjectId] = set()
         self._backup_dirs: Sequence[str] = ()
-        """The directories in which this resync has last kept files before its end."""
+        """The backup directories that this resync last created before its end, to free disk space."""
         self._replaceable = CompactIdSet()
-        """Files that the join made, if others have to be kept."""
+        """The files that need no backup, because this resync created them or has already backed them up."""
         staged = objects.entries(STAGING)
         self._staged = {entry.id: entry.name for entry in staged if not entry.name.startswith(BACKUP_PREFIX)}
         self._name_counter = len(staged)
         self._original_paths: dict[bytes, bytes] = {}
-        """Where it lay that is kept for the operator, by its name in ASIDE."""
+        """The original path of each preserved object, by its name in the staging directory."""
         self._cursors: dict[ObjectId, _ListingCursor] = {}
 
     def add_mismatches(self, ids: Iterable[ObjectId]) -> None:
-        """Keep this replica's version of these files, and the entries that these directories lose."""
+        """Preserve this replica's version of these files, and the entries that these directories lose."""
         self._mismatched.update(ids)
 
     def _is_protected(self, id: ObjectId) -> bool:
         return (self._preserve_all or id in self._mismatched) and id not in self._replaceable
 
-    # ---- changes that pass by ----
+    # ---- concurrent changes
 
     def apply(self, change: Change) -> None:
-        """As on a whole copy, but only if the same objects are meant. Raises :class:`ApplyError`."""
+        """Apply a change from the primary, provided that its names refer to the same objects here.
+
+        Raises :class:`ApplyError`.
+        """
         match change:
             case Removed(parent, name, id):
                 self._check_id(parent, name, id)
@@ -193,19 +201,23 @@ class ResyncReceiver:
         return None
 
     def _note_new_name(self, parent: ObjectId, name: bytes, id: ObjectId | None = None) -> None:
-        """The writer has this name; ``id``: of a new object."""
+        """Record that the primary has this name. ``id`` is given if the object itself is new."""
         if parent in self._cursors:
             self._cursors[parent].created.add(name)
         if id is not None and (self._preserve_all or id in self._mismatched):
             self._replaceable.add(id)
 
     def _check_id(self, parent: ObjectId, name: bytes, id: ObjectId) -> None:
+        """Raise :class:`ApplyError` unless the name belongs to this object, or is unused if ``id`` is empty."""
         entry = self._objects.entry(parent, name)
         if (entry.id if entry else b"") != id:
             raise ApplyError("the name belongs to something else")
 
     def _back_up(self, id: ObjectId) -> None:
-        """Before the bytes of a file change: keep them. Raises :class:`ApplyError` if the file has to be made anew."""
+        """Back up a protected file before its data changes.
+
+        Raises :class:`ApplyError` if the file was moved away, so that the primary has to send it again.
+        """
         if not self._is_protected(id):
             return None
         location = self._objects.location(id)
@@ -218,7 +230,7 @@ class ResyncReceiver:
         raise ApplyError(BACKED_UP_REASON)
 
     def _stage(self, parent: ObjectId, name: bytes, id: ObjectId, preserve: bool = False) -> None:
-        """``preserve``: it is kept for the operator, and will not be taken back."""
+        """Move an object to the staging directory. With ``preserve``, it becomes a backup and is never restored."""
         # The name records the decision, because a resync that follows a crash no longer knows the parent directory.
         is_backup = preserve or (not self._preserve_all and (parent in self._mismatched or self._is_protected(id)))
         staged_name = self._unused_staged_name(name, is_backup)
@@ -247,7 +259,10 @@ class ResyncReceiver:
                 return staged_name
 
     def _back_up_by_copy(self, id: ObjectId, name: bytes) -> None:
-        """It has more names, which would keep the old file: so the copy goes, and the file stays."""
+        """Back up a hard-linked file by copying it.
+
+        After a rename, its other names would still lead to the old file.
+        """
         objects, state = self._objects, self._objects.get_state(id)
         staged_name = self._unused_staged_name(name, preserve=True)
         if (location := objects.location(id)) is not None:
@@ -262,18 +277,20 @@ class ResyncReceiver:
                 objects.apply(change)
             objects.fsync_blocking(copy.id)  # the original is overwritten next
         except ApplyError:
-            objects.apply(
-                Removed(STAGING, staged_name, copy.id)
-            )  # the original is unchanged, and the next round tries again
+            # the original is unchanged, and the next pass retries
+            objects.apply(Removed(STAGING, staged_name, copy.id))
             raise
         finally:
             objects.forget(copy.id)
         self._replaceable.add(id)
 
-    # ---- names ----
+    # ---- directory entries
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """Find it there, or aside; else later messages about it fail."""
+        """Locate an object under this name or in the staging directory.
+
+        If it is in neither, later messages about it fail.
+        """
         with suppress(ApplyError):
             self._located.locate(id, parent, name)
             return
@@ -282,7 +299,10 @@ class ResyncReceiver:
                 self._located.locate(id, STAGING, self._staged[id])
 
     def handle_listing(self, message: Listing) -> ListingReply:
-        """Do what can be done with these names alone. Raises :class:`ApplyError` when the directory is not found."""
+        """Carry out the step of a directory listing, and return the reply.
+
+        Raises :class:`ApplyError` if the directory is not located.
+        """
         id, names = message.directory, {name: id for name, id, _ in message.entries}
         if message.first or id not in self._cursors:
             self._cursors[id] = _ListingCursor(sorted(self._objects.list_names(id), reverse=True))
@@ -317,12 +337,18 @@ class ResyncReceiver:
         return ListingReply(id, tuple(names.keys() - local.keys()), tuple(different))
 
     def _foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        """Return the names of objects that were created outside replication. Listing them gives them an id."""
+        """Return the names of objects that were created outside replication.
+
+        Call this before listing gives them an ID.
+        """
         return () if self._preserve_all else self._objects.foreign_names(directory, names)
 
     def _adoptable_ids(self, message: Listing) -> Mapping[bytes, tuple[ObjectId, bytes]]:
-        """What the writer has there, if its like may lie here and was never a part of any copy: restored from the same
-        backup, it is taken for the same object, and its bytes are compared."""
+        """Return the primary's ID and digest for each name whose local object may adopt that ID.
+
+        An object that was never part of a replica may have been restored from the same backup as the primary's. If its
+        attributes match, it is treated as the same object and its data is compared.
+        """
         if message.step != ListingStep.CLEAR or not message.depth:
             return {}
         staged_ids = self._staged.keys()
@@ -333,14 +359,14 @@ class ResyncReceiver:
         }
 
     def take(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:
-        """Put something that is already here in its place."""
+        """Give an object that the replica already has this name. Return False if the replica does not have it."""
         staged_name = self._staged.get(id)
         entry = self._objects.entry(STAGING, staged_name) if staged_name else None
         if staged_name and entry is not None and entry.id == id:
             del self._staged[id]
             self._objects.apply(Renamed(STAGING, staged_name, parent, name, id))
             if not S_ISDIR(entry.mode):
-                self._located.locate(id, parent, name)  # it may have more names
+                self._located.locate(id, parent, name)  # it may have more hard links
             return True
         if id not in self._located:
             return False
@@ -355,21 +381,21 @@ class ResyncReceiver:
         return True
 
     def stage_conflicts(self, directory: ObjectId, wanted: Mapping[bytes, ObjectId]) -> None:
-        """Put aside what has one of these names, and is something else."""
+        """Stage every object that has one of these names but not the wanted ID."""
         foreign = self._foreign_names(directory, wanted)
         for entry in self._objects.entries(directory, wanted):
             if wanted[entry.name] != entry.id:
                 self._stage(directory, entry.name, entry.id, preserve=entry.name in foreign)
 
     def extract_wanted(self, wanted: AbstractSet[ObjectId]) -> bool:
-        """What is wanted, and lies in a directory that is not, comes out of there. False: there was nothing."""
+        """Move wanted objects out of staged directories that are not wanted. Return False if there were none."""
         count, remaining = (
             self._name_counter,
             [(id, STAGING, name) for id, name in self._staged.items() if id not in wanted],
         )
         while remaining:
             directory, parent, name = remaining.pop()
-            with suppress(ApplyError):  # it is no directory
+            with suppress(ApplyError):  # not a directory
                 self._located.locate(directory, parent, name)
                 for entry in self._objects.entries(directory):
                     if entry.id in wanted:
@@ -379,10 +405,11 @@ class ResyncReceiver:
         return self._name_counter > count
 
     def free_space(self, timeline: str) -> Sequence[str]:
-        """Free disk space, or let the operator do so. Returns the directories in which files were kept for that.
+        """Free disk space, or let the administrator do so. Return the backup directories that were created for that.
 
-        Objects that the writer has not asked for yet are deleted; the writer sends them if it needs them after all.
-        Kept objects are never deleted. They leave ASIDE early, so that the operator can inspect and delete them.
+        Staged objects that the primary has not asked for yet are deleted; the primary sends them if they are needed
+        after all. Preserved objects are never deleted. They leave the staging directory early, so that the
+        administrator can inspect and delete them.
         """
         if not self._preserve_all:
             disposable = ((name, id) for id, name in self._staged.items() if not name.startswith(BACKUP_PREFIX))
@@ -406,7 +433,7 @@ class ResyncReceiver:
     # ---- objects ----
 
     def put_object(self, message: PutObject) -> None:
-        """Make an object like this. Raises :class:`ApplyError`."""
+        """Give an object the state and the name in the message. Raises :class:`ApplyError`."""
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         exists = wanted.id in self._staged or wanted.id in self._located
         if data is None or not message.may_create or exists or not self._create_small_file(parent, name, wanted, data):
@@ -417,13 +444,14 @@ class ResyncReceiver:
             self._located.forget(wanted.id)
 
     def _create_small_file(self, parent: ObjectId, name: bytes, wanted: ObjectState, data: bytes) -> bool:
-        """A small file that is not here. False: its name belongs to something else."""
+        """Create a small file that the replica lacks. Return False if its name belongs to another object."""
         if not self._objects.create_file(parent, name, wanted, data):
             return False
         self._note_new_name(parent, name, wanted.id)
         return True
 
     def _reconcile_object(self, message: PutObject) -> None:
+        """Find or create the object of the message, and correct its attributes and data."""
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         entry: DirEntry | None = self._objects.entry(parent, name)
         if entry is not None and entry.id != wanted.id:
@@ -458,7 +486,8 @@ class ResyncReceiver:
                 if data is None or not self._create_small_file(parent, name, wanted, data):
                     raise
                 return
-        if data_differs and current.attributes.size:  # else the disk would read what is written over
+        # truncate first, or the kernel would read the pages that are overwritten
+        if data_differs and current.attributes.size:
             self._objects.apply(AttributesChanged(wanted.id, Attributes(size=0)))
             current = self._objects.get_state(wanted.id)
         for change in states.corrections(current, wanted):
@@ -470,9 +499,10 @@ class ResyncReceiver:
                 self._objects.apply(change)
 
     def finish(self, timeline: str) -> Sequence[str]:
-        """Empty ASIDE, and return the directories in which files are kept. Raises :class:`ApplyError`.
+        """Empty the staging directory, and return the backup directories that now hold the preserved files.
 
-        Objects that an interrupted resync decided to keep are kept, whatever this resync would have decided.
+        Objects that an interrupted resync decided to preserve are preserved, whatever this resync would have decided.
+        Raises :class:`ApplyError`.
         """
         names = self._objects.list_names(STAGING)
         disposable = [] if self._preserve_all else [name for name in names if not name.startswith(BACKUP_PREFIX)]

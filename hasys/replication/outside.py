@@ -1,7 +1,8 @@
-"""What else stands around the rules: a copy's notes and lists, the other nodes, the store.
+"""The interfaces between the protocol and its environment: replica metadata, log, other nodes and the store.
 
-Everything that takes long returns at once and calls back in the same thread, later or immediately. What fails is not
-called back: who keeps it tells :meth:`Writer.failed` or :meth:`Receiver.failed`, since the life of the copy is over.
+A slow operation returns at once and invokes its callback in the same thread, either immediately or later. If the
+operation fails, the callback is not invoked. The implementation calls :meth:`Primary.on_failed` or
+:meth:`Receiver.on_failed` instead, because the failure ends the incarnation of the replica.
 """
 
 from __future__ import annotations
@@ -23,144 +24,157 @@ Buffer: TypeAlias = bytes | bytearray | memoryview
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """Names a list, and says how old it is."""
+    """Identifies a checkpoint and the log segment that it opens."""
 
     name: bytes
-    """Random: two copies that know the same name were equal when it began."""
+    """A random name. Two replicas that know the same name were identical at that checkpoint."""
     max_id: ObjectId
-    """Objects with greater ids were made later."""
+    """Objects with a greater ID were created after the checkpoint."""
 
 
 @dataclass(frozen=True, slots=True)
 class IntentRecord:
-    """Something that may differ."""
+    """A record in the write-intent log: an object that may differ between replicas."""
 
     id: ObjectId
     ancestors: tuple[ObjectId, ...] = ()
-    """The directories from the root to it, when this was written; without the root."""
+    """The directories between the root and the object when the record was written, excluding the root."""
     first_extent: int = 0
     extent_count: int = 0
-    """So many extents from the first on, and the attributes; 0: the attributes, and the names in a directory.
+    """The number of extents, starting at ``first_extent``, that may differ in addition to the attributes.
 
-    For a directory more than 0 means: all that is below it.
+    0 covers the attributes and, for a directory, its entries. For a directory, a positive count covers its whole
+    subtree.
     """
     hard_linked: bool = False
-    """The object had more names than one: it may lie elsewhere too."""
+    """Whether the object had several names, so that it may also be somewhere else."""
     name: bytes = b""
-    """That it had then, so that nobody has to look for it; empty: not known."""
+    """The name of the object when the record was written, which saves a search. Empty if it is unknown."""
 
 
 class WriteIntentLog(Protocol):
-    """Lists of what may differ from other copies, on this copy's own disk. They survive everything that it survives."""
+    """The on-disk log of everything that may differ from the other replicas.
+
+    The log has one segment for each checkpoint. It survives every failure that the replica survives.
+    """
 
     def durable_checkpoints(self) -> Sequence[Checkpoint]:
-        """Of the lists that are good, the oldest first."""
+        """Return the durable checkpoints, oldest first."""
 
     def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
-        """To the newest list, good or not; ``on_done``: they are on the disk. Without any list nothing is written.
+        """Append records to the newest segment, whether or not its checkpoint is durable.
 
-        The callbacks come in the order of the calls.
+        ``on_done`` is called once the records are on disk. Callbacks run in the order of the calls. Nothing is written
+        if the log has no segment.
         """
 
     def records_since(self, name: bytes) -> Iterable[IntentRecord]:
-        """All in the list of that name and in every later one, also what is still on its way to the disk."""
+        """Return the records of the named segment and all later ones, including those not yet on disk."""
 
     def open(self, checkpoint: Checkpoint) -> None:
-        """A new list: whatever is added from now on stands there. It is not good yet."""
+        """Open a new segment, which receives all later records. Its checkpoint is not durable yet."""
 
     def mark_durable(self, name: bytes, on_done: Callback) -> None:
-        """All that was done before it was opened is on the disk: a copy that knows it too differs by it at most."""
+        """Record that all changes before the named checkpoint are on disk.
+
+        A replica that has the same checkpoint then differs at most by the records logged since.
+        """
 
     def drop_before(self, name: bytes) -> None:
-        """Every node has this list: older ones are of no use any more."""
+        """Delete the segments before the named one, which every node has reached."""
 
     def merge(self, name: bytes) -> None:
-        """Nobody's newest list: what stands in it belongs to the one before, its name is forgotten."""
+        """Merge the named segment, which is not the newest of any replica, into its predecessor."""
 
     def clear(self, on_done: Callback) -> None:
-        """Nothing is known any more; ``on_done``: the disk says so."""
+        """Delete all segments, and call ``on_done`` once that is durable."""
 
 
 class MetadataStore(Protocol):
-    """The notes of a copy."""
+    """The persistent metadata of a replica."""
 
     @property
     def metadata(self) -> Notes:
-        """As they were last written, or are being written."""
+        """The metadata that was written last, or that is being written."""
 
     def write(self, metadata: Notes, on_done: Callback) -> None:
-        """``on_done``: they are on the disk, and so is everything written before them."""
+        """Write the metadata, and call ``on_done`` once it and all earlier writes are on disk."""
 
 
 class Spool(Protocol):
-    """Messages of one round on this node's own disk: the writer packs them, a copy that is behind collects them."""
+    """The messages of one batch on the local disk.
+
+    The primary spools a batch before sending it, and an asynchronous replica spools it before applying it.
+    """
 
     @property
     def size(self) -> int:
-        """Bytes."""
+        """The size of the spool in bytes."""
 
     @property
     def sealed(self) -> bool:
-        """It was sealed, by this process or an earlier one."""
+        """Whether this process or an earlier one has sealed the spool."""
 
     def free_bytes(self) -> int:
-        """So many bytes more may be taken: the disk belongs to the application."""
+        """Return how many more bytes the spool may use. The limit leaves disk space for the application."""
 
     def add(self, message: ToReceiver) -> bool:
-        """False: it does not fit, and what is there is of no use."""
+        """Append a message. Return False if it does not fit, in which case the contents are unusable."""
 
     def read(self) -> Iterator[ToReceiver]:
-        """All of them, in their order."""
+        """Yield all messages in order."""
 
     def seal(self, on_done: Callback) -> None:
-        """Nothing more is added; ``on_done``: all of it is on the disk, and survives everything that the copy survives."""
+        """Finish the spool, and call ``on_done`` once it is as durable as the replica itself."""
 
     def clear(self, on_done: Callback = lambda: None) -> None:
-        """Nothing is there any more; ``on_done``: for sure."""
+        """Empty the spool, and call ``on_done`` once that is durable."""
 
 
 class Link(Protocol):
-    """A connection to the worker of another node: what is sent arrives in order and unchanged, or not at all."""
+    """A connection to the worker on another node. Frames arrive in order and unchanged, or not at all."""
 
     def send(self, parts: Sequence[Buffer]) -> None:
-        """Of one frame. The parts may change after this returns: what does not go out at once is copied."""
+        """Send the parts of one frame. The caller may modify them afterwards, because unsent data is copied."""
 
     def backlog(self) -> int:
-        """Bytes that did not go out yet."""
+        """Return the number of bytes that have not been sent yet."""
 
     def close(self, reason: str) -> None:
-        """Nothing arrives from it any more, and nobody is told that it broke."""
+        """Close the connection. No more messages are delivered, and no disconnect callback is invoked."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreResponse:
-    """To a request for a change of the set."""
+    """The response to a request to change the in-sync set."""
 
     record: CopySet | None = None
-    """The record after it, or the one for which it was refused. None: nobody knows whether it was carried out."""
+    """The record after the change, or the record that caused the refusal. None if the outcome is unknown."""
     refusal: str = ""
-    """Why nothing was changed."""
+    """The reason why nothing was changed, or an empty string."""
     decide_locally: bool = False
-    """There is no majority, and this node has the right to go on alone: it decides the set itself."""
+    """Whether there is no quorum and this node may continue without one, so that it decides the set itself."""
 
 
 class InSyncStore(Protocol):
-    """The group's record, by way of the agent."""
+    """The group's in-sync set in the cluster store, reached through the agent."""
 
     def request(self, change: Change, generation: int, on_response: Callable[[StoreResponse], None]) -> None:
-        """Called back in every case, at the latest after some seconds. Never answered from a record that was only read.
+        """Request a change to the given generation of the set.
 
-        Whether and when the guard gives away a right to go on alone depends on it: a smaller set first.
+        ``on_response`` is always called, within a few seconds at most. The response never comes from a mere read of the
+        record. Whether and when the guard gives up the right to continue without quorum depends on this: the set has to
+        shrink first.
         """
 
 
 @dataclass(frozen=True, slots=True)
 class LocalReplica:
-    """This node's copy, in this life."""
+    """The replica on this node, in its current incarnation."""
 
     node: str
     incarnation: str
-    """Boot, mount, and how often writing back failed since: another one after each of these."""
+    """Identifies the boot, the mount and the number of write-back failures. It changes whenever one of them does."""
     objects: ObjectStore
     log: WriteIntentLog
     metadata_store: MetadataStore

@@ -1,4 +1,4 @@
-"""What the writer knows of a receiver that it is connected to."""
+"""The state that the primary keeps for each connected replica."""
 
 from __future__ import annotations
 
@@ -14,122 +14,134 @@ if TYPE_CHECKING:
     from hasys.replication.rounds import AsyncSender
 
 MAX_RESYNC_BACKLOG_BYTES = 64 << 20
-"""Bytes on their way to a joining copy, above which bytes of files are not sent but compared later."""
+"""Above this backlog, writes are not sent to a resyncing replica. Their ranges are compared later instead."""
 REMOTE_TIMEOUT_FACTOR = 5
-"""So many times longer may a copy at another site be silent: nothing waits for it."""
+"""The loss timeout of an asynchronous replica is this many times longer, because no write waits for it."""
 MAX_UNTHROTTLED_PASSES = 8
-"""So many rounds of a join may end with something new to do."""
+"""After this many resync passes that end with new work, the application is throttled to the replica's speed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplicationLimits:
-    """Seconds and bytes."""
+    """The timeouts, intervals and rate limits of replication, in seconds and bytes."""
 
     loss_timeout: float = 3.0
-    """Without a sign of life for so long, a copy is given up, if something waits for it."""
+    """A replica that has been unreachable for this long is dropped if a request waits for it."""
     slow_timeout: float = 5.0
-    """A copy that lives, but lets something wait for so long that is done here, is given up too. So is one whose
-    shorter stalls add up to twice this time (:mod:`.stalls`)."""
+    """A reachable replica is dropped if a request that is complete locally waits for it this long.
+
+    It is also dropped if its shorter stalls add up to twice this time (see :mod:`hasys.replication.stalls`).
+    """
     initial_backoff: float = 10.0
-    """Then it does not join before this has passed."""
+    """The first delay before a replica that was dropped for being slow is resynced."""
     stuck: float = 15.0
-    """If this node's own disk lets something wait for so long, the group goes to another copy."""
+    """If a request waits this long for the local disk, the group fails over to another replica."""
     checkpoint_interval: float = 30.0
     idle_delay: float = 2.0
-    """A checkpoint is made after so long without a change."""
+    """A checkpoint starts after this long without a change."""
     batch_interval: float = 30.0
-    """From one round of a copy that is behind to the next."""
+    """The time between two batches to an asynchronous replica."""
     max_rate: float = 0.0
-    """Bytes that a join may send in a second; 0: as many as go through."""
+    """The bytes per second that a resync may send, or 0 for no limit."""
     max_backlog: int = 8 << 20
-    """A join sends nothing while so much waits in the link."""
+    """A resync pauses while the connection has this many unsent bytes."""
 
 
 class PeerState(IntEnum):
-    """From ``RESYNCING`` on it gets every change; from ``FINALIZING`` on nothing is confirmed without it."""
+    """The replication state of a connected replica.
+
+    From ``RESYNCING`` on, it receives every change. From ``FINALIZING`` on, it must acknowledge every write.
+    """
 
     CONNECTED = 0
     WAITING = 1
-    """It has told how its copy is, and cannot join before it has left the set."""
+    """The handshake is complete, but the resync cannot start until the replica has left the in-sync set."""
     ASYNC = 2
-    """It is at another site, and gets everything in rounds."""
+    """The replica is at another site and receives changes in batches."""
     RESYNCING = 3
     FINALIZING = 4
-    """Nothing is left to do but the last checkpoint."""
+    """Only the final checkpoint of the resync remains."""
     READY = 5
-    """It has everything; the store has yet to say that it is in the set."""
+    """The replica is up to date, but the store has not added it to the in-sync set yet."""
     IN_SYNC = 6
 
 
 @dataclass(slots=True, eq=False)
 class Peer:
-    """One link, from its beginning to its end: a broken one is never resumed."""
+    """One connection to a replica. A broken connection is never resumed; a new one gets a new ``Peer``.
+
+    The native fast path accesses ``link``, ``heard``, ``done`` and ``join`` by name.
+    """
 
     node: str
     link: Link
     last_seen: float
-    """When something was heard last."""
+    """The time of the last tick that found ``heard`` set by an incoming message."""
     state: PeerState = PeerState.CONNECTED
     heard: bool = False
     last_ping: float = 0.0
     done: int = 0
-    """The last change that it has."""
+    """The sequence number of the last change that the replica has acknowledged."""
     required_from: int = 0
-    """Everything before this number was on its disk before it was needed."""
+    """The first sequence number for which the replica is required. Everything earlier was already on its disk."""
     stored_generation: int = 0
     sent_generation: int = 0
-    """The generation of the set that it was told last."""
+    """The generation of the in-sync set that was last sent to the replica."""
     failure_count: int = 0
     incarnation: str = ""
     timeline: str = ""
     inconsistent: bool = False
-    """It said that it is a mixture."""
+    """Whether the replica reported an unfinished resync in the handshake."""
     common_checkpoint: bytes = b""
     records: list[IntentRecord] = field(default_factory=list)
-    """What stands in its lists since the common one."""
+    """The records that the replica has logged since the common checkpoint."""
     identical: bool = False
     final_checkpoint: bytes = b""
-    """The list that its last checkpoint opens."""
+    """The name of the checkpoint that ends the resync."""
     join: ResyncSender | None = None
     byte_budget: float = 0.0
     async_sender: AsyncSender | None = None
-    """Of a copy at another site: nothing ever waits for it."""
+    """The sender for an asynchronous replica. No write ever waits for such a replica."""
     stalls: StallMeter = field(default_factory=StallMeter)
 
     @property
     def needed(self) -> bool:
-        """Nothing is confirmed without it."""
+        """Whether the replica must acknowledge every write and every fsync."""
         return self.state >= PeerState.FINALIZING
 
     @property
     def followed(self) -> bool:
-        """The application goes no faster than this copy: else its join might never end."""
+        """Whether writes wait for this replica, because it is required or because its resync might otherwise never
+        end.
+        """
         return self.needed or (
             self.async_sender is None and self.join is not None and self.join.clean_passes > MAX_UNTHROTTLED_PASSES
         )
 
     def loss_timeout(self, limits: ReplicationLimits) -> float:
-        """Seconds."""
+        """Return for how many seconds the replica may be unreachable."""
         return limits.loss_timeout * (1 if self.async_sender is None else REMOTE_TIMEOUT_FACTOR)
 
     def differences(self, log: WriteIntentLog) -> tuple[Checkpoint | None, list[IntentRecord]]:
-        """The newest list that is good on both, and all that was entered since, on either side."""
+        """Return the newest checkpoint that is durable on both replicas, and the records of both sides since then."""
         common = next(
             (checkpoint for checkpoint in log.durable_checkpoints() if checkpoint.name == self.common_checkpoint), None
         )
         return common, list(dict.fromkeys((*log.records_since(common.name), *self.records))) if common else []
 
     def refill_budget(self, seconds: float, limits: ReplicationLimits) -> None:
-        """A join may send more, but no more than a second's worth at once."""
+        """Add the send budget for the elapsed time. At most one second's worth accumulates."""
         if self.join is not None:
             self.join.advance_time(seconds)
         self.byte_budget = min(self.byte_budget + limits.max_rate * seconds, limits.max_rate)
 
     def is_lagging(self) -> bool:
-        """It joins, and so much waits for it that memory has to be spared."""
+        """Return whether the replica is resyncing and its backlog is so large that writes must be skipped to save
+        memory.
+        """
         return self.state == PeerState.RESYNCING and self.link.backlog() > MAX_RESYNC_BACKLOG_BYTES
 
     def can_send(self, limits: ReplicationLimits) -> bool:
-        """Has the join room now?"""
+        """Return whether the backoff, the rate limit and the backlog allow more resync data to be sent."""
         ready = self.join is None or self.join.backoff <= 0
         return ready and (not limits.max_rate or self.byte_budget > 0) and self.link.backlog() < limits.max_backlog

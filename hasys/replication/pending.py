@@ -1,4 +1,4 @@
-"""What the application waits for, and when it may be told that it is done."""
+"""Track the application's writes and fsyncs until they may be acknowledged."""
 
 from __future__ import annotations
 
@@ -13,29 +13,41 @@ from hasys.replication.peer import Peer, ReplicationLimits
 
 @dataclass(slots=True)
 class _PendingFlush:
+    """An fsync that waits for the local disk or for other replicas.
+
+    The native fast path reads ``answer`` and ``here``.
+    """
+
     answer: Callable[[str], None]
     started: float
     here: float = inf
-    """Since when this copy's disk has it."""
+    """The time at which the local fsync completed, or infinity if it has not."""
     local_only: bool = False
     flushed_nodes: frozenset[str] = frozenset()
 
 
 class PendingWrites:
-    """Changes are confirmed in their order, each fsync by itself."""
+    """The requests that wait for replication. Changes are acknowledged in order, and each fsync independently.
+
+    The native fast path accesses the public attributes, :meth:`add` and :meth:`flush` by name.
+    """
 
     def __init__(self) -> None:
         self.needed: tuple[Peer, ...] = ()
-        """Who has to have everything that is confirmed."""
+        """The replicas that must have everything that is acknowledged."""
         self.followed: tuple[Peer, ...] = ()
-        """These, and who could not catch up otherwise."""
+        """The required replicas, and the resyncing ones that could not catch up unless writes wait for them."""
         self.blocked = True
-        """Some needed copy is not there, or the set does not stand in all notes yet."""
+        """Whether nothing may be acknowledged, because a required replica is missing or has not stored the current set
+        yet.
+        """
         self.waiting: deque[tuple[int, Callback]] = deque()
-        """What will be answered, by the change that has to be everywhere."""
+        """The replies that are held back, each with the sequence number that the replicas must reach first."""
         self.flushes: dict[int, _PendingFlush] = {}
         self._oldest = (0, 0.0)
-        """The change that has waited longest, and since when."""
+        """The sequence number of the change that has waited longest, and the time at which it was first seen
+        waiting.
+        """
         self._now = 0.0
 
     def __bool__(self) -> bool:
@@ -44,14 +56,14 @@ class PendingWrites:
     # ---- changes ----
 
     def add(self, number: int, reply: Callback) -> None:
-        """Everything up to this number has to be everywhere."""
+        """Call ``reply`` once the replicas have acknowledged everything up to this sequence number."""
         if self.blocked or self.followed or self.waiting:
             self.waiting.append((number, reply))
         else:
             reply()
 
     def answer(self) -> None:
-        """Some copy has come further."""
+        """Reply to the changes that all followed replicas have acknowledged."""
         waiting = self.waiting
         if not waiting or self.blocked:
             return
@@ -62,27 +74,30 @@ class PendingWrites:
     # ---- fsync ----
 
     def flush(self, number: int, reply: Callable[[str], None], local_only: bool) -> None:
-        """``local_only``: no other copy needs it."""
+        """Register an fsync. ``local_only`` means that no other replica has to perform it."""
         self.flushes[number] = _PendingFlush(reply, self._now, local_only=local_only)
 
     def on_local_flush(self, number: int) -> None:
-        """This copy's disk has it."""
+        """Record that an fsync has completed on the local disk."""
         self.flushes[number].here = self._now
         self.complete_flushes((number,))
 
     def flushed(self, peer: Peer, number: int) -> None:
-        """That copy's disk has it."""
+        """Record that an fsync has completed on another replica."""
         flush = self.flushes.get(number)
         if flush is not None:
             flush.flushed_nodes |= {peer.node}
             self.complete_flushes((number,))
 
     def fail_flush(self, number: int, error: str) -> None:
-        """No other copy can help."""
+        """Fail an fsync whose local error no other replica can compensate for."""
         self.flushes.pop(number).answer(error)
 
     def complete_flushes(self, numbers: Iterable[int] | None = None) -> None:
-        """All of them when the set has changed."""
+        """Reply to those of the given fsyncs that are complete.
+
+        By default, check all, as is needed after a set change.
+        """
         for number in list(self.flushes) if numbers is None else numbers:
             flush = self.flushes.get(number)
             if flush is None or flush.here == inf or self.blocked:
@@ -91,16 +106,16 @@ class PendingWrites:
                 del self.flushes[number]
                 flush.answer("")
 
-    # ---- patience ----
+    # ---- timeouts
 
     def tick(self, now: float) -> None:
-        """Since when does the oldest wait?"""
+        """Advance the clock, and note when the oldest waiting change was first seen."""
         self._now = now
         if self.waiting and self.waiting[0][0] != self._oldest[0]:
             self._oldest = (self.waiting[0][0], now)
 
     def is_stuck(self, now: float, limits: ReplicationLimits) -> bool:
-        """Does an fsync wait for this node's own disk, which should have answered long ago?"""
+        """Return whether an fsync has exceeded the timeout for the local disk."""
         return any(flush.here == inf and now - flush.started >= limits.stuck for flush in self.flushes.values())
 
     def oldest_waiting_for(self, peer: Peer) -> int | None:
@@ -111,7 +126,9 @@ class PendingWrites:
         return min((number for number, flush in done_here if not _has_flushed(peer, number, flush)), default=None)
 
     def is_slow(self, peer: Peer, now: float, limits: ReplicationLimits) -> bool:
-        """Does something that is done here wait for this copy longer than anything should?"""
+        """Return whether a request that is complete locally has waited for this replica longer than the slow
+        timeout.
+        """
         number, since = self._oldest
         if self.waiting and peer.done < number and now - since >= limits.slow_timeout:
             return True

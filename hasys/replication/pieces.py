@@ -1,4 +1,4 @@
-"""The bytes of large files during a join: compared by digest, a piece at a time, and sent where they differ."""
+"""Resync the data of large files by comparing digests block by block and sending the blocks that differ."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from hasys.replication.work import FileTransfer, ResyncCounters, extent_bytes, e
 
 
 class BlockResync:
-    """Of all files that are under way."""
+    """Transfers the data of all large files that one resync is working on."""
 
     def __init__(
         self,
@@ -23,9 +23,9 @@ class BlockResync:
         counters: ResyncCounters,
         on_file_done: Callable[[FileTransfer], None],
     ) -> None:
-        """``on_file_done``: nothing is left to do at it."""
+        """Create an empty queue. ``on_file_done`` is called for each file that has been completed."""
         self.pending_compares = 0
-        """Questions without an answer."""
+        """The number of comparisons that have no reply yet."""
         self._objects = objects
         self._send = send
         self._counters = counters
@@ -40,14 +40,19 @@ class BlockResync:
     def take(
         self, id: ObjectId, extents: Iterable[tuple[int, int]], size: int, is_new: bool, hard_linked: bool
     ) -> None:
-        """A file that both copies find. ``is_new``: the other one has none of its bytes; ``hard_linked``: it stays found."""
+        """Queue extents of a file that is located on both replicas.
+
+        ``is_new`` means that the other replica has none of its data. A ``hard_linked`` file stays located afterwards.
+        """
         self._counters.add_found(extent_bytes(extents, size))
         parts = [(start, end, True) for start, end in extent_ranges(extents, size)]
         file = self._active[id] = FileTransfer(id, parts[::-1], is_new, hard_linked)
         self._queue.append(file)
 
     def step(self, may_request: bool) -> int | None:
-        """Do a little. The bytes that were sent, at least 1; None: nothing can be done now."""
+        """Do a small amount of work. Return the number of bytes sent, at least 1, or None if nothing can be done
+        now.
+        """
         if self._differing:
             file, offset = self._differing.popleft()
             sent, file.written = self._send_block(file.id, offset), True
@@ -88,7 +93,7 @@ class BlockResync:
         self._send(CompareBlock(file.id, offset, size, digest))
 
     def _send_block(self, id: ObjectId, offset: int, is_new: bool = False) -> int:
-        """``is_new``: there are only zeros yet."""
+        """Read and send one block. With ``is_new``, the other replica has only zeros there, so zeros are not sent."""
         data = self._objects.read(id, offset, BLOCK_BYTES)
         if data if not is_new else data.lstrip(b"\0"):
             mtime = self._objects.get_state(id).attributes.mtime or 0
@@ -98,6 +103,7 @@ class BlockResync:
         return max(1, len(data))
 
     def _complete_operation(self, file: FileTransfer) -> None:
+        """Count one outstanding operation of a file as done, and finish the file after the last one."""
         file.open -= 1
         if not file.open:
             self._counters.files_done += 1
@@ -108,7 +114,7 @@ class BlockResync:
             self._on_file_done(file)
 
     def on_reply(self, message: CompareReply) -> None:
-        """To a question that was asked here."""
+        """Handle the reply to a block comparison."""
         file = self._active.get(message.id)
         if file is None:
             return
@@ -117,7 +123,7 @@ class BlockResync:
             self._complete_operation(file)
         elif message.size <= BLOCK_BYTES:
             self._differing.append((file, message.offset))
-        else:  # no hole there: piece by piece
+        else:  # not a hole on the other replica: compare it block by block
             self._counters.bytes_done -= message.size
             file.ranges.insert(0, (message.offset, message.offset + message.size, False))
             if file not in self._queue:
@@ -126,7 +132,7 @@ class BlockResync:
             self._complete_operation(file)
 
     def close(self) -> Iterable[ObjectId]:
-        """The join is over. What is still found."""
+        """Drop all queued work, and return the IDs of the files that are still located."""
         located = list(self._active)
         self._active.clear()
         self._queue.clear()

@@ -1,4 +1,4 @@
-"""What the writer and a joining copy both find for a while, so that they can name it by its id."""
+"""Track the objects that a resync has located on both replicas, so that messages can refer to them by ID."""
 
 from __future__ import annotations
 
@@ -11,29 +11,32 @@ from hasys.replication.port import ApplyError, DirEntry, ObjectStore
 
 
 class ObjectLocations:
-    """Of one join."""
+    """The objects that one resync has located."""
 
     def __init__(
         self, objects: ObjectStore, send: Callable[[ToReceiver], None], located: AbstractSet[ObjectId]
     ) -> None:
-        """``located``: ids that the writer may name at any time."""
+        """Start without any object. ``located`` holds the IDs that the primary may refer to at any time."""
         self.hard_links: dict[ObjectId, set[tuple[ObjectId, bytes]]] = {}
-        """Objects with several names, which stay found until the end, and where they were seen."""
+        """The names seen so far for each object with several hard links.
+
+        These objects stay located until the resync ends.
+        """
         self.located = located
         self._objects = objects
         self._send = send
 
     def locate(self, parent: ObjectId, entry: DirEntry) -> bool:
-        """Until :meth:`release`. False: it is not there any more."""
+        """Locate an entry on both replicas until :meth:`release`. Return False if it no longer exists."""
         try:
             self._objects.locate(entry.id, parent, entry.name)
         except ApplyError:
             return False
-        self._send(Located(entry.id, parent, entry.name))  # also what was located before: it may not have been there
+        self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
         return True
 
     def keep(self, parent: ObjectId, entry: DirEntry) -> None:
-        """Until the end, so that other names of it become links."""
+        """Locate a hard-linked entry until the resync ends, so that its other names become links."""
         if entry.id not in self.hard_links:
             try:
                 self._objects.locate(entry.id, parent, entry.name)
@@ -43,12 +46,16 @@ class ObjectLocations:
         self._send(Located(entry.id, parent, entry.name))
 
     def reset_hard_links(self) -> None:
-        """Names that were seen count no more: in a directory that the other copy lacks, it misses none of them."""
+        """Forget the names seen so far, after a failure.
+
+        The other replica reports no missing names for a directory that it lacks, so a name that was seen may not exist
+        there.
+        """
         for names in self.hard_links.values():
             names.clear()
 
     def release(self, id: ObjectId) -> None:
-        """Nothing is left to do there."""
+        """Release an object that has no work left, and let the other replica forget it unless it is still needed."""
         if id != ROOT:
             self._objects.forget(id)
             if id not in self.located and id not in self.hard_links:

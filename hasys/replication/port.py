@@ -1,7 +1,7 @@
-"""What the rules need of a copy, and what the file system needs of the rules.
+"""The interfaces between the replication protocol, a replica's storage and the FUSE file system.
 
-The real copy is :mod:`hasys.directories.disk`; the simulations have a model of one. All calls come from one thread, and
-all callbacks return to it.
+:mod:`hasys.directories.disk` implements the storage, and the simulations use a model of it. All calls come from one
+thread, and all callbacks run in that thread.
 """
 
 from __future__ import annotations
@@ -16,68 +16,68 @@ from hasys.model.errors import HasysError
 from hasys.replication.changes import Attributes, Change, ObjectId
 
 EXTENT_BYTES = 4 << 20
-"""Bytes of a file that are listed together."""
+"""The granularity at which the write-intent log records file data."""
 BLOCK_BYTES = 1 << 20
-"""Bytes of a file that are compared and sent together."""
+"""The size of the blocks in which a resync compares and sends file data."""
 SMALL_FILE_BYTES = 1 << 18
-"""A file that has no more bytes is compared with the names of its directory, and sent in one frame."""
+"""A file up to this size is compared as part of its directory listing, and is sent in one frame."""
 
 
 class ApplyError(HasysError):
-    """This copy cannot do what the writer's copy did."""
+    """This replica cannot perform an operation that succeeded on the primary."""
 
 
 class NoSpaceError(ApplyError):
-    """Its disk is full."""
+    """The replica's disk is full."""
 
 
 class IdMismatchError(ApplyError):
-    """A name belongs to another object than it does on the writer."""
+    """A name belongs to a different object than it does on the primary."""
 
 
 class DigestDepth(IntEnum):
-    """What a digest of an object speaks for."""
+    """What the digest of an object covers."""
 
     NONE = 0
-    """There is none."""
+    """No digest is computed."""
     ATTRIBUTES = 1
-    """All but its bytes."""
+    """Everything except file data."""
     DATA = 2
-    """The bytes of a small file, too."""
+    """The attributes, and the data of a small file."""
 
 
 @dataclass(slots=True)
 class DirEntry:
-    """A name in a directory."""
+    """A directory entry. The native fast path passes the fields by position."""
 
     name: bytes
     id: ObjectId
     mode: int
     links: int = 1
-    """How many names the object has; of a directory: 1."""
+    """The number of hard links, or 1 for a directory."""
     size: int = 0
-    """Of a regular file."""
+    """The size of a regular file, otherwise 0."""
     digest: bytes = b""
-    """Equal for equal objects."""
+    """A digest that is equal for equal objects."""
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectState:
-    """All of an object but its bytes."""
+    """The complete state of an object except its data."""
 
     id: ObjectId
     mode: int
     attributes: Attributes
-    """All of them; ``mode`` again without the type, and no size but of a regular file."""
+    """All attributes. Their ``mode`` excludes the file type, and only a regular file has a size."""
     device: int = 0
     target: bytes = b""
     xattrs: tuple[tuple[bytes, bytes], ...] = ()
-    """In the order of their names, without those that are the copy's own."""
+    """The extended attributes, sorted by name, excluding those that are private to the replica."""
 
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """Where an object lies."""
+    """The directory and the name of an object, and its number of hard links."""
 
     parent: ObjectId
     name: bytes
@@ -85,32 +85,38 @@ class Location:
 
 
 class ObjectStore(Protocol):
-    """What lies in the directory. Each call is done when it returns, though not yet on the disk.
+    """The files and directories of a replica, addressed by ID.
 
-    An object is *found* between :meth:`locate` and :meth:`forget`, whatever happens to its names in between: also when
-    the last one is removed. What :meth:`apply` made is found too. ROOT and ASIDE always are.
+    An operation has taken effect when it returns, but is not yet durable.
+
+    An object is *located* between :meth:`locate` and :meth:`forget`, whatever happens to its names in between, even if
+    the last one is removed. An object that :meth:`apply` has created is located too. ``ROOT`` and ``STAGING`` are
+    always located.
     """
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """From now on ``id`` is found, until its own :meth:`forget`. Raises :class:`ApplyError` if it is not there."""
+        """Make an object addressable by its ID until a matching :meth:`forget`.
+
+        Raises :class:`ApplyError` if the name does not belong to that object.
+        """
 
     def forget(self, id: ObjectId) -> None:
-        """Undo one :meth:`locate`, or that it was made here."""
+        """Release the reference from one :meth:`locate`, or from the creation of the object."""
 
     def location(self, id: ObjectId) -> Location | None:
-        """Where something that is found lies, or a directory above it; None: it has no name, or is the root.
+        """Return the location of a located object or of one of its ancestors, or None if it has no name or is the root.
 
-        Of several names it is the one by which it was found; another one only when that is gone.
+        For an object with several names, this is the name by which it was located, for as long as that name exists.
         """
 
     def apply(self, change: Change) -> None:
-        """Raises :class:`ApplyError`, and has changed nothing then."""
+        """Apply a change. Raises :class:`ApplyError`, in which case nothing has changed."""
 
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
-        """What has this name."""
+        """Return the entry with this name, or None if there is none."""
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
-        """Without what belongs to the copy itself; ``directories_only``: only those of directories."""
+        """Return the names in a directory, excluding the replica's private files."""
 
     def entries(
         self,
@@ -119,71 +125,90 @@ class ObjectStore(Protocol):
         depth: DigestDepth = DigestDepth.NONE,
         adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
     ) -> Sequence[DirEntry]:
-        """What has these names, or all. What has no id gets one: the ``adoptable`` one of its name if the digest there
-        (``ATTRIBUTES``) is its own, else a new one (:func:`.ids.found`)."""
+        """Return the entries with these names, or all entries of the directory.
+
+        An object without an ID gets one. It adopts the ID that ``adoptable`` has for its name if the ``ATTRIBUTES``
+        digest there matches its own. Otherwise it gets a new ID from :func:`hasys.replication.ids.preexisting_id`.
+        """
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        """Return the names whose objects have no id yet and are not empty. Replication did not create them."""
+        """Return the names whose objects have no ID yet and are not empty. Replication did not create them."""
 
     def is_empty(self) -> bool:
-        """Return whether the replica holds no object at all, ASIDE included."""
+        """Return whether the replica holds no object at all, including in the staging directory."""
 
     def get_state(self, id: ObjectId) -> ObjectState:
-        """Raises :class:`ApplyError` when there is no such object."""
+        """Return the state of a located object. Raises :class:`ApplyError` if there is no such object."""
 
     def read(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """Shorter at the end of the file."""
+        """Read file data. The result is shorter than ``size`` at the end of the file."""
 
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
-        """16 bytes that stand for what :meth:`read` would give: BLAKE2b on the disk."""
+        """Return a 16-byte digest of the data that :meth:`read` would return. The disk implementation uses BLAKE2b."""
 
     def seek_data(self, id: ObjectId, offset: int) -> int:
-        """Where a file has something else than a hole, from there on; its end if there is nothing more."""
+        """Return the first offset at or after ``offset`` that is not in a hole, or the end of the file if there is
+        none.
+        """
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        """:meth:`read_small_file` will be asked for these files: the disk may begin to read."""
+        """Let the disk start to read files that :meth:`read_small_file` is about to be called for."""
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        """A small file with all of its bytes; None: it is none, or something else has that name now."""
+        """Return the state and the data of a small file, or None if it is not one or its name now belongs to another
+        object.
+        """
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
-        """Make such a file, which is not found then; False: something has that name. Raises :class:`ApplyError`."""
+        """Create a file with this state and data, without locating it. Return False if the name is in use.
+
+        Raises :class:`ApplyError`.
+        """
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """Delete what lies in ASIDE under these names, which may take its time, but for what is found or has something
-        in it that is. Returns what is not in ASIDE any more."""
+        """Delete the named objects from the staging directory, and return the names that are no longer there.
+
+        An object that is located, or that contains a located object, is skipped. The deletion may finish in the
+        background.
+        """
 
     def clear_staging(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
-        """Empty ASIDE. What lies there is kept under this name for the operator, or deleted if the name is empty.
-        ``original_paths``: where it lay, by the names that it has in ASIDE. Returns the folders that have it now.
+        """Empty the staging directory, and return the backup directories that now hold its contents.
 
-        Once the next :meth:`sync` is done, nothing of it is ever found in ASIDE again; deleting may take its time.
-        Located objects lose the names that they had there. Raises :class:`ApplyError`, and has moved nothing then.
+        The contents are preserved for the administrator under ``backup_label``, or deleted if the label is empty.
+        ``original_paths`` maps staged names to the paths that the objects had before.
+
+        After the next :meth:`sync`, none of the contents can reappear in the staging directory, although the deletion
+        may take longer. Located objects lose the names that they had there. Raises :class:`ApplyError`, in which case
+        nothing has moved.
         """
 
     def has_backup(self, directory: str) -> bool:
-        """Return whether a directory that :meth:`clear_staging` returned still exists."""
+        """Return whether a backup directory that :meth:`clear_staging` returned still exists."""
 
     def fsync_blocking(self, id: ObjectId) -> None:
-        """Write a file and its name to the disk before returning. Raises :class:`ApplyError`."""
+        """Write a file and its name to disk before returning. Raises :class:`ApplyError`."""
 
     def sync(self, on_done: Callable[[str], None]) -> None:
-        """Write back everything that was done so far; ``on_done`` hears "" or what failed. Returns at once."""
+        """Start to flush all earlier changes to disk.
+
+        ``on_done`` receives an error message, or an empty string on success.
+        """
 
     def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
-        """The same for one object, as fsync(2) and fdatasync(2) do."""
+        """Start to flush one object, like fsync(2) or fdatasync(2). ``on_done`` is called as for :meth:`sync`."""
 
 
 @dataclass(frozen=True, slots=True)
 class TouchedDirectory:
-    """Names in a directory, and the attributes of what lies directly in it."""
+    """The entries of a directory, and the attributes of the objects directly in it."""
 
     directory: ObjectId
 
 
 @dataclass(frozen=True, slots=True)
 class TouchedRange:
-    """Bytes of a file, and with them its size and its times. Length 0: its attributes alone."""
+    """A byte range of a file, together with the file's size and times. A length of 0 covers only the attributes."""
 
     id: ObjectId
     offset: int
@@ -191,40 +216,44 @@ class TouchedRange:
 
 
 Touched: TypeAlias = TouchedDirectory | TouchedRange
-"""What a change is about to make different.
+"""The part of a replica that a change is about to modify.
 
-====================================  ======================================================================
-a name comes or goes                  ``TouchedDirectory`` of the directory, of both for a rename
-another name for an object (link)     also ``TouchedDirectory`` of the directory where the object was found
-bytes, size                           ``TouchedRange``: for a new size everything between the old one and the new one
-attributes, extended attributes       ``TouchedDirectory`` of its directory; also ``Bytes(id, 0, 0)`` if it has more names than one
-====================================  ======================================================================
+* Adding or removing a name touches its directory. A rename touches both directories.
+* A hard link also touches the directory in which the object was located.
+* A write touches its range. A change of size touches the range between the old and the new size.
+* A change of attributes or extended attributes touches the object's directory. If the object has several names, it also
+  touches ``TouchedRange(id, 0, 0)``.
 """
 
 
 class Replicator(Protocol):
-    """The other copies, as the file system sees them around each change."""
+    """The replication hooks that the file system calls around each change."""
 
     def new_id(self) -> ObjectId:
-        """For an object that is about to be made."""
+        """Return the ID for an object that is about to be created."""
 
     def before_change(self, touched: Sequence[Touched], proceed: Callable[[], None]) -> None:
-        """Before a change. ``proceed`` is called once the disk knows that this may differ, mostly at once.
+        """Call ``proceed`` once the write-intent log covers the touched parts, which is usually at once.
 
-        It makes the change on the disk and calls :meth:`after_change` before it returns.
+        ``proceed`` makes the change on the local disk and calls :meth:`after_change` before it returns.
         """
 
     def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
-        """After it was done here, with what really happened: ``reply`` is called when every needed copy has it.
+        """Replicate the changes that were actually made, and call ``reply`` once every required replica has them.
 
-        Nothing is told of objects without a name. What failed and changed nothing needs no call.
+        Changes to objects without a name are not reported. An operation that failed without changing anything needs no
+        call.
         """
 
     def unsure(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
-        """A change of a file failed halfway: its present state, and that of these bytes, is sent before the answer."""
+        """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
-        """fsync: ``reply`` hears "" when all that went before is on the disk of every needed copy."""
+        """Fsync an object on every required replica.
+
+        ``reply`` receives an empty string once all earlier changes to the object are on their disks, or else an error
+        message.
+        """
 
     def forget(self, id: ObjectId) -> None:
-        """The kernel has forgotten the object: it will not be named again before it is looked up anew."""
+        """Report that the kernel has forgotten an object. It is not referred to again until its next lookup."""

@@ -1,4 +1,4 @@
-"""A copy that follows a writer. One link counts at a time."""
+"""The secondary side of replication: a replica that follows a primary over one active connection at a time."""
 
 from __future__ import annotations
 
@@ -15,21 +15,26 @@ from hasys.replication.session import ReceiverSession
 
 
 class Receiver:
-    """One end of each link, for the worker, as long as this node does not write.
+    """Manages the incoming connections of a replica while this node is not the primary.
 
-    The worker hands in what arrives with :meth:`received`, and calls :meth:`rest` when nothing more is there to read.
+    The worker passes each incoming frame to :meth:`on_message`, and calls :meth:`on_idle` when nothing more can be
+    read.
     """
 
     def __init__(self, replica: LocalReplica, on_ended: Callable[[str], None], spool: Spool | None = None) -> None:
-        """``on_ended``: this copy's life is over, and why; ``spool``: for the rounds of a copy that is behind."""
+        """Create the receiver, and resume any batch that is already spooled.
+
+        ``on_ended`` is called with the reason when the replica's incarnation ends. ``spool`` holds the batches of an
+        asynchronous replica.
+        """
         self.replica = replica
         self.stop_reason = ""
         self.on_backup: Callable[[Sequence[str]], None] = lambda _directories: None
-        """Hears where a join has kept files that only this copy had."""
+        """Called with the backup directories in which a resync has preserved files that only this replica had."""
         self._on_ended = on_ended
         self._session: ReceiverSession | None = None
         self._pending_session: ReceiverSession | None = None
-        """It has not said yet who it is."""
+        """A connection that has not completed its handshake yet."""
         self.async_receiver: AsyncReceiver | None = None
         if spool is not None:
             self.async_receiver = AsyncReceiver(
@@ -38,11 +43,14 @@ class Receiver:
             self.async_receiver.resume()
 
     def work(self) -> bool:
-        """Do a little of what is left; False: there is nothing."""
+        """Do one step of applying a batch. Return False if there is nothing to do."""
         return self.async_receiver is not None and not self.stop_reason and self.async_receiver.work()
 
     def on_connected(self, link: Link) -> None:
-        """A writer has connected. It takes the place of an earlier one as soon as it has shown that it is not older."""
+        """Accept a connection from a primary.
+
+        It replaces the active one once the handshake shows that it is not stale.
+        """
         if self.stop_reason:
             link.close(self.stop_reason)
         else:
@@ -51,30 +59,32 @@ class Receiver:
             self._pending_session = ReceiverSession(self, link)
 
     def on_message(self, link: Link, number: int, message: ToReceiver) -> None:
-        """A frame from a writer."""
+        """Pass a frame from a primary to its session."""
         session = self._session_of(link)
         if session is not None:
             session.on_message(number, message)
 
     def fast_path_session(self, link: Link) -> object:
-        """The session whose next bytes of files may be written at once; None: they go through :meth:`on_message`."""
+        """Return the session if the fast path may apply its writes directly, or None if they need
+        :meth:`on_message`.
+        """
         session = self._session
         return session if session is not None and session.link is link and session.can_use_fast_path() else None
 
     def on_idle(self, link: Link) -> None:
-        """Nothing more has arrived: confirm what was done."""
+        """Acknowledge what has been applied, because no more frames have arrived."""
         session = self._session_of(link)
         if session is not None:
             session.acknowledge()
 
     def on_disconnected(self, link: Link) -> None:
-        """Nothing comes from there any more."""
+        """End the session of a connection that has broken."""
         session = self._session_of(link)
         if session is not None:
             session.end()
 
     def on_failed(self, reason: str) -> None:
-        """The disk failed: what was not written back may be gone."""
+        """Stop after a disk failure, which may have lost data that was not written back, and notify the primary."""
         if not self.stop_reason:
             if self._session is not None:
                 self._session.send(ReplicaFailed(reason))
@@ -82,19 +92,20 @@ class Receiver:
             self._on_ended(reason)
 
     def stop(self, reason: str) -> None:
-        """Serve nobody any more: this node is about to write, or the worker ends."""
+        """Stop following any primary, because this node is about to become the primary or the worker is exiting."""
         self.stop_reason = reason
         for session in (self._session, self._pending_session):
             if session is not None:
                 session.close(reason)
 
     def back_up_staged(self) -> None:
-        """Keep what an interrupted resync left aside, because this replica is about to write.
+        """Preserve the objects that an interrupted resync left staged, because this replica is about to become the
+        primary.
 
-        Some of these objects were on their way to another name, and no writer will send them again.
+        Some of these objects were on their way to another name, and no primary will send them again.
         """
         objects = self.replica.objects
-        with suppress(ApplyError):  # on a full disk they stay aside; that must not prevent the start
+        with suppress(ApplyError):  # on a full disk they stay staged; that must not prevent the start
             if objects.list_names(STAGING):
                 self.on_backup(
                     ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True).finish(
@@ -109,11 +120,11 @@ class Receiver:
         return session if session is not None and session.link is link else None
 
     def is_active(self, session: ReceiverSession) -> bool:
-        """Is it the one whose messages are carried out?"""
+        """Return whether this session is the one whose messages are applied."""
         return session is self._session
 
     def activate(self, session: ReceiverSession) -> None:
-        """This session is the one that counts."""
+        """Make this session the active one, and close the previous one."""
         if self._session is not None and self._session is not session:
             self._session.close("another writer has come")
         self._session, self._pending_session = session, None

@@ -1,9 +1,12 @@
-"""What the writer does for a copy at another site: now and then it sends what has changed, as it was at one moment.
+"""The primary's side of asynchronous replication to another site.
 
-Nothing waits for that copy. How everything is that was marked is packed on this node's disk while the application goes
-on; what it changes meanwhile is packed again, until so little is left that one turn does it. That moment is a
-checkpoint. The parcel then travels as fast as the line is, and becomes the copy's state once the checkpoint is good on
-every copy of the set.
+The primary periodically sends a batch that holds all changes up to one point in time. No write waits for the remote
+replica.
+
+The current state of the dirty set is written to a local spool while the application continues. Whatever the application
+changes in the meantime is spooled in further passes, until the rest is small enough for one event loop iteration. That
+iteration also starts a checkpoint. The spool is then sent as fast as the WAN link allows. The remote replica applies it
+once the checkpoint is durable on every in-sync replica.
 """
 
 from __future__ import annotations
@@ -25,121 +28,127 @@ from hasys.replication.wire import pack
 from hasys.replication.work import ALL_EXTENTS
 
 FINAL_PASS_BYTES = 8 << 20
-"""Bytes that are read in one turn, while the application waits; more if the packing was interrupted so often."""
+"""The data that the final pass may read while the application waits. The limit grows by this much with every pass."""
 MAX_DIRTY_MARKS = 1 << 20
-"""Marks that are kept in memory; with more the lists on the disk have to do."""
+"""The maximum size of the dirty set in memory. A larger one is dropped and later rebuilt from the write-intent log."""
 MAX_OBJECT_ID: ObjectId = b"\xff" * 16
-"""No object has a greater id."""
+"""An ID that no object exceeds."""
 MESSAGES_PER_STEP = 16
-"""Of a parcel that go out in one turn."""
+"""The number of spooled messages that one step sends."""
 UNKNOWN_CHECKPOINT = Checkpoint(b"", b"")
-"""Of a copy that has a whole state, though no list tells which."""
+"""The checkpoint of a replica that is consistent, but whose state matches no log segment."""
 NO_SPOOL_SPACE_REASON = "the disk here has no room to pack what has changed"
 
 
 class BatchPhase(IntEnum):
-    """Of the present round."""
+    """The phase of the current batch."""
 
     IDLE = 0
     COMPARING = 1
-    """The copy compares what may differ."""
+    """The remote replica compares the ranges that may differ."""
     SPOOLING = 2
     SENDING = 3
-    """The parcel is whole, and on its way."""
+    """The spool is complete and is being sent."""
     AWAITING_CHECKPOINT = 4
-    """All of it is there; some copy of the set does not have that state on its disk yet."""
+    """Everything has been sent, but the checkpoint is not durable on every in-sync replica yet."""
     APPLYING = 5
 
 
 @dataclass(frozen=True, slots=True)
 class SenderContext:
-    """What a round needs of the writer."""
+    """The services of the primary that an :class:`AsyncSender` uses."""
 
     replica: LocalReplica
     spool: Spool
     checkpoint: Callable[[], Checkpoint]
-    """Opens a list on all copies of the set, in this turn."""
+    """Starts a checkpoint on all in-sync replicas in the current event loop iteration."""
     is_durable: Callable[[bytes], bool]
-    """That list is good on all of them."""
+    """Returns whether the named checkpoint is durable on all in-sync replicas."""
     repeat_checkpoint: Callable[[], object]
-    """A checkpoint more: some copy was not there at the last one."""
+    """Starts another checkpoint, because some replica missed the previous one."""
     generation: Callable[[], int]
     random_bytes: Callable[[int], bytes]
     clock: Callable[[], int]
-    """Nanoseconds since 1970."""
+    """Returns the time in nanoseconds since the epoch."""
 
 
 class AsyncSender:
-    """Of one copy, as long as this node writes. Fits :class:`hasys.replication.stream.ChangeWatcher`."""
+    """Sends batches to one asynchronous replica for as long as this node is the primary.
+
+    Implements :class:`hasys.replication.stream.ChangeWatcher`.
+    """
 
     def __init__(self, context: SenderContext) -> None:
         self.phase = BatchPhase.IDLE
         self.replicated_until = 0
-        """The copy is as the writer's was at this time, in nanoseconds since 1970; 0: it is not whole, or not known."""
+        """The time at which the primary had the remote replica's state, in nanoseconds since the epoch.
+
+        It is 0 if the replica is inconsistent or its state is unknown.
+        """
         self.last_error = ""
-        """Why the last round came to nothing."""
+        """The reason why the last batch failed."""
         self.urgent = False
-        """Nothing will change any more: the last round begins at once."""
+        """Whether the application has stopped, so that the last batch starts at once."""
         self.bytes_left = 0
-        """Bytes of the parcel that are still to be sent."""
+        """The number of spooled bytes that remain to be sent."""
         self._context = context
         self._objects = context.replica.objects
         self._peer: Peer | None = None
         self._base: Checkpoint | None = None
-        """The copy's last whole state."""
+        """The checkpoint of the remote replica's last consistent state."""
         self._max_id: ObjectId = b""
-        """It may lack objects with greater ids."""
+        """The remote replica may lack objects with a greater ID."""
         self._dirty: DirtySet | None = None
-        """Since the base, or since the moment of the round that is under way."""
+        """The changes since the base checkpoint, or since the latest pass of the current batch."""
         self._passes: list[DirtySet] = []
-        """What that round has, should it come to nothing."""
+        """The dirty sets of the current batch's passes. They are merged back if the batch fails."""
         self._recovery: DirtySetRecovery | None = None
         self._filter: BlockFilter | None = None
         self._builder: BatchBuilder | None = None
         self._commit: CommitBatch | None = None
         self._clean_at = 0
-        """When nothing had changed yet, in nanoseconds since 1970."""
+        """The last time at which nothing had changed since the base checkpoint, in nanoseconds since the epoch."""
         self._unchanged_sent_at = self._waiting_since = 0.0
         self._batch_started_at: float | None = None
         self._batch_name = b""
         self._progress_known = False
-        """The copy has said how much of this round it has."""
+        """Whether the remote replica has reported how much of this batch it has."""
         self._unspooled_count = 0
-        """Messages that went out before those of the parcel."""
+        """The number of messages that were sent directly, ahead of the spooled ones."""
         self._bypass_spool = self._spool_full = False
         self._unsent: Iterator[ToReceiver] = iter(())
 
-    # ---- what changes ----
+    # ---- changes
 
     def on_change(self, change: Change) -> None:
-        """See the port."""
+        """Add a change to the dirty set."""
         if self._dirty is not None:
             self._dirty.on_change(change)
             if self._recovery is not None and type(change) is Renamed:
                 self._recovery.on_rename(change)
 
     def wrote(self, id: ObjectId, offset: int, size: int) -> None:
-        """See the port."""
+        """Add a write from the native fast path to the dirty set."""
         if self._dirty is not None:
             self._dirty.wrote(id, offset, size)
 
     def defer_write(self, change: Written) -> None:
-        """Bytes do not go to a copy that joins for the first time as they are written, but with its first round."""
+        """Mark a write for the first batch instead of sending it, while the remote replica is being resynced."""
         if self._dirty is None:
             self._dirty = DirtySet(self._objects)
         self._dirty.on_change(change)
 
-    # ---- the copy ----
+    # ---- the remote replica
 
     def is_current(self) -> bool:
-        """Nothing has changed since its last whole state."""
+        """Return whether the remote replica is connected and nothing has changed since its last consistent state."""
         idle = self.phase == BatchPhase.IDLE and self._recovery is None
         return (
             idle and self._peer is not None and self._base is not None and self._dirty is not None and not self._dirty
         )
 
     def possible_checkpoints(self) -> tuple[Checkpoint, ...]:
-        """That the copy may have now."""
+        """Return the checkpoints at which the remote replica may currently be."""
         pending = self._commit.checkpoint if self._commit is not None else None
         return tuple(
             checkpoint
@@ -148,14 +157,19 @@ class AsyncSender:
         )
 
     def on_resynced(self, peer: Peer, max_id: ObjectId) -> None:
-        """It has everything for the first time, but bytes that were skipped. From now on all changes are marked."""
+        """Take over a replica that a resync has filled, except for the deferred writes.
+
+        All later changes are marked.
+        """
         self._abort_batch("")
         self._peer, self._max_id, self._base = peer, max_id, None
         if self._dirty is None:
             self._dirty = DirtySet(self._objects)
 
     def on_connected(self, peer: Peer, common: Checkpoint) -> None:
-        """It is as this one was when that list was opened; or :data:`UNKNOWN_CHECKPOINT`."""
+        """Take over a consistent replica that is at the checkpoint ``common``, which may be
+        :data:`UNKNOWN_CHECKPOINT`.
+        """
         if self._commit is not None and common.name == self._commit.checkpoint.name:
             self._complete_batch(self._commit)
         elif self._base is None or common == UNKNOWN_CHECKPOINT or common.name != self._base.name:
@@ -166,7 +180,7 @@ class AsyncSender:
             self._query_progress()
 
     def on_disconnected(self) -> None:
-        """The connection broke. The rest of a parcel goes out by the next one."""
+        """Handle a broken connection. The rest of a completed spool is sent on the next connection."""
         self._peer = None
         if self.phase == BatchPhase.COMPARING or self._recovery is not None:
             self._drop_dirty_set()
@@ -174,20 +188,20 @@ class AsyncSender:
             self._abort_batch("")
 
     def _drop_dirty_set(self) -> None:
-        """The lists know it, too."""
+        """Discard the dirty set, which can be rebuilt from the write-intent log."""
         if self._dirty is not None:
             self._dirty.close()
         self._dirty = self._recovery = self._filter = None
 
     def reset(self) -> None:
-        """Nothing is known of the copy."""
+        """Discard everything that is known about the remote replica."""
         self._abort_batch("")
         self._drop_dirty_set()
         self._base = self._peer = self._batch_started_at = None
         self.replicated_until = self._clean_at = 0
 
     def on_durable(self, name: bytes) -> bool:
-        """The copy is as the round has it. False: it is not about that."""
+        """Complete the current batch if the named checkpoint belongs to it, and return whether it does."""
         if self._commit is None or self._commit.checkpoint.name != name:
             return False
         self._complete_batch(self._commit)
@@ -201,12 +215,12 @@ class AsyncSender:
         self._passes.clear()
 
     def on_rejected(self, reason: str) -> None:
-        """There is no room for it at the copy."""
+        """Abort the current batch, because the remote replica has no space for it."""
         if self.phase != BatchPhase.IDLE:
             self._abort_batch(reason)
 
     def _abort_batch(self, reason: str) -> None:
-        """What it had is a part of the next one."""
+        """Abort the current batch, and merge its changes into the next one."""
         self._end_batch(reason)
         for dirty in self._passes:
             if self._dirty is not None:
@@ -221,10 +235,10 @@ class AsyncSender:
         self._spool_full = False
         self._context.spool.clear()
 
-    # ---- time ----
+    # ---- scheduling
 
     def tick(self, now: float, limits: ReplicationLimits) -> None:
-        """Begin a round when it is time."""
+        """Start a batch when one is due, and keep the replication time up to date while nothing changes."""
         dirty, idle = self._dirty, self.phase == BatchPhase.IDLE
         if self.phase != BatchPhase.AWAITING_CHECKPOINT:
             self._waiting_since = now
@@ -252,7 +266,9 @@ class AsyncSender:
             self._start_batch()
 
     def _start_recovery(self, peer: Peer) -> None:
-        """By the lists: this node has not marked what changed since."""
+        """Rebuild the dirty set from the write-intent log, because this node has not tracked the changes since the
+        base.
+        """
         assert self._base is not None
         self._dirty = DirtySet(self._objects)
         if self._base == UNKNOWN_CHECKPOINT:
@@ -270,14 +286,14 @@ class AsyncSender:
         self._filter = BlockFilter(self._objects, self._dirty, max_remote_id, self._send_unspooled, self._send_message)
 
     def _query_progress(self) -> None:
-        """How much of this round does the copy have?"""
+        """Announce the batch, and ask the remote replica how much of it has already arrived."""
         self._progress_known = False
         self._send_message(BeginBatch(self._batch_name))
 
-    # ---- work ----
+    # ---- steps
 
     def step(self, limits: ReplicationLimits) -> int | None:
-        """Do a little: so many bytes; None: nothing can be done now."""
+        """Do a small amount of work. Return the number of bytes processed, or None if nothing can be done now."""
         if self._recovery is not None:
             size = self._recovery.step()
             if size is None:
@@ -312,14 +328,14 @@ class AsyncSender:
         return size
 
     def on_compare_reply(self, message: CompareReply) -> None:
-        """An answer of the copy."""
+        """Handle the reply to a block comparison."""
         if self._filter is not None:
             self._filter.on_reply(message)
 
-    # ---- packing ----
+    # ---- spooling
 
     def _start_pass(self) -> BatchBuilder:
-        """All that was marked until now. What the disk here has no room for goes out at once."""
+        """Start a pass over everything that is dirty now. A pass that does not fit into the spool is sent directly."""
         dirty, self._dirty = self._dirty, DirtySet(self._objects)
         assert dirty is not None
         self._passes.append(dirty)
@@ -353,10 +369,10 @@ class AsyncSender:
         return size or 1
 
     def _run_final_pass(self) -> None:
-        """The moment: what is left is packed in this turn."""
+        """Spool the remaining changes and start the batch's checkpoint, all in the current event loop iteration."""
         context, builder = self._context, self._start_pass()
         if self._bypass_spool:
-            return None  # the disk is fuller than it was: it goes out first
+            return None  # free space has shrunk, so this pass is sent directly first
         while builder.step() is not None:
             pass
         if self._spool_full:
@@ -369,7 +385,7 @@ class AsyncSender:
     # ---- sending ----
 
     def on_progress(self, message: BatchProgress) -> None:
-        """So many messages of the round are there."""
+        """Resume sending from the number of messages that the remote replica reports."""
         if message.name != self._batch_name or self._progress_known:
             return
         self._progress_known = True
@@ -380,7 +396,7 @@ class AsyncSender:
 
     def _send_from(self, count: int) -> None:
         if count < self._unspooled_count:
-            return self._abort_batch("")  # what went out before the parcel is gone
+            return self._abort_batch("")  # the unspooled messages were lost and cannot be repeated
         self.phase = BatchPhase.SENDING
         self._unsent = islice(self._context.spool.read(), count - self._unspooled_count, None)
         return None

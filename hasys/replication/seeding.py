@@ -1,6 +1,7 @@
-"""What a copy that is behind may lack by the lists on the disk: for a writer that did not mark it, as it began later.
+"""Rebuild the dirty set of an asynchronous replica from the write-intent log.
 
-The lists name directories and extents. Whatever is newer than the common list lies below a listed directory.
+A primary needs this if it started after the replica's last batch, and so has not tracked the changes since. The log
+names directories and extents. Every object that is newer than the common checkpoint is below a logged directory.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from hasys.replication.port import ApplyError, DirEntry, ObjectStore
 from hasys.replication.work import ALL_EXTENTS, ResyncPlan, extent_ranges
 
 ITEMS_PER_STEP = 64
-"""Entries of a directory in one turn."""
+"""The number of directory entries that one step processes."""
 
 
 class DirtySetRecovery:
-    """Marks all of that, while the application goes on."""
+    """Marks everything that the log names as dirty, in small steps, while the application continues."""
 
     def __init__(
         self, objects: ObjectStore, dirty: DirtySet, common: Checkpoint, records: Iterable[IntentRecord]
@@ -30,15 +31,15 @@ class DirtySetRecovery:
         self._plan = ResyncPlan(records)
         self._seen: set[ObjectId] = set()
         self._stack: list[tuple[ObjectId, bool]] = []
-        """Directories to look into; and whether all that lies there is new."""
+        """The directories still to scan, each with whether all its contents are new."""
         self._steps = self._run()
 
     def step(self) -> int | None:
-        """Do a little; None: nothing is left."""
+        """Do a small amount of work. Return None when the recovery is complete."""
         return next(self._steps, None)
 
     def on_rename(self, change: Renamed) -> None:
-        """Something moves while this goes on: it must not slip from what is still to be seen to what was."""
+        """Make sure that a concurrent rename does not move an unvisited object into a part that is already done."""
         for id, parent, name in ((change.id, change.to, change.new), (change.replaced, change.parent, change.name)):
             if id and (change.exchange or id == change.id):
                 entry = self._objects.entry(parent, name)
@@ -50,7 +51,7 @@ class DirtySetRecovery:
         while self._stack:
             yield from self._scan_directory(*self._stack.pop())
         not_found = {id for id, work in self._plan.work.items() if work.hard_linked and id not in self._seen}
-        if not_found:  # it may lie where no list says
+        if not_found:  # a hard-linked file may be in a directory that no record names
             yield from self._search_tree(not_found)
 
     def _scan_directory(self, directory: ObjectId, is_new: bool) -> Iterator[int]:
@@ -74,11 +75,11 @@ class DirtySetRecovery:
                         self._dirty.name(directory, entry.name)
                     self._visit_entry(directory, entry, is_new)
                 yield 1
-        except ApplyError:  # removed meanwhile
+        except ApplyError:  # removed in the meantime
             return
 
     def _visit_entry(self, parent: ObjectId, entry: DirEntry, is_new: bool) -> None:
-        """Is there something to do at it, or below?"""
+        """Mark an entry if it is new or logged, and queue a directory that may contain such entries."""
         id, work = entry.id, self._plan.work.get(entry.id)
         is_new |= id > self._common.max_id
         if id in self._seen or not (is_new or work is not None or id in self._plan.children):
@@ -92,16 +93,15 @@ class DirtySetRecovery:
             file = self._dirty.mark_object(id)
             if S_ISREG(entry.mode):
                 size = self._objects.get_state(id).attributes.size or 0
-                file.layout_changes.append(
-                    AttributesChanged(id, Attributes(size=size))
-                )  # it may have been longer since
+                # it may have been longer at some point
+                file.layout_changes.append(AttributesChanged(id, Attributes(size=size)))
                 extents = [(0, ALL_EXTENTS)] if is_new or work is None else work.extents
                 for start, end in extent_ranges(extents, size):
                     self._dirty.mark_range(id, start, end)
         self._objects.forget(id)
 
     def _search_tree(self, not_found: set[ObjectId]) -> Iterator[int]:
-        """Everywhere."""
+        """Search the whole tree for these objects."""
         stack, seen = [ROOT], set[ObjectId]()
         while stack and not_found:
             directory = stack.pop()

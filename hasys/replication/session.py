@@ -1,7 +1,8 @@
-"""What one writer does with a copy that follows: everything in the order in which it comes.
+"""The receiver's side of one connection from a primary.
 
-A whole copy that cannot do something stops there, since what comes later must not be done without it; during a join the
-writer is told, and sends what is missing.
+Messages are processed strictly in order. An in-sync replica that cannot apply a message closes the connection, because
+later messages may depend on it. During a resync, the receiver reports the failure instead, and the primary sends what
+is missing.
 """
 
 from __future__ import annotations
@@ -66,29 +67,33 @@ _CHANGE_TYPES = frozenset(get_args(Change))
 _BATCH_TYPES = frozenset(
     (Located, PutObject, Written, AttributesChanged, Allocated, FullListing, AbsentNames, CommitBatch)
 )
-"""Of what a round consists."""
+"""The message types that make up a batch."""
 NO_SPOOL_SPACE_REASON = "there is no room for the next round"
 
 
 class SessionOwner(Protocol):
-    """The copy, whichever writer it listens to."""
+    """The receiver, as its sessions see it."""
 
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     on_backup: Callable[[Sequence[str]], None]
 
     def is_active(self, session: ReceiverSession) -> bool:
-        """Is it the one whose messages are carried out?"""
+        """Return whether this session is the one whose messages are applied."""
 
     def activate(self, session: ReceiverSession) -> None:
-        """This session is the one that counts."""
+        """Make this session the active one, and close the previous one."""
 
     def on_failed(self, reason: str) -> None:
-        """The disk failed: what was not written back may be gone."""
+        """Report a disk failure, which may have lost data that was not written back."""
 
 
 class ReceiverSession:
-    """What one writer does with this copy."""
+    """Applies the messages of one primary to the local replica.
+
+    The native fast path accesses ``done`` (the last sequence number processed), ``confirmed`` (the last one
+    acknowledged) and :meth:`flushed` by name.
+    """
 
     def __init__(self, owner: SessionOwner, link: Link) -> None:
         self.link = link
@@ -98,29 +103,33 @@ class ReceiverSession:
         self._objects = owner.replica.objects
         self._located = LocatedObjects(self._objects)
         self._resync: ResyncReceiver | None = None
-        """Only during a join."""
+        """The resync in progress, if any."""
         self._helper: ResyncReceiver | None = None
         self._open = True
         self._paused = False
-        """Something has to be on the disk before the next message is looked at."""
+        """Whether a disk write has to complete before the next message is processed."""
         self._draining = False
         self._queue: deque[tuple[int, ToReceiver]] = deque()
         self.done = 0
         self.confirmed = 0
         self._failure_count = 0
         self._primary_has_all = False
-        """All that this copy ever confirmed: there is nothing to set aside."""
+        """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
         self._primary_timeline = ""
         self._no_space_error = ""
-        """The error of a full disk in this round of a resync. Later failures follow from it, and are reported as it."""
-        self._verifying = False
-        """Whether the writer has started a comparison on this connection."""
-        self._mismatches: dict[IntentRecord, None] = {}
-        """The differences that comparisons on this connection have found."""
+        """The disk-full error of this resync pass.
 
-    # ---- the order of messages ----
+        Later failures follow from it, and are reported with the same text.
+        """
+        self._verifying = False
+        """Whether the primary has started a verification on this connection."""
+        self._mismatches: dict[IntentRecord, None] = {}
+        """The mismatches that verifications on this connection have found."""
+
+    # ---- message ordering
 
     def on_message(self, number: int, message: ToReceiver) -> None:
+        """Process a message, or queue it while the session is paused. A ``Ping`` is always answered at once."""
         if self._paused or self._queue:
             if type(message) is Ping:
                 self.send(Alive())
@@ -130,14 +139,14 @@ class ReceiverSession:
             self._dispatch(number, message)
 
     def can_use_fast_path(self) -> bool:
-        """Nothing waits, and neither a join nor a round is under way."""
+        """Return whether no message is queued and neither a resync nor a batch is in progress."""
         return self._open and not self._paused and not self._queue and self._resync is None and not self._is_spooling()
 
     def _is_spooling(self) -> bool:
         return self._async_receiver is not None and self._async_receiver.spooling
 
     def _pause(self, on_resume: Callback | None = None) -> Callback:
-        """Hold what follows until the answer of the disk; then ``on_resume``."""
+        """Pause message processing, and return the callback that runs ``on_resume`` and then resumes it."""
         self._paused = True
         return partial(self._resume, on_resume)
 
@@ -148,7 +157,7 @@ class ReceiverSession:
         if on_resume is not None:
             on_resume()
         if self._draining:
-            return  # the disk answered at once
+            return  # the disk write completed at once, inside the loop below
         self._draining = True
         while self._queue and not self._paused and self._open:
             self._dispatch(*self._queue.popleft())
@@ -156,6 +165,7 @@ class ReceiverSession:
         self.acknowledge()
 
     def acknowledge(self) -> None:
+        """Send ``Applied`` for the messages that have been processed since the last acknowledgment."""
         if self.done > self.confirmed and self._open:
             self.confirmed = self.done
             self.send(Applied(), self.done)
@@ -169,6 +179,7 @@ class ReceiverSession:
             self.end()
 
     def end(self) -> None:
+        """Release the state of the session after its connection has ended."""
         if self._open:
             self._open = False
             self._queue.clear()
@@ -187,7 +198,7 @@ class ReceiverSession:
             self._handle_control(number, message)
         if number > self.done:
             if type(message) is Flush and self.confirmed == self.done:
-                self.confirmed = number  # its own answer says it
+                self.confirmed = number  # the Flushed reply acknowledges it
             self.done = number
 
     def _apply(self, number: int, change: Change) -> None:
@@ -202,6 +213,7 @@ class ReceiverSession:
             self._report_failure(number, affected_records(change), e)
 
     def _report_failure(self, number: int, records: tuple[IntentRecord, ...], error: ApplyError) -> None:
+        """Send ``ApplyFailed``. Outside a resync, also close the connection."""
         self._failure_count += 1
         if isinstance(error, NoSpaceError):
             self._no_space_error = str(error)
@@ -211,14 +223,14 @@ class ReceiverSession:
                 for record in records:
                     with suppress(ApplyError):
                         self._replica.log.add((disputes.record_for(self._objects, record.id),), lambda: None)
-            self.close(str(error))  # what comes later may need what is missing now
+            self.close(str(error))  # later messages may depend on this one
         elif isinstance(error, NoSpaceError) and (
             backups := self._resync.free_space(self._replica.metadata_store.metadata.line)
         ):
             self._owner.on_backup(backups)
 
     def _spool_message(self, message: ToReceiver) -> None:
-        """A part of a round."""
+        """Spool one message of a batch, and close the connection if the spool is full."""
         assert self._async_receiver is not None
         if isinstance(message, CommitBatch):
             stored = self._async_receiver.commit(
@@ -236,6 +248,7 @@ class ReceiverSession:
             self._replica.metadata_store.write(replace(metadata, until=time), lambda: None)
 
     def _handle_control(self, number: int, message: ToReceiver) -> None:
+        """Handle a message that is neither a change nor part of a batch."""
         log, resync = self._replica.log, self._resync
         match message:
             case Ping():
@@ -292,7 +305,7 @@ class ReceiverSession:
                 self._on_compare(number, message)
 
     def _resync_helper(self) -> ResyncReceiver:
-        """For what a whole copy does in the same way."""
+        """Return a resync receiver for the operations that an in-sync replica performs in the same way."""
         if self._helper is None:
             self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
         return self._helper
@@ -304,6 +317,10 @@ class ReceiverSession:
             self._report_failure(number, records, e)
 
     def _on_hello(self, hello: Hello) -> None:
+        """Reject a foreign or stale primary.
+
+        Otherwise activate this session, and reply once the generation is stored.
+        """
         metadata = self._replica.metadata_store.metadata
         if hello.identity != metadata.identity:
             return self.close("this is a copy of other directories")
@@ -319,7 +336,7 @@ class ReceiverSession:
         return self._replica.metadata_store.write(replace(metadata, floor=hello.in_sync_set.generation), on_stored)
 
     def _send_hello_reply(self, hello: Hello) -> None:
-        """How this copy is, and what may differ from the writer's."""
+        """Send the records since the newest common checkpoint, and then the state of this replica."""
         metadata, log = self._replica.metadata_store.metadata, self._replica.log
         local_names = {checkpoint.name for checkpoint in log.durable_checkpoints()}
         common = next((checkpoint.name for checkpoint in hello.checkpoints if checkpoint.name in local_names), b"")
@@ -328,7 +345,7 @@ class ReceiverSession:
         self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common))
 
     def _start_resync(self, message: StartResync) -> None:
-        """Nothing of this copy changes before its notes say that it is a mixture."""
+        """Start a resync. The replica is marked as inconsistent before any file changes."""
         metadata_store, log = self._replica.metadata_store, self._replica.log
         preserve_all, timeline = self._decide_retention(message)
         self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
@@ -340,15 +357,15 @@ class ReceiverSession:
             metadata_store.write(metadata, on_stored)
 
     def _decide_retention(self, message: StartResync) -> tuple[bool, str]:
-        """Decide whether the resync keeps every version that it replaces.
+        """Decide whether the resync preserves every version that it replaces.
 
-        Also returns the line to store, which makes a resync that follows an interruption decide the same.
+        Also returns the timeline to store, which makes a resync that follows an interruption decide the same.
         """
         metadata = self._replica.metadata_store.metadata
         if not message.full:
             return message.keep and not self._primary_has_all, metadata.line
         if self._objects.is_empty():
-            return False, self._primary_timeline  # whatever a later resync finds here came from the writer
+            return False, self._primary_timeline  # whatever a later resync finds here came from the primary
         if message.keep:
             return True, metadata.line
         if metadata.joining and not self._replica.log.durable_checkpoints():
@@ -372,7 +389,7 @@ class ReceiverSession:
         self._send_reply(reply, differences)
 
     def _send_reply(self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]) -> None:
-        """Send an answer once the differences that it reports are durable."""
+        """Send a reply once the differences that it reports are durable."""
         new = [record for record in differences if record not in self._mismatches]
         if new:
             self._mismatches |= dict.fromkeys(new)
@@ -389,19 +406,19 @@ class ReceiverSession:
             else:
                 same = self._objects.seek_data(id, offset) >= offset + size
                 same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
-            # A longer range is a hole on the writer's side, and the writer goes on to compare it piece by piece.
+            # A longer range is a hole on the primary, which goes on to compare it block by block.
             if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
                 differences = (disputes.record_for(self._objects, id),)
         except ApplyError as e:
-            same = self._resync is not None  # then the bytes come with the object
+            same = self._resync is not None  # in a resync, the data is sent later with the object
             if same:
                 self._report_failure(number, (extent_record(id, offset, offset + size),), e)
         self._send_reply(CompareReply(id, offset, size, same), differences)
 
-    # ---- what is on the disk ----
+    # ---- durability
 
     def flushed(self, number: int, error: str) -> None:
-        """A file is on the disk, or what failed."""
+        """Reply to a ``Flush`` whose fsync has completed, or fail the replica if it returned an error."""
         if error:
             self._owner.on_failed(error)
         elif self._open:
@@ -412,14 +429,15 @@ class ReceiverSession:
             self.send(SetStored(generation))
 
     def _on_checkpoint(self, message: StartCheckpoint) -> None:
+        """Open a log segment and flush the replica. The final checkpoint of a resync also ends the resync."""
         if self._resync is not None:
             if message.resync_failures != self._failure_count:
-                return  # the writer has yet to hear of something that is missing here
+                return  # the primary has not seen the latest failure yet
             if backups := self._resync.finish(self._replica.metadata_store.metadata.line):
                 self._owner.on_backup(backups)
             self._resync = None
         self._replica.log.open(message.checkpoint)
-        if self._mismatches:  # a resync reads only the lists since the newest checkpoint
+        if self._mismatches:  # a resync reads only the segments since the newest checkpoint
             self._replica.log.add(tuple(self._mismatches), lambda: None)
         self._objects.sync(partial(self._on_checkpoint_synced, message))
 
@@ -444,6 +462,8 @@ class ReceiverSession:
 
 
 def _primary_has_all_writes(in_sync_set: CopySet, metadata: Notes) -> bool:
-    """Was the writer's copy, as it is, in the set under which this one last confirmed anything?"""
+    """Return whether the primary's current incarnation was in the set under which this replica last acknowledged
+    writes.
+    """
     in_sync = metadata.copies.in_sync_nodes({in_sync_set.writer: in_sync_set.members.get(in_sync_set.writer, "")})
     return bool(in_sync and metadata.line and not metadata.joining)

@@ -1,6 +1,7 @@
-"""Which of the bytes that may differ do: the copy that is behind compares them with its own, and they are marked.
+"""Reduce dirty ranges to the pages that really differ, by comparing digests with the asynchronous replica.
 
-Only for what the lists name: they have extents, and whoever writes marks pages.
+Only ranges from the write-intent log need this, because the log records whole extents. Writes that the primary has seen
+itself are already tracked as pages.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ from hasys.replication.messages import CompareBlock, CompareReply, Located, ToRe
 from hasys.replication.port import ApplyError, ObjectStore
 
 PAGES_PER_COMPARE = 4
-"""That are compared together."""
+"""The number of pages that one comparison covers."""
 MAX_PENDING_COMPARES = 256
-"""That are on their way at once."""
+"""The maximum number of comparisons that wait for a reply."""
 
 
 class BlockFilter:
-    """Of the marks of one copy, to which the application goes on adding."""
+    """Filters the ranges of one dirty set, while the application continues to add to that set."""
 
     def __init__(
         self,
@@ -30,7 +31,10 @@ class BlockFilter:
         send_location: Callable[[ToReceiver], None],
         send_compare: Callable[[ToReceiver], None],
     ) -> None:
-        """``max_id``: the copy has nothing of objects with greater ids."""
+        """Take the ranges out of the dirty set.
+
+        Objects with an ID above ``max_id`` are skipped: the replica lacks them.
+        """
         self._objects = objects
         self._dirty = dirty
         self._send_location = send_location
@@ -48,7 +52,10 @@ class BlockFilter:
             dirty.files[id].ranges.clear()
 
     def step(self) -> int | None:
-        """Ask a little: so many bytes were read, 0: answers have to come first; None: nothing is left."""
+        """Send one comparison, and return the number of bytes read.
+
+        Returns 0 if replies have to arrive first, and None if the filter is done.
+        """
         if not self._remaining:
             return 0 if self._pending else None
         if self._pending >= MAX_PENDING_COMPARES:
@@ -62,10 +69,11 @@ class BlockFilter:
                 self._send_compare(CompareBlock(id, start, stop - start, self._objects.digest(id, start, stop - start)))
                 self._pending += 1
         except ApplyError:
-            pass  # it has lost its last name, which is marked
+            pass  # it has lost its last name, and that change is already marked
         return stop - start
 
     def _announce_location(self, id: ObjectId) -> bool:
+        """Send the location of an object and of its ancestors. Return False if it has no name."""
         chain, named = ancestry(self._objects, id, self._located)
         for link_id, location in chain if named else ():
             self._located.add(link_id)
@@ -73,7 +81,7 @@ class BlockFilter:
         return named
 
     def on_reply(self, message: CompareReply) -> None:
-        """To a question that was asked here."""
+        """Mark a compared range as dirty if it differs."""
         self._pending -= 1
         if not message.same:
             self._dirty.wrote(message.id, message.offset, message.size)

@@ -1,4 +1,4 @@
-"""Holes in files. A replica that stored them as zeros could need far more space than the writer."""
+"""Preserve holes in files. A replica that stored them as zeros could need far more space than the primary."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def split_at_holes(
 ) -> Iterator[Written | Allocated]:
     """Yield the changes that reproduce ``data``, which was just read from this file at ``offset``, and its holes.
 
-    Zeros that the file has allocated stay data. The disk is asked only where a whole page is zero.
+    Zeros that the file has allocated stay data. The file system is queried only where a whole page is zero.
     """
     zeros, done, position = bytes(PAGE_BYTES), 0, 0
     while (position := data.find(zeros, position)) >= 0:

@@ -1,4 +1,4 @@
-"""Detection of a replica that stalls the application again and again, each time for less than the slow timeout."""
+"""Detect a replica that stalls the application repeatedly, each time for less than the slow timeout."""
 
 from __future__ import annotations
 
@@ -6,15 +6,14 @@ RECOVERY_FACTOR = 3.0
 """One second without a stall cancels this many seconds of stalls. The total therefore grows only while the
 application is stalled more than three quarters of the time."""
 MAX_SAMPLE_SECONDS = 0.5
-"""Seconds. A longer gap between two samples means that the writer itself was not running."""
+"""A longer gap between two samples means that the primary itself was not running."""
 
 
 class StallMeter:
-    """Adds up the time that one replica stalls the application. It is sampled by the writer's timer, so that it costs
-    the write path nothing.
+    """Adds up the time for which one replica stalls the application.
 
-    A stall is a wait that lasts for two samples or more. The short waits of ordinary replication never count, however
-    many there are.
+    The primary's timer takes the samples, so the write path does no extra work. A stall is a wait that lasts for two
+    samples or more. The short waits of ordinary replication never count, however many there are.
     """
 
     def __init__(self) -> None:
@@ -25,8 +24,7 @@ class StallMeter:
         """The value of ``seconds`` if the wait in the last sample turns out to be a stall."""
 
     def sample(self, request: int | None, elapsed: float) -> None:
-        """Record the number of the oldest request that waits for this replica, if any, and the time since the last
-        sample."""
+        """Record the oldest request that waits for this replica, if any, and the seconds since the last sample."""
         elapsed = min(elapsed, MAX_SAMPLE_SECONDS)
         if request is not None and request == self._request:
             self.seconds = self._if_stalled = self._if_stalled + elapsed

@@ -1,4 +1,4 @@
-"""Is an object the same on two copies, and what makes it so?"""
+"""Compare the states of an object on two replicas, and compute the changes that make them equal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ CAPABILITY_XATTR = b"security.capability"
 
 
 def comparable_attributes(state: ObjectState) -> Attributes:
-    """What is the same on equal copies: not when it was read, and of a directory neither size nor time."""
+    """Return the attributes that are equal on identical replicas.
+
+    The access time is left out, and so are the size and the modification time of a directory.
+    """
     attributes = state.attributes
     size = attributes.size if S_ISREG(state.mode) else None
     return Attributes(
@@ -23,7 +26,7 @@ def comparable_attributes(state: ObjectState) -> Attributes:
 
 
 def digest(state: ObjectState, data: bytes = b"") -> bytes:
-    """Equal for equal states; ``data``: of a file whose bytes are compared, too."""
+    """Return a digest that is equal for equal states. Pass ``data`` to include the contents of a file."""
     attributes = comparable_attributes(state)
     return digest_fields(
         (
@@ -41,14 +44,14 @@ def digest(state: ObjectState, data: bytes = b"") -> bytes:
 
 
 def digest_fields(fields: tuple[object, ...], data: bytes = b"") -> bytes:
-    """The same from its parts, for who has no time to put them together first."""
+    """Return the same digest as :func:`digest` from a plain tuple, which saves building an ``ObjectState``."""
     hasher = blake2b(repr(fields).encode(), digest_size=8)
     hasher.update(data)
     return hasher.digest()
 
 
 def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Created:
-    """The change that makes an object like this; its size and what else is missing follow by :func:`corrections`."""
+    """Return the change that creates an object in this state. :func:`corrections` adds its size and anything else."""
     attributes = state.attributes
     return Created(
         parent,
@@ -65,7 +68,7 @@ def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Create
 
 
 def corrections(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
-    """The changes that make ``current`` like ``wanted``."""
+    """Yield the changes that turn the state ``current`` into ``wanted``."""
     current_xattrs, wanted_xattrs = dict(current.xattrs), dict(wanted.xattrs)
     for name in current_xattrs.keys() - wanted_xattrs.keys():
         yield XattrChanged(current.id, name, None)

@@ -1,4 +1,4 @@
-"""The one order in which all receivers get everything."""
+"""The ordered stream in which the primary sends changes to all receivers."""
 
 from __future__ import annotations
 
@@ -13,46 +13,51 @@ from hasys.replication.wire import pack
 
 
 class ChangeWatcher(Protocol):
-    """Hears of each change in the turn in which it was made."""
+    """Observes each change in the event loop iteration in which it is made."""
 
     def on_change(self, change: Change) -> None:
-        """Whatever it was."""
+        """Record a change of any kind."""
 
     def wrote(self, id: ObjectId, offset: int, size: int) -> None:
-        """The same for most bytes of files, from the fast path."""
+        """Record a write. The native fast path calls this instead of :meth:`on_change`, and handles most writes."""
 
 
 class ChangeStream:
-    """What is sent here goes to all who get the changes; each frame is packed once."""
+    """Numbers the changes and sends them to all receivers. Each frame is encoded only once.
+
+    The native fast path accesses the public attributes by name.
+    """
 
     def __init__(self, objects: ObjectStore) -> None:
         self.number = 0
-        """Of the last change."""
+        """The sequence number of the last change."""
         self.receivers: tuple[Peer, ...] = ()
         self.located: set[ObjectId] = set()
-        """What every receiver has been told the place of."""
+        """The objects whose location has been sent to every receiver."""
         self.watchers: tuple[ChangeWatcher, ...] = ()
-        """Who marks what changes."""
+        """The watchers that track changes for asynchronous replicas."""
         self._objects = objects
 
     def add_watcher(self, watcher: ChangeWatcher) -> None:
-        """From now on it hears of changes."""
+        """Notify a watcher of all later changes."""
         if watcher not in self.watchers:
             self.watchers += (watcher,)
 
     def send(self, message: ToReceiver) -> None:
-        """Something that is no change of its own."""
+        """Send a message that has no sequence number of its own to all receivers."""
         if self.receivers:
             frame = pack(message, self.number)
             for peer in self.receivers:
                 peer.link.send(frame)
 
     def send_to(self, peer: Peer, message: ToReceiver) -> None:
-        """To one alone, in the same order."""
+        """Send a message to one receiver, in order with the rest of the stream."""
         peer.link.send(pack(message, self.number))
 
     def send_change(self, change: Change) -> None:
-        """It was made here."""
+        """Assign the next sequence number to a change that was made locally, and send it to all watchers and
+        receivers.
+        """
         self.number += 1
         for watcher in self.watchers:
             watcher.on_change(change)
@@ -94,7 +99,7 @@ class ChangeStream:
                 self.locate(change.id)
 
     def locate(self, id: ObjectId) -> bool:
-        """Receivers know where it lies; False: it has no name any more."""
+        """Make sure that all receivers know the location of an object. Return False if it has no name any more."""
         if id in self.located or id == ROOT:
             return True
         chain, _ = ancestry(self._objects, id, self.located)
@@ -104,7 +109,7 @@ class ChangeStream:
         return bool(chain)
 
     def forget(self, id: ObjectId) -> None:
-        """The kernel does not need it any more; a join may."""
+        """Tell the receivers that the kernel has forgotten an object, except for those whose resync still needs it."""
         self.located.discard(id)
         if self.receivers:
             frame = pack(Forgotten(id), self.number)

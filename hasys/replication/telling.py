@@ -1,7 +1,8 @@
-"""How everything that was marked is now, piece by piece: each is read and told in one turn.
+"""Turn a dirty set into the messages of a batch.
 
-What changes meanwhile is marked anew, and told by the next one. So the last one, which takes a single turn, ends with
-the state of that moment.
+Each item is read and emitted in the same event loop iteration. Anything that changes in the meantime is marked in a new
+dirty set and emitted by the next pass. The last pass runs in a single iteration, so the batch ends with the state at
+that moment.
 """
 
 from __future__ import annotations
@@ -19,11 +20,11 @@ from hasys.replication.port import BLOCK_BYTES, ApplyError, DirEntry, ObjectStor
 from hasys.replication.sparse import PUNCH_HOLE, split_at_holes
 
 ITEMS_PER_STEP = 64
-"""Names of a directory in one turn."""
+"""The number of names that one step processes."""
 
 
 class BatchBuilder:
-    """Of some marks, which nobody adds to any more."""
+    """Performs one pass over a dirty set that no longer changes."""
 
     def __init__(
         self,
@@ -33,18 +34,18 @@ class BatchBuilder:
         max_id: ObjectId,
         created: AbstractSet[ObjectId] = frozenset(),
     ) -> None:
-        """``max_id``: the other copy never had objects with greater ids, nor these that were ``created``."""
+        """Prepare the pass. The other replica has never had the objects in ``created``, nor those above ``max_id``."""
         self._objects = objects
         self._dirty = dirty
         self._emit = emit
         self._max_id = max_id
         self._created = created
         self._located: set[ObjectId] = set()
-        """Where these lie."""
+        """The objects whose location has been emitted."""
         self._steps = self._run()
 
     def step(self) -> int | None:
-        """Tell a little: so many bytes; None: nothing is left."""
+        """Emit a few messages, and return their approximate size in bytes. Return None when the pass is complete."""
         return next(self._steps, None)
 
     def _run(self) -> Iterator[int]:
@@ -57,14 +58,14 @@ class BatchBuilder:
         for id, file in self._dirty.files.items():
             yield from self._emit_file(id, file)
 
-    # ---- names ----
+    # ---- directory entries
 
     def _emit_names(self, directory: ObjectId, names: Sequence[bytes]) -> int:
         entries: Sequence[DirEntry] = ()
         try:
             if self._emit_location(directory):
                 entries = self._objects.entries(directory, names)
-        except ApplyError:  # it was removed: what lay in it may have gone elsewhere before
+        except ApplyError:  # it was removed; its entries may have been moved out before
             pass
         existing = {entry.name for entry in entries}
         if absent := tuple(name for name in names if name not in existing):
@@ -76,7 +77,7 @@ class BatchBuilder:
         return 128 * len(names)
 
     def _emit_location(self, id: ObjectId) -> bool:
-        """Say where it lies; False: it has no name any more."""
+        """Emit the location of an object and of its ancestors. Return False if it has no name any more."""
         chain, named = ancestry(self._objects, id, self._located)
         for link_id, location in chain if named else ():
             self._located.add(link_id)
@@ -91,7 +92,11 @@ class BatchBuilder:
     # ---- files ----
 
     def _emit_file(self, id: ObjectId, file: DirtyFile) -> Iterator[int]:
-        """What it has lost first, then its bytes, then all else, as it was with the last bytes, or it is told again."""
+        """Emit a file's truncations and holes, then its data, and then its attributes.
+
+        The attributes either match the last data that was read, or the file is dirty again and the next pass repeats
+        them.
+        """
         if not self._ensure_located(id):
             return
         for change in file.layout_changes:
@@ -119,7 +124,7 @@ class BatchBuilder:
         return len(data) or 1
 
     def _emit_range(self, id: ObjectId, start: int, end: int) -> Iterator[int]:
-        """Holes travel as such."""
+        """Emit a large range block by block. Holes are sent as holes."""
         while start < end and self._ensure_located(id) and S_ISREG(self._objects.get_state(id).mode):
             size = self._objects.get_state(id).attributes.size or 0
             end, data_start = min(end, size), self._objects.seek_data(id, start)

@@ -1,4 +1,4 @@
-"""What may be wrong on a copy that could not do a change."""
+"""Determine which objects may be wrong on a replica that failed to apply a change."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from hasys.replication.work import ALL_EXTENTS
 
 
 def affected_records(change: Change) -> tuple[IntentRecord, ...]:
-    """As entries of a list."""
+    """Return the objects and extents that a change affects, as log records."""
     match change:
         case Created(parent) | Removed(parent):
             return (IntentRecord(parent),)
@@ -39,7 +39,7 @@ def affected_records(change: Change) -> tuple[IntentRecord, ...]:
 
 
 def extent_record(id: ObjectId, start: int, end: int) -> IntentRecord:
-    """Those in which these bytes of a file lie."""
+    """Return the record for the extents that contain a byte range of a file."""
     first = start // EXTENT_BYTES
     return IntentRecord(
         id,

@@ -1,7 +1,10 @@
-"""Messages as bytes. The form of each follows from the types of its fields, so there is nothing to keep in step.
+"""Encode and decode replication messages.
 
-A frame is its length, its kind, its number, and the fields. Every length is checked before anything is read by it. The
-bytes of files, which are nearly all of the traffic, are not copied when packed, nor when unpacked.
+The encoding of each message is derived from the types of its fields, so there is no separate schema to maintain. A
+frame consists of its length, its kind, its sequence number and the fields. Every length is validated before it is used.
+File data, which is nearly all of the traffic, is not copied during encoding or decoding.
+
+The native fast path looks up ``LARGEST``, ``Malformed`` and ``unpack`` by name.
 """
 
 from __future__ import annotations
@@ -20,9 +23,9 @@ from hasys.replication.messages import Message
 from hasys.replication.outside import Buffer
 
 LARGEST: Final = 4 << 20
-"""Bytes that may follow the head of a frame."""
+"""The maximum size of a frame in bytes, excluding its header."""
 _BUFFER_BYTES = (1 << 20) + 4096
-"""Bytes that are taken together, and a bit: the largest write of the kernel fits."""
+"""The minimum size of a receive buffer. The largest FUSE write fits into it, with some room to spare."""
 _HEADER = struct.Struct(">IBQ")
 _WRITTEN = struct.Struct(">16sqq")
 _WRITTEN_FRAME = struct.Struct(">IBQ16sqq")
@@ -75,11 +78,11 @@ _KINDS: Final[Mapping[int, type]] = {
 
 
 class Malformed(HasysError):
-    """These bytes are no message of ours: the connection is of no use any more."""
+    """The data is not a valid message, so the connection can no longer be used."""
 
 
 def pack(message: Message, number: int = 0) -> tuple[Buffer, ...]:
-    """The parts of one frame."""
+    """Encode a message, and return the buffers that make up its frame."""
     if type(message) is Written:
         size = len(message.data)
         header = _WRITTEN_FRAME.pack(_WRITTEN.size + size, 1, number, message.id, message.offset, message.mtime)
@@ -94,7 +97,7 @@ def pack(message: Message, number: int = 0) -> tuple[Buffer, ...]:
 
 
 def unpack(kind: int, body: memoryview) -> Message:
-    """Raises :class:`Malformed`."""
+    """Decode the body of a frame. Raises :class:`Malformed`."""
     if kind == 1:
         if len(body) < _WRITTEN.size:
             raise Malformed("a write is shorter than its head")
@@ -113,21 +116,21 @@ def unpack(kind: int, body: memoryview) -> Message:
 
 
 class FrameDecoder:
-    """Takes bytes as they arrive, and gives the messages in them.
+    """Splits a byte stream into messages.
 
-    They are put where :meth:`room` says, and messages refer to them there: who keeps one keeps those bytes, and
-    the next ones come to another place.
+    The caller writes incoming data into the buffer that :meth:`get_buffer` returns. Decoded messages refer to that
+    buffer. While a message is in use, its buffer is left alone and new data goes into another one.
     """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._view = memoryview(self._buffer)
         self._start = self._end = 0
-        """What is there, and no message yet."""
+        """The bounds of the data that has been received but not decoded yet."""
         self._needed = _HEADER.size
 
     def get_buffer(self, min_size: int) -> memoryview:
-        """For so many bytes, or more."""
+        """Return a buffer for at least ``min_size`` bytes of incoming data."""
         if self._end and self._start == self._end:
             self._start = self._end = 0
             self._view.release()
@@ -143,7 +146,9 @@ class FrameDecoder:
         return self._view[self._end :]
 
     def decode(self, size: int) -> Iterator[tuple[int, Message]]:
-        """So many bytes have come there: number and message of each frame that is complete now."""
+        """Decode ``size`` new bytes in the buffer, and yield the sequence number and the message of each complete
+        frame.
+        """
         self._end += size
         while self._end - self._start >= self._needed:
             view, start = self._view, self._start + _HEADER.size
@@ -157,15 +162,15 @@ class FrameDecoder:
             yield number, unpack(kind, view[start : start + length])
 
     def feed(self, data: Buffer) -> Iterator[tuple[int, Message]]:
-        """The same for bytes that lie elsewhere."""
+        """Copy data into the buffer and decode it."""
         self.get_buffer(len(data))[: len(data)] = data
         return self.decode(len(data))
 
 
 def _has_no_views(data: bytearray) -> bool:
-    """Has nobody a view of it?"""
+    """Return whether no memoryview refers to the buffer."""
     try:
-        data.append(0)  # it cannot grow under a view
+        data.append(0)  # a bytearray cannot grow while it has a view
         data.pop()
     except BufferError:
         return False
@@ -173,12 +178,12 @@ def _has_no_views(data: bytearray) -> bool:
 
 
 class _Reader:
-    """Bytes that are read one after the other."""
+    """Reads the fields of a frame sequentially."""
 
     __slots__ = ("body", "position", "size")
 
     def __init__(self, body: memoryview) -> None:
-        self.body = bytes(body)  # its pieces are values at once
+        self.body = bytes(body)  # slices of bytes need no further conversion
         self.size = len(body)
         self.position = 0
 
@@ -208,7 +213,7 @@ _Decoder: TypeAlias = Callable[[_Reader], Any]
 
 
 def _codec(hint: Any) -> tuple[_Encoder, _Decoder]:
-    """How values of this type are written and read."""
+    """Return the encoder and the decoder for values of a type."""
     if hint is bytes:
         return _encode_bytes, _Reader.bytes
     if hint is str:
@@ -270,7 +275,7 @@ def _sequence_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Deco
 
     def decode_all(reader: _Reader) -> Any:
         count = reader.length()
-        if count > reader.size - reader.position:  # each takes a byte at least
+        if count > reader.size - reader.position:  # every element takes at least one byte
             raise Malformed("a frame announces more than it can hold")
         return tuple([decode(reader) for _ in range(count)])
 
@@ -300,4 +305,4 @@ _CODECS = {number: _codec(kind) for number, kind in _KINDS.items() if kind is no
 _PACKERS = {_KINDS[number]: (number, encode) for number, (encode, _) in _CODECS.items()}
 _UNPACKERS = {number: decode for number, (_, decode) in _CODECS.items()}
 _EMPTY_MESSAGES: Mapping[int, Message] = {number: kind() for number, kind in _KINDS.items() if not fields(kind)}
-"""Messages without fields: most answers are such."""
+"""One shared instance of each message without fields. Most replies are of this kind."""

@@ -1,4 +1,4 @@
-"""What a join has to do, object by object."""
+"""The data structures that track the remaining work of a resync."""
 
 from __future__ import annotations
 
@@ -12,36 +12,36 @@ from hasys.replication.outside import IntentRecord
 from hasys.replication.port import EXTENT_BYTES, SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectStore
 
 BACKED_UP_REASON = "the file is set aside first"
-"""Not a fault: the other copy keeps what it had, and wants the file anew."""
+"""Not an error: the other replica has backed up its version of a file, and needs the file to be sent again."""
 LISTING_SIZE = 64
-"""Names of a directory that are compared together."""
+"""The number of directory entries that one listing compares."""
 LISTING_SIZE_UNDER_LOAD = 16
-"""The same while the application changes something: it waits for no more than these."""
+"""The same number while the application is writing. It bounds how long a write waits behind a listing."""
 FILES_PER_STEP = 16
-"""Small files that are sent in one turn."""
+"""The number of small files that one step sends."""
 MAX_PENDING_REQUESTS = 32
-"""So many questions are on their way at once."""
+"""The maximum number of requests that wait for a reply."""
 ALL_EXTENTS = 1 << 40
-"""More extents than a file has."""
+"""An extent count that exceeds that of any file."""
 
 
 @dataclass(slots=True)
 class ResyncCounters:
-    """How far a join is: bytes and files."""
+    """The progress of a resync in bytes and files."""
 
     bytes_done: int = 0
     files_done: int = 0
     bytes_found: int = 0
-    """Bytes of the files that were taken up so far, and how many these are."""
+    """The bytes and the number of the files that have been found to need work so far."""
     files_found: int = 0
 
     def add_found(self, size: int, files: int = 1) -> None:
-        """There is something to do at a file, or some."""
+        """Count files that need work."""
         self.bytes_found += size
         self.files_found += files
 
     def add_completed(self, size: int, files: int = 1) -> None:
-        """And it was done at once."""
+        """Count files that were found and completed at once."""
         self.add_found(size, files)
         self.bytes_done += size
         self.files_done += files
@@ -49,24 +49,24 @@ class ResyncCounters:
 
 @dataclass(slots=True)
 class ObjectWork:
-    """What is to be done at one object."""
+    """The work that a resync has to do for one object."""
 
     extents: list[tuple[int, int]] = field(default_factory=list)
     recursive: bool = False
-    """All below it, as if it were new."""
+    """Whether the whole subtree is compared, as if it were new."""
     hard_linked: bool = False
 
 
 class ResyncPlan:
-    """All of that, and how to get there."""
+    """The objects that a pass has to resync, and the paths that lead to them."""
 
     def __init__(
         self, records: Iterable[IntentRecord] = (), not_found: Mapping[ObjectId, ObjectWork] | None = None
     ) -> None:
-        """``not_found``: what an earlier plan did not find."""
+        """Build the plan from log records. ``not_found`` is the work whose objects an earlier pass did not find."""
         self.work = dict(not_found or {})
         self.children: dict[ObjectId, dict[ObjectId, bytes]] = {}
-        """What leads to it, or is it, in each directory on the way; with its name if that is known."""
+        """For each directory on a path, the children that have work or lead to work, with their names if known."""
         for record in records:
             work = self.work.setdefault(record.id, ObjectWork())
             work.hard_linked |= record.hard_linked
@@ -79,7 +79,7 @@ class ResyncPlan:
                 self.children.setdefault((ROOT, *record.ancestors)[-1], {})[record.id] = record.name
 
     def names_to_visit(self, objects: ObjectStore, directory: ObjectId) -> Iterable[bytes]:
-        """Those in a directory that may lead on."""
+        """Return the names in a directory that may have work or lead to work."""
         children = self.children.get(directory, {})
         names = {name for name in children.values() if name}
         unknown = [id for id, name in children.items() if not name]
@@ -90,29 +90,29 @@ class ResyncPlan:
 
 @dataclass(slots=True, eq=False)
 class DirectoryScan:
-    """Its names are compared, or only passed through."""
+    """A directory whose entries are being compared, or that is only being traversed."""
 
     id: ObjectId
     ancestors: tuple[ObjectId, ...]
-    """From the root to it, itself included; without the root."""
+    """The directories from the root to this one, including this one and excluding the root."""
     recursive: bool
-    """All below it is compared."""
+    """Whether the whole subtree is compared."""
     compared: bool
     depth: DigestDepth
-    """What its entries are asked for."""
+    """What the digests of the entries cover."""
     names: list[bytes] | None = None
-    """Those that are still to be looked at, the last one first; None: it was not looked into yet."""
+    """The names that remain to be read, in descending order. None if the directory has not been read yet."""
     awaiting_reply: list[Sequence[DirEntry]] = field(default_factory=list)
-    """Parts whose answer has yet to come, the oldest first."""
+    """The chunks that wait for a reply, oldest first."""
     open_chunks: int = 0
-    """Those that are not done."""
+    """The number of chunks that are not finished."""
     has_deferred_links: bool = False
-    """A link is still to be added."""
+    """Whether a hard link still has to be added to the directory."""
 
 
 @dataclass(slots=True)
 class EntryChunk:
-    """Some of a directory's entries, with what the other copy says of them."""
+    """Some entries of a directory, with the other replica's reply about them."""
 
     directory: DirectoryScan
     entries: Sequence[DirEntry]
@@ -121,7 +121,7 @@ class EntryChunk:
     position: int = 0
 
     def drop_unchanged(self, clearing: bool, work: Mapping[ObjectId, ObjectWork], counters: ResyncCounters) -> None:
-        """Leave only entries at which there may be something to do: most are equal, and cost no more than this."""
+        """Keep only the entries that may need work. Most entries are equal, and cost nothing beyond this filter."""
         entries, flagged = self.entries, self.missing | self.different
         if clearing:
             self.entries = [entry for entry in entries if S_ISDIR(entry.mode)]
@@ -139,7 +139,9 @@ class EntryChunk:
             counters.add_completed(size, len(entries) - len(remaining))
 
     def unlogged_records(self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork]) -> list[IntentRecord]:
-        """What differs, and is not newer than the list, nor in it: for the other copy's own list."""
+        """Return records for the other replica's log: entries that differ, are not logged, and are not above
+        ``max_id``.
+        """
         return [
             IntentRecord(
                 entry.id, self.directory.ancestors, 0, 0 if S_ISDIR(entry.mode) else ALL_EXTENTS, name=entry.name
@@ -152,21 +154,21 @@ class EntryChunk:
 
 @dataclass(slots=True, eq=False)
 class FileTransfer:
-    """Its bytes are compared, or all sent."""
+    """A file whose data is being compared or sent."""
 
     id: ObjectId
     ranges: list[tuple[int, int, bool]]
-    """From where to where, the last one first; and whether there may be holes."""
+    """The remaining ranges in reverse order, each as start, end and whether it may contain holes."""
     is_new: bool
     hard_linked: bool
     open: int = 1
-    """Questions without an answer, pieces still to send, and one until all ranges were looked at."""
+    """The number of unanswered comparisons and unsent blocks, plus one until all ranges have been processed."""
     written: bool = False
     """Whether any of its bytes were sent."""
 
 
 def extent_ranges(extents: Iterable[tuple[int, int]], size: int) -> Iterator[tuple[int, int]]:
-    """Where these extents lie in a file of that size, each byte once."""
+    """Yield the byte ranges that these extents cover in a file of this size, without overlaps."""
     position = 0
     for first, count in sorted(extents):
         position = max(position, first * EXTENT_BYTES)
@@ -177,5 +179,5 @@ def extent_ranges(extents: Iterable[tuple[int, int]], size: int) -> Iterator[tup
 
 
 def extent_bytes(extents: Iterable[tuple[int, int]], size: int) -> int:
-    """How many bytes that are."""
+    """Return the number of bytes that these extents cover in a file of this size."""
     return sum(end - start for start, end in extent_ranges(extents, size))

@@ -1,7 +1,8 @@
-"""The one copy of a group that the application writes to, and how it keeps the others the same.
+"""The primary: the one replica of a group that the application writes to.
 
-Every change is made here first, then sent; it is confirmed when each *needed* node has it. Needed are the members of
-the set as the store last answered it, and a copy that is being added, from the last checkpoint of its join on.
+Every change is made locally first and then sent to the other replicas. It is acknowledged once every *required* replica
+has it. The required replicas are the members of the in-sync set according to the store's latest response, and any
+replica that is being added, from the final checkpoint of its resync on.
 """
 
 from __future__ import annotations
@@ -27,10 +28,15 @@ from hasys.replication.stream import ChangeStream
 
 
 class Primary:
-    """Is :class:`hasys.replication.port.Replicator` for the file system, and one end of each link for the worker.
+    """Replicates the changes of the local file system to the other replicas.
 
-    The worker keeps trying to connect to every other node of the group, and hands each link in with :meth:`connected`.
-    It calls :meth:`tick` some times a second, and :meth:`work` as long as that has something to do.
+    For the file system, this class implements :class:`hasys.replication.port.Replicator`.
+
+    The worker keeps trying to connect to every other node of the group, and passes each connection to
+    :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.
+
+    The native fast path accesses ``checkpoints``, ``durable`` (the last log batch that is on disk), :meth:`flushed` and
+    :meth:`unsure` by name.
     """
 
     def __init__(
@@ -44,12 +50,15 @@ class Primary:
         limits: ReplicationLimits | None = None,
         clock: Callable[[], int] = lambda: 0,
     ) -> None:
-        """``nodes``: all of the group; ``random_bytes``: random bytes; ``on_ended``: this node must serve no more, and why;
-        ``on_event``: something that an operator wants to know; ``clock``: nanoseconds since 1970."""
+        """Create a primary that has not started yet.
+
+        ``nodes`` are all nodes of the group. ``on_ended`` is called with the reason when this node must stop serving.
+        ``on_event`` receives messages for the administrator. ``clock`` returns nanoseconds since the epoch.
+        """
         self.replica = replica
         self.limits = limits or ReplicationLimits()
         self.stop_reason = ""
-        """Why nothing is confirmed any more."""
+        """The reason why nothing is acknowledged any more, or an empty string."""
         self._random_bytes = random_bytes
         self._clock = clock
         self._on_ended = on_ended
@@ -72,23 +81,25 @@ class Primary:
         self.checkpoints.retained_segments = self._replicas.retained_segments
         self._id_generator = self._replicas.id_generator = IdGenerator(0, bytes(4))
         self._held: list[tuple[Sequence[Touched], Callback]] = []
-        """Changes that would make a copy different that may still come back equal."""
+        """Changes that are held back because they would force a resync of a replica that may still reconnect as
+        identical.
+        """
         self._batch = 0
         self.durable = 0
         self._log_progress = (0, 0.0)
-        """What was durable when that changed last, or when nothing waited."""
+        """The value of ``durable``, and the last time at which it changed or no change waited for the log."""
         self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
-        """Changes whose entries are on their way to the disk."""
+        """The changes whose log records are being written, each with its batch."""
         self._on_stopped: Callback | None = None
         self._handover_node = ""
         self._handover_requested = False
-        """The store is asked to let that copy in."""
+        """Whether the store has been asked to add the handover node to the in-sync set."""
 
-    # ---- for the worker ----
+    # ---- interface for the worker
 
     @property
     def peers(self) -> dict[str, Peer]:
-        """The receivers that are connected."""
+        """The connected replicas, by node."""
         return self._replicas.peers
 
     def begin(
@@ -100,8 +111,11 @@ class Primary:
         keeps: bool = False,
         won: bool = False,
     ) -> None:
-        """The guard permits the start. ``on_started``: this node writes; mount, and call :meth:`on_connected` from now on.
-        The rest: see :class:`Begin`."""
+        """Become the primary, after the guard has permitted the start.
+
+        Once ``on_started`` is called, the worker mounts the directories and may call :meth:`on_connected`. For the
+        remaining arguments, see :class:`Begin`.
+        """
         begin = Begin(self.replica.incarnation, self._random_bytes(8).hex(), overridden, keeps, won)
         self.in_sync_set.begin(record, epoch, begin, partial(self._on_started, on_started))
 
@@ -114,24 +128,24 @@ class Primary:
         on_started()
 
     def on_connected(self, node: str, link: Link) -> None:
-        """A new link to the receiver there, in place of an earlier one."""
+        """Add a connection to the receiver on a node. It replaces any earlier one."""
         self._replicas.on_connected(node, link)
 
     def on_disconnected(self, node: str, link: Link) -> None:
-        """Nothing comes from there any more, and nothing arrives."""
+        """Remove a connection that has ended."""
         self._replicas.on_disconnected(node, link)
 
     def configure(self, nodes: Sequence[str], limits: ReplicationLimits) -> None:
-        """The group's nodes and the settings may be others now."""
+        """Update the nodes of the group and the limits."""
         self.limits = limits
         self.checkpoints.nodes = frozenset(nodes)
         self._replicas.limits = limits
 
     def configure_remote(self, spools: Mapping[str, Spool]) -> None:
-        """These copies are at another site: they get rounds, packed there, and nothing waits for them."""
+        """Set the nodes that are at another site. They are replicated asynchronously, each through its own spool."""
         replicas = self._replicas
         for node in replicas.async_senders.keys() ^ spools.keys():
-            if node in replicas.peers:  # it connects again, in its new part
+            if node in replicas.peers:  # it reconnects in its new mode
                 replicas.disconnect(replicas.peers[node], "its site, or that of the writer, is another one now")
             if node in replicas.async_senders:
                 sender = replicas.async_senders.pop(node)
@@ -151,19 +165,19 @@ class Primary:
             replicas.async_senders[node] = AsyncSender(context)
 
     def async_sender(self, node: str) -> AsyncSender | None:
-        """Of a copy at another site."""
+        """Return the sender for a replica at another site, or None for any other node."""
         return self._replicas.async_senders.get(node)
 
     def drop_reason(self, node: str) -> str:
-        """Why a node that is there does not take part; "" when nothing is wrong with it."""
+        """Return why a node's replica was dropped, or an empty string if it was not."""
         return self._replicas.drop_reason(node)
 
     def mark_dead(self, node: str) -> None:
-        """The agent knows that the node is dead: it is not waited for."""
+        """Stop waiting for a node that the agent knows to be dead."""
         self._replicas.mark_dead(node)
 
     def on_message(self, node: str, link: Link, number: int, message: ToPrimary) -> None:
-        """A frame from a receiver."""
+        """Handle a frame from a receiver."""
         if type(message) is Applied or type(message) is Flushed:
             return self.confirmed(node, link, number, type(message) is Flushed)
         peer = self._replicas.peers.get(node)
@@ -173,7 +187,10 @@ class Primary:
         return None
 
     def confirmed(self, node: str, link: Link, number: int, synced: bool) -> None:
-        """The copy there has everything up to this change. ``synced``: it is an fsync, and done."""
+        """Record that a replica has everything up to this number.
+
+        ``synced`` means that the number is a completed fsync.
+        """
         peer = self._replicas.peers.get(node)
         if peer is None or peer.link is not link:
             return
@@ -185,15 +202,18 @@ class Primary:
             self.pending.answer()
 
     def on_failed(self, reason: str) -> None:
-        """This copy, or this node's time, is over: nothing is confirmed any more."""
+        """Stop acknowledging anything, because the replica has failed or this node is no longer the primary."""
         if not self.stop_reason:
             self.stop_reason, self.pending.blocked, self.in_sync_set.start_generation = reason, True, 0
             self._replicas.close(reason)
             self._on_ended(reason)
 
     def stop(self, on_stopped: Callback, handover_node: str = "") -> None:
-        """The application has ended, nothing is mounted. ``on_stopped``: all copies are equal, on their disks; also the one
-        at another site to which the group goes."""
+        """Shut down gracefully, after the application has stopped and the directories are unmounted.
+
+        ``on_stopped`` is called once all in-sync replicas are identical on disk. That includes ``handover_node``, the
+        node at another site to which the group moves.
+        """
         if not self.in_sync_set.start_generation:
             return on_stopped()
         self._on_stopped = on_stopped
@@ -203,9 +223,9 @@ class Primary:
         return self._replicas.reconcile_membership()
 
     def tick(self, now: float) -> None:
-        """Time goes on."""
+        """Check timeouts, start a checkpoint if one is due, and request any necessary change to the set."""
         if self.stop_reason or not self.in_sync_set.start_generation:
-            self._replicas.now = now  # who is missing at the begin is missing since then
+            self._replicas.now = now  # nodes that are missing at the start count as missing since then
             self.pending.tick(now)
             self._log_progress = self.durable, now
             return None
@@ -219,34 +239,36 @@ class Primary:
         return self._advance() if self._handover_node else self._replicas.reconcile_membership()
 
     def _is_stuck(self, now: float) -> bool:
-        """This node's disk stands still, and another copy could be served."""
+        """Return whether the local disk has stalled and another in-sync replica could take over."""
         if self._log_progress[0] != self.durable or not self._awaiting_log:
             self._log_progress = self.durable, now
         timed_out = now - self._log_progress[1] >= self.limits.stuck or self.pending.is_stuck(now, self.limits)
         return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
     def work(self, under_load: bool = False) -> bool:
-        """Do one piece of each join, a small one if ``under_load``; False: there is nothing to do before something arrives,
-        or the next tick."""
+        """Do one step of each resync, verification and batch. Steps are smaller with ``under_load``.
+
+        Returns False if nothing can be done until a message arrives or the next tick.
+        """
         return self._replicas.work(under_load)
 
     @property
     def change_count(self) -> int:
-        """How many there were so far."""
+        """The number of changes so far."""
         return self.stream.number
 
     def verify(self) -> None:
-        """Compare everything with the other copies, by the way. What differs is told, and mended by a join."""
+        """Compare all objects with the other replicas in the background. Differences are reported and then resynced."""
         self._replicas.verify()
 
-    # ---- for the file system ----
+    # ---- interface for the file system
 
     def new_id(self) -> ObjectId:
-        """See :class:`.port.Others`."""
+        """Return the ID for an object that is about to be created."""
         return self._id_generator.next()
 
     def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
-        """See :class:`.port.Others`."""
+        """Call ``proceed`` once the write-intent log durably covers the touched parts."""
         batch = self.checkpoints.cover.required_batch(touched)
         if 0 <= batch <= self.durable:
             proceed()
@@ -259,6 +281,9 @@ class Primary:
             self._log_intent(touched, proceed)
 
     def _log_intent(self, touched: Sequence[Touched], proceed: Callback) -> None:
+        """Write the missing records to the log on all replicas, and hold the change until they are on the local
+        disk.
+        """
         self._batch += 1
         self._awaiting_log.append((self._batch, touched, proceed))
         added = self.checkpoints.cover.add_missing(touched, self._batch)
@@ -273,18 +298,18 @@ class Primary:
         ready = [item for item in waiting if item[0] <= self.durable]
         self._awaiting_log = deque(item for item in waiting if item[0] > self.durable)
         for _, touched, proceed in ready:
-            self.before_change(touched, proceed)  # a new list may have been opened since
+            self.before_change(touched, proceed)  # a new segment may have been opened in the meantime
 
     def after_change(self, changes: Sequence[Change], reply: Callback) -> None:
-        """See :class:`.port.Others`."""
+        """Send the changes, and call ``reply`` once every required replica has them."""
         if not changes:
-            return reply()  # no copy has to do anything
+            return reply()  # nothing to replicate
         for change in changes:
             self.stream.send_change(change)
         return self.pending.add(self.stream.number, reply)
 
     def unsure(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
-        """See :class:`.port.Others`."""
+        """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
         objects, location = self.replica.objects, self.replica.objects.location(id)
         if location is None:
             return reply()
@@ -301,7 +326,7 @@ class Primary:
         return self.after_change((AttributesChanged(id, Attributes(mtime=mtime)),), reply)
 
     def flush(self, id: ObjectId, data_only: bool, reply: Callable[[str], None]) -> None:
-        """See :class:`.port.Others`."""
+        """Fsync an object locally and on every required replica, and then call ``reply``."""
         self.stream.number += 1
         number, named = self.stream.number, self.stream.locate(id)
         self.pending.flush(number, reply, local_only=not named)
@@ -311,19 +336,19 @@ class Primary:
         self.replica.objects.fsync(id, data_only, partial(self.flushed, number))
 
     def flushed(self, number: int, error: str) -> None:
-        """A file is on this disk, or what failed."""
+        """Handle the completion of a local fsync. ``error`` is empty on success."""
         if not error:
             self.pending.on_local_flush(number)
         elif any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed):
-            self.on_failed(error)  # another copy is whole: the group goes there
+            self.on_failed(error)  # the group fails over to another in-sync replica
         else:
             self.pending.fail_flush(number, error)
 
     def forget(self, id: ObjectId) -> None:
-        """See :class:`.port.Others`."""
+        """Tell the receivers that the kernel has forgotten an object."""
         self.stream.forget(id)
 
-    # ---- who is needed ----
+    # ---- required replicas
 
     def _is_app_waiting(self) -> bool:
         return bool(self.pending or self._held or self._on_stopped)
@@ -333,7 +358,9 @@ class Primary:
             self._replicas.on_set_changed()
 
     def _advance(self) -> None:
-        """The others have changed: some change may go on, be confirmed, or wait for another set."""
+        """Release held changes, send the replies that are due and continue a shutdown, after the replicas have
+        changed.
+        """
         if self.stop_reason:
             self.pending.blocked = True
             return None
@@ -358,7 +385,10 @@ class Primary:
         return self._replicas.reconcile_membership()
 
     def _hand_over(self, node: str) -> None:
-        """The copy at the other site is as this one is, and may be served. If it is not reached nobody waits for it."""
+        """Add the replica at another site to the in-sync set once it is current, so that the group can start there.
+
+        If that replica is not connected, the shutdown continues without it.
+        """
         sender, peer = self.async_sender(node), self._replicas.peers.get(node)
         if sender is None or peer is None or peer.state != PeerState.ASYNC:
             self._handover_node = ""
