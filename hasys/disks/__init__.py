@@ -1,8 +1,11 @@
-"""Does this machine still use a disk, and who? The kernel is asked about the disk itself, never a table of names.
+"""Determine whether this machine still uses a disk, and what uses it.
 
-Judging and searching are two jobs. :func:`hasys.disks.device.is_in_use` judges, by one short question. Who uses it
-(:mod:`hasys.disks.family`, :mod:`hasys.disks.users`, :mod:`hasys.disks.others`) is found to unmount, to kill and to
-name; that may be wrong, late or hang, and decides nothing. :mod:`hasys.disks.letting_go` does both until it is over.
+The kernel is asked about the disk itself, and never about a table of names. Deciding and searching are separate jobs.
+:func:`hasys.disks.device.is_in_use` decides, with one short query. The search for holders (:mod:`hasys.disks.family`,
+:mod:`hasys.disks.users`, :mod:`hasys.disks.others`) serves only to unmount, kill and report them. It may be wrong, be
+late or hang, and it decides nothing. :mod:`hasys.disks.letting_go` alternates between the two until the disk is
+released.
 
-All of it may wait for a disk that hangs: whoever must not wait runs it in a process (:mod:`hasys.disks.child`).
+All of these can block on a hung disk. A caller that must not block runs them in a forked process
+(:mod:`hasys.disks.child`).
 """

@@ -1,7 +1,7 @@
-"""Work that may hang in the kernel, in a forked process that nobody waits for.
+"""Run work that may hang in the kernel in a forked process that the parent does not wait for.
 
-What sits in the kernel cannot be killed: such a child is left there. It keeps nothing open that it inherited, so that a
-guard that starts anew finds its ports free, and it ends when whoever asked is gone.
+A process that hangs in the kernel cannot be killed, so it is left there. The child closes every inherited descriptor,
+so that a restarted guard finds its ports free, and it exits when its parent is gone.
 """
 
 from __future__ import annotations
@@ -15,23 +15,26 @@ from contextlib import suppress
 from typing import NoReturn, TypeAlias
 
 MAX_FD = 1 << 20
-"""Above any descriptor of the process that forks."""
+"""A number above every descriptor of the forking process."""
 MAX_LINE_BYTES = 2000
-"""Bytes of one line."""
+"""The maximum length of a line that the child sends."""
 
 ProgressCallback: TypeAlias = Callable[[str], None]
 
 
 class ForkedWorker:
-    """``work`` gets a function that tells its parent a line while it goes on; what it returns is the answer."""
+    """Runs ``work`` in a forked process.
+
+    ``work`` receives a function that sends a line of progress to the parent, and its return value is the result.
+    """
 
     def __init__(self, work: Callable[[ProgressCallback], str], clock: Callable[[], float] = time.monotonic) -> None:
         self.result: str | None = None
-        """None: there is none yet, or it failed."""
+        """The result, or None if the work has not finished or has failed."""
         self.progress = ""
         self.ended = False
         self.started_at = self.last_output_at = clock()
-        """When it began, and when it last said something."""
+        """When the worker started, and when it last sent a line."""
         self._clock = clock
         self._partial_line = b""
         self._pipe, write_end = os.pipe2(os.O_CLOEXEC)
@@ -42,7 +45,7 @@ class ForkedWorker:
         os.set_blocking(self._pipe, False)
 
     def poll(self) -> bool:
-        """Take what it has said; True once it has ended."""
+        """Read the available output without blocking. Return True once the process has ended."""
         while not self.ended:
             try:
                 data = os.read(self._pipe, 65536)
@@ -54,7 +57,7 @@ class ForkedWorker:
         return self.ended
 
     def wait(self, seconds: float) -> bool:
-        """As :meth:`poll`, waiting no longer than this for its end."""
+        """Wait up to ``seconds`` for the process to end, reading its output. Return True if it has ended."""
         deadline = time.monotonic() + seconds
         while not self.poll() and (remaining := deadline - time.monotonic()) > 0:
             poller = select.poll()
@@ -73,7 +76,7 @@ class ForkedWorker:
                 self.progress = text
 
     def _reap(self) -> None:
-        """Its end of the pipe is closed: it is at its last instruction."""
+        """Reap the process. It has closed its end of the pipe, so it is about to exit."""
         self.ended = True
         os.close(self._pipe)
         with suppress(ChildProcessError):
@@ -81,7 +84,7 @@ class ForkedWorker:
 
 
 def run_with_timeout(seconds: float, work: Callable[[], str]) -> str | None:
-    """What ``work`` returns; None when it takes longer."""
+    """Run ``work`` in a forked process and return its result, or None if it takes longer than ``seconds``."""
     worker = ForkedWorker(lambda _: work())
     worker.wait(seconds)
     return worker.result

@@ -1,7 +1,8 @@
-"""A block device by what the kernel calls it, and whether anything on this machine has claimed it.
+"""Identify block devices as the kernel does, and check whether anything on this machine has claimed them.
 
-A claim is what a mount, a volume manager, RAID or swap takes: open(2) with ``O_EXCL`` then fails with EBUSY, in
-whatever mount namespace the file system is, and also when no table shows it any more (``umount -l``).
+A mount, a volume manager, RAID and swap each take an exclusive claim on their device. open(2) with ``O_EXCL`` then
+fails with EBUSY, regardless of the mount namespace of the file system, and even if no mount table shows it any more
+(``umount -l``).
 """
 
 from __future__ import annotations
@@ -17,42 +18,42 @@ from pathlib import Path
 SYS = Path("/sys")
 DEV = Path("/dev")
 UNIQUE_WWID_PREFIXES = ("naa.", "eui.", "nvme.", "uuid.")
-"""How a ``wwid`` begins that no other disk in the world has; others are made of model names."""
+"""The prefixes of a globally unique ``wwid``. Other values are built from model names."""
 _UNCLAIMED_ERRNOS = frozenset({errno.EMEDIUMTYPE, errno.ENOMEDIUM, errno.EROFS, errno.EIO})
-"""What a driver answers once nobody else's claim was found: a Secondary of DRBD, an empty drive, a broken disk."""
+"""The errors that a driver returns only after it found no other claim: DRBD Secondary, empty drive, broken disk."""
 _NOT_THERE = frozenset({errno.ENXIO, errno.ENODEV, errno.ENOENT})
 
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A device as it was when it was planned to be mounted."""
+    """A block device, as it was when its mount was planned."""
 
     path: str
     number: str = ""
-    """``major:minor``; empty: not known then, so the path says it now."""
+    """The ``major:minor`` number, or "" if it was unknown then, in which case it is resolved from the path now."""
     seq: int = 0
-    """The kernel's serial number of the disk (``diskseq``): tells it from a later one with the same number."""
+    """The kernel's sequence number of the disk (``diskseq``), which tells it from a later disk with the same number."""
 
     @property
     def current_number(self) -> str:
-        """Its number; empty when there is none."""
+        """The device number, or "" if the device does not exist."""
         return self.number or number_of(self.path)
 
     @property
     def is_replaced(self) -> bool:
-        """Another disk has its number now."""
+        """Whether another disk now has this device number."""
         current_seq = seq_of(self.number) if self.number and self.seq else 0
         return bool(current_seq) and current_seq != self.seq
 
 
 def disk_at(path: str) -> Disk:
-    """The device that a path leads to now."""
+    """Return the device that the path currently refers to."""
     number = number_of(path)
     return Disk(path, number, seq_of(number) if number else 0)
 
 
 def number_of(path: str) -> str:
-    """``major:minor`` of a block device, links followed; empty when there is none."""
+    """Return the ``major:minor`` number of a block device, following links, or "" if there is none."""
     try:
         status = os.stat(path)
     except OSError:
@@ -61,40 +62,40 @@ def number_of(path: str) -> str:
 
 
 def seq_of(number: str) -> int:
-    """The serial number of the disk, or of that which a partition lies on; 0: unknown (before Linux 5.15)."""
+    """Return the sequence number of the disk, or of a partition's disk. It is 0 if unknown (before Linux 5.15)."""
     text = _disk_attribute(number, "diskseq")
     return int(text) if text.isdecimal() else 0
 
 
 def name_of(number: str) -> str:
-    """What the kernel calls it: ``sdb1``; empty when it is gone."""
+    """Return the kernel's name of the device, such as ``sdb1``, or "" if it is gone."""
     with suppress(OSError):
         return os.path.basename(os.readlink(SYS / "dev/block" / number)).replace("!", "/")
     return ""
 
 
 def size_of(number: str) -> int:
-    """Bytes that the kernel believes it to have; 0: there is none."""
+    """Return the size in bytes that the kernel has for the device, or 0 if there is no such device."""
     return int(_read(SYS / "dev/block" / number / "size") or 0) * 512
 
 
 def is_removed(number: str) -> bool:
-    """Was the disk below a mount taken out? The kernel keeps the mount, and its table says nothing."""
+    """Return whether the disk under a mount was removed. The kernel keeps the mount, and its table shows nothing."""
     return not number.startswith("0:") and not name_of(number) and (SYS / "dev/block").is_dir()
 
 
 def node_path(number: str) -> str:
-    """The file that usually leads to it."""
+    """Return the usual path of the device node."""
     return f"{DEV}/{name_of(number)}"
 
 
 def holders(number: str) -> tuple[str, ...]:
-    """Numbers of the devices that are made of this one: volumes of LVM, multipath, RAID."""
+    """Return the numbers of the devices that are stacked on this one, such as LVM volumes, multipath and RAID."""
     return _device_numbers(SYS / "dev/block" / number / "holders")
 
 
 def aliases(number: str) -> tuple[str, ...]:
-    """Numbers of other devices that lead to the same data: other paths to one LUN, and loop devices on the device."""
+    """Return the numbers of other devices with the same data: other paths to the LUN, and loop devices on it."""
     numbers = set(_paths_to_same_lun(number))
     for loop in (SYS / "block").glob("loop*"):
         backing_file = _read(loop / "loop/backing_file")
@@ -104,13 +105,18 @@ def aliases(number: str) -> tuple[str, ...]:
 
 
 def is_in_use(number: str) -> bool:
-    """Does anything on this machine use the disk, under whatever name? Raises ``OSError`` when it cannot be asked,
-    ``ENXIO`` when the device is gone. May wait for a disk that hangs."""
+    """Return whether anything on this machine uses the disk, under any of its names.
+
+    Raise ``OSError`` if the device cannot be queried, with ``ENXIO`` if it is gone. This can block on a hung disk.
+    """
     return any(_is_stack_in_use(alias, frozenset()) for alias in (number, *aliases(number)))
 
 
 def is_claimed(number: str, path: str = "") -> bool:
-    """Has anything claimed this very device? ``path``: where it may be found. Raises ``OSError`` as above."""
+    """Return whether anything has claimed exactly this device. ``path`` is a device node to try first.
+
+    Raise ``OSError`` as :func:`is_in_use` does.
+    """
     with _device_node(number, path) as node:
         try:
             os.close(os.open(node, os.O_RDONLY | os.O_EXCL | os.O_CLOEXEC | os.O_NONBLOCK))
@@ -123,7 +129,7 @@ def is_claimed(number: str, path: str = "") -> bool:
 
 
 def _is_stack_in_use(number: str, seen: frozenset[str]) -> bool:
-    """A device that a volume manager has claimed carries no mount of its own: its volumes are asked instead."""
+    """Return whether the device is in use. If a volume manager has claimed it, check its volumes instead."""
     if not is_claimed(number):
         return False
     stacked = [holder for holder in holders(number) if holder not in seen]
@@ -131,7 +137,7 @@ def _is_stack_in_use(number: str, seen: frozenset[str]) -> bool:
 
 
 def _paths_to_same_lun(number: str) -> Iterator[str]:
-    """Devices with the same worldwide name; of a partition the same partition of them."""
+    """Yield the devices with the same WWID, or for a partition, the same partition on those devices."""
     wwid = wwid_of(number)
     if not wwid:
         return
@@ -143,7 +149,7 @@ def _paths_to_same_lun(number: str) -> Iterator[str]:
 
 
 def wwid_of(number: str) -> str:
-    """The name that no other disk in the world has; empty when there is none."""
+    """Return the globally unique ID of the disk, or "" if it has none."""
     return _wwid(disk_directory(number))
 
 
@@ -153,7 +159,7 @@ def _wwid(disk: Path) -> str:
 
 
 def disk_directory(number: str) -> Path:
-    """The folder of the disk; of a partition that of the disk it lies on."""
+    """Return the sysfs directory of the disk. For a partition, return that of its disk."""
     directory = Path(os.path.realpath(SYS / "dev/block" / number))
     return directory.parent if (directory / "partition").exists() else directory
 
@@ -177,7 +183,7 @@ def _read(path: Path) -> str:
 
 @contextmanager
 def _device_node(number: str, path: str = "") -> Iterator[str]:
-    """A file that leads to the device of this number, whatever it is called. Raises ``OSError``."""
+    """Yield the path of a node for this device number, creating a temporary one if needed. May raise ``OSError``."""
     name = name_of(number)
     if not name:
         raise OSError(errno.ENXIO, os.strerror(errno.ENXIO))

@@ -1,4 +1,4 @@
-"""Which mounts of a table keep a disk in use. Pure."""
+"""Determine which mounts in a mount table keep a disk in use. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ from collections.abc import Callable, Collection, Sequence
 from hasys.model.mounts import Mount
 
 _LAYER_OPTIONS = frozenset({"lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir"})
-"""Options of overlay file systems that name folders of others: Linux Documentation/filesystems/overlayfs.rst."""
+"""The overlayfs options that name directories on other file systems (Linux Documentation/filesystems/overlayfs.rst)."""
 
 
 def is_mount_of(mount: Mount, numbers: Collection[str], number_of: Callable[[str], str]) -> bool:
-    """Is it a mount of one of these devices? Some types (btrfs) have a number of their own: their source is asked."""
+    """Return whether this is a mount of one of these devices.
+
+    Some file systems, such as btrfs, have a device number of their own, so their source is checked instead.
+    """
     if mount.device in numbers or not mount.device.startswith("0:") or not mount.source.startswith("/dev/"):
         return mount.device in numbers
     source = number_of(mount.source)
@@ -21,8 +24,11 @@ def is_mount_of(mount: Mount, numbers: Collection[str], number_of: Callable[[str
 def find_related_mounts(
     table: Sequence[Mount], numbers: Collection[str], number_of: Callable[[str], str], point: str = ""
 ) -> tuple[Mount, ...]:
-    """The mounts of the devices, what stands on them, and overlays that have a layer there, in the order in which they
-    can be unmounted. ``point``: where the disk was mounted, if it is not any more."""
+    """Return the mounts of the devices, the mounts on top of them, and the overlays with a layer on them.
+
+    The result is in an order in which they can be unmounted. ``point`` is where the disk was mounted, in case it no
+    longer is.
+    """
     related = {m.id for m in table if is_mount_of(m, numbers, number_of)}
     while True:
         overlays = {m.device for m in table if m.type == "overlay" and _has_layer(m, table, related, point)}
@@ -35,7 +41,7 @@ def find_related_mounts(
 
 
 def is_below(path: str, directory: str) -> bool:
-    """Is it the folder, or in it?"""
+    """Return whether ``path`` is ``directory`` or lies inside it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
@@ -44,13 +50,13 @@ def _has_layer(overlay: Mount, table: Sequence[Mount], mount_ids: Collection[int
 
 
 def layers(overlay: Mount) -> tuple[str, ...]:
-    """The folders that an overlay is made of."""
+    """Return the directories that make up an overlay."""
     pairs = (option.partition("=") for option in overlay.options)
     return tuple(path for key, _, value in pairs if key in _LAYER_OPTIONS for path in value.split(":") if path)
 
 
 def _is_on_mounts(path: str, table: Sequence[Mount], mount_ids: Collection[int], point: str) -> bool:
-    """By the table alone: asking the path could wait for a file system that hangs."""
+    """Return whether the path is on one of the mounts. Only the table is used, because a file system may hang."""
     containing = max((m for m in table if is_below(path, m.point)), key=lambda m: len(m.point), default=None)
     if containing is not None and containing.id in mount_ids:
         return True
@@ -58,7 +64,7 @@ def _is_on_mounts(path: str, table: Sequence[Mount], mount_ids: Collection[int],
 
 
 def _depths(table: Sequence[Mount]) -> dict[int, int]:
-    """How many mounts each one stands on."""
+    """Return the number of ancestors of each mount."""
     parents = {m.id: m.parent for m in table}
     depths: dict[int, int] = {}
     for start in parents:

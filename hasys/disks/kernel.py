@@ -1,4 +1,4 @@
-"""The kernel of this machine, asked and told about one disk: see :class:`hasys.disks.letting_go.DiskOperations`."""
+"""The Linux implementation of :class:`hasys.disks.letting_go.DiskOperations` for one disk."""
 
 from __future__ import annotations
 
@@ -20,58 +20,62 @@ from hasys.disks.users import HolderCriteria, HolderProcess
 from hasys.model.mounts import Mount
 
 EXT4_SYSFS = Path("/sys/fs/ext4")
-"""Has a folder for each ext4 that is mounted, in whatever namespace."""
-_FS_IOC_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32); flags 0: write back first (fs/ext4/ioctl.c)
+"""The directory that has an entry for each mounted ext4 file system, in any namespace."""
+_FS_IOC_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32); flags 0 flushes first (fs/ext4/ioctl.c)
 MAPS_TIMEOUT_SECONDS = 1.0
-"""Seconds for the search among mapped files, which a hung process can hold up."""
+"""The time limit for searching memory-mapped files, which a hung process can block."""
 MAX_NAMED_HOLDERS = 5
 UNEXPLAINED_ROUNDS = 5
-"""Rounds for which a claim may be unexplained before who has the device itself open counts as its owner: others look at
-devices for a moment."""
+"""The number of rounds with an unexplained claim after which processes with the raw device open count as holders.
+
+The delay spares programs that open devices only briefly.
+"""
 
 
 def release_disk(
     disk: Disk, point: str, policy: ReleasePolicy, report: ProgressCallback = lambda _: None
 ) -> tuple[ReleaseResult, str]:
-    """See :func:`hasys.disks.letting_go.release`."""
+    """Run :func:`hasys.disks.letting_go.release` for a disk of this machine."""
     return release(LinuxDiskOperations(disk, point), policy, report)
 
 
 class LinuxDiskOperations:
-    """``point``: where the disk is, or was, mounted. For a process with a single thread."""
+    """Operates on one disk, which is or was mounted at ``point``. Use it only in a single-threaded process."""
 
     def __init__(self, disk: Disk, point: str) -> None:
         self._disk, self._point = disk, point
         self._number = disk.current_number or _number_at(point, disk.path)
         self._numbers = frozenset({self._number} - {""})
-        """The disk, and every other name that it has."""
+        """The device numbers of the disk and of all its aliases."""
         self._points = {point}
-        """Where it was seen, in whatever namespace."""
+        """The mount points at which the disk was seen, in any namespace."""
         self._criteria = HolderCriteria()
         self._holders: list[HolderProcess] = []
         self._matched_by: HolderCriteria | None = None
-        """How they were found; None: among what they map."""
+        """The criteria that matched the holders, or None if they were found by their memory mappings."""
         self._killed: set[HolderProcess] = set()
         self._unexplained_rounds = 0
         self._root_fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
         self._own_namespace = os.readlink("/proc/self/ns/mnt")
         self._is_replaced = disk.is_replaced and not any(self._is_at_point(read()) for _, read in self._namespaces())
 
-    # ------------------------------------------------------------------------------------------------ judging
+    # ------------------------------------------------------------------------------------------------ Checking
 
     def is_in_use(self) -> bool:
-        """One short question. No answer means that it is."""
+        """Return whether the disk is in use, with one short query. If the query fails, assume that it is."""
         try:
             return bool(self._number) and not self._is_replaced and device.is_in_use(self._number)
         except OSError as e:
             removed = e.errno in (errno.ENXIO, errno.ENODEV)
             return not removed or any(self._related_mounts(name, read()) for name, read in self._namespaces())
 
-    # ------------------------------------------------------------------------------------------------ unmounting
+    # ------------------------------------------------------------------------------------------------ Unmounting
 
     def unmount(self) -> None:
-        """Everywhere, innermost first. Remembers what did not go, for the search: the kernel gives the numbers of what
-        went to others."""
+        """Unmount the disk in every namespace, innermost mount first.
+
+        Only the mounts that remain are remembered for the search, because the kernel reuses the IDs of removed mounts.
+        """
         if not self._number or self._is_replaced:
             return
         self._numbers = frozenset((self._number, *device.aliases(self._number)))
@@ -84,20 +88,20 @@ class LinuxDiskOperations:
             ids |= {m.id for m in remaining}
             overlays |= {m.device for m in remaining if m.type == "overlay"}
             if name != self._own_namespace and any(codes.get(m.id) == errno.EINVAL for m in remaining):
-                locked.add(name)  # an ordinary user's container: such a mount goes with the last of its processes
+                locked.add(name)  # rootless container: the mount ends with its last process
         self._criteria = HolderCriteria(frozenset(ids), self._numbers | overlays, frozenset(locked))
 
     def _namespaces(self) -> Iterator[tuple[str, namespaces.TableReader]]:
-        """Ours, then enter the others, one after the other."""
+        """Yield this process's namespace, and then enter and yield each of the others in turn."""
         yield self._own_namespace, namespaces.mount_table
         for name, file in namespaces.list_namespaces().items():
             if name == self._own_namespace:
                 continue
-            with suppress(OSError), namespaces.enter(file) as read:  # its last process may have ended meanwhile
+            with suppress(OSError), namespaces.enter(file) as read:  # its last process may have exited
                 yield name, read
 
     def _related_mounts(self, name: str, table: tuple[Mount, ...]) -> tuple[Mount, ...]:
-        """What keeps the disk in use in a namespace; never all of this machine."""
+        """Return the mounts that keep the disk in use in a namespace, but never the machine's whole mount tree."""
         related = find_related_mounts(table, self._numbers, self._number_of, self._point)
         return () if name == self._own_namespace and any(m.point == "/" for m in related) else related
 
@@ -105,21 +109,21 @@ class LinuxDiskOperations:
         return any(m.device == self._disk.number and m.point == self._point for m in table)
 
     def _number_of(self, source: str) -> str:
-        """Of a device, as it is called where we come from: containers do not have its file."""
+        """Return the number of a device, resolved from the original root because containers lack its node."""
         try:
             status = os.stat(source.lstrip("/"), dir_fd=self._root_fd)
         except OSError:
             return ""
         return f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}" if stat.S_ISBLK(status.st_mode) else ""
 
-    # ------------------------------------------------------------------------------------------------ searching
+    # ------------------------------------------------------------------------------------------------ Searching
 
     def find_holders(self) -> str:
-        """Who uses it, for people."""
+        """Find the holders of the disk, and return a description for users."""
         self._holders, self._matched_by = users.find_holders(self._criteria), self._criteria
         non_processes = list(self._kernel_holders())
         self._unexplained_rounds = 0 if self._holders or non_processes else self._unexplained_rounds + 1
-        if self._unexplained_rounds > bool(self._killed):  # else who was just killed is about to go
+        if self._unexplained_rounds > bool(self._killed):  # allow one round for killed processes to exit
             self._holders, self._matched_by = self._mapping_holders(), None
         if self._unexplained_rounds > UNEXPLAINED_ROUNDS and not self._holders:
             self._matched_by = HolderCriteria(raw_devices=self._numbers)
@@ -128,7 +132,7 @@ class LinuxDiskOperations:
         return ", ".join([*descriptions, *non_processes]) or "something in the kernel, and no process"
 
     def kill_holders(self) -> None:
-        """Who was just found."""
+        """Kill the holders that the last search found."""
         protected = users.protected_pids()
         for process in self._holders:
             if process.pid not in protected:
@@ -148,17 +152,19 @@ class LinuxDiskOperations:
         yield from others.nfs_exports(self._points)
 
     def _mapping_holders(self) -> list[HolderProcess]:
-        """In a process of its own: it may wait for one that hangs."""
+        """Find the processes that map a file on the disk. This forks, because a hung process can block the search."""
         pids = run_with_timeout(
             MAPS_TIMEOUT_SECONDS, lambda: " ".join(str(u.pid) for u in users.find_mapping_holders(self._criteria))
         )
         return users.identify(map(int, (pids or "").split()))
 
-    # ------------------------------------------------------------------------------------------------ the last step
+    # ------------------------------------------------------------------------------------------------ Shutting down
 
     def shut_down(self) -> bool:
-        """ext4 alone: XFS still writes at its unmount, btrfs has no such call. Not with a swap file on it, which is
-        written past the file system."""
+        """Shut the file system down, which is safe only for ext4 without a swap file.
+
+        XFS still writes when it is unmounted, and btrfs has no such call. Writes to a swap file bypass the file system.
+        """
         if any(True for number in self._numbers for _ in others.swap_files(number, self._points)):
             return False
         claimed = {number for number in self._numbers if device.is_claimed(number)}
@@ -168,7 +174,7 @@ class LinuxDiskOperations:
         )
 
     def _shut_down_device(self, number: str) -> bool:
-        """By any file on it: one that is mounted, else one that a process still has open."""
+        """Shut the file system down through a mount point, or else through a file that a process still has open."""
         for _, read in self._namespaces():
             if any(_shut_down(m.point, number) for m in read() if m.device == number):
                 return True
@@ -178,12 +184,12 @@ class LinuxDiskOperations:
 
 
 def _number_at(point: str, source: str) -> str:
-    """Of a device whose file is gone: what is mounted of it says its number."""
+    """Return the number of a device whose node is gone, taken from its entry in the mount table."""
     return next((m.device for m in namespaces.mount_table() if (m.point, m.source) == (point, source)), "")
 
 
 def _unmount(mount: Mount) -> int:
-    """If it is still what is seen there: another one may have gone with it."""
+    """Unmount the mount if it is still the one at its mount point. It may have gone with another mount."""
     visible = users.stat_link(mount.point)
     return 0 if visible is not None and visible.mount_id != mount.id else namespaces.unmount(mount.point)
 

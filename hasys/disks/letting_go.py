@@ -1,6 +1,6 @@
-"""The ladder: unmount everywhere, kill who uses it, and at last make the file system stop writing.
+"""Release a disk in escalating steps: unmount it everywhere, kill its holders, and shut the file system down.
 
-Blocks, so it runs in a process of its own: a fork of the guard, or a program that the agent starts.
+These steps block, so they run in a separate process: either a fork of the guard or a program that the agent starts.
 """
 
 from __future__ import annotations
@@ -12,52 +12,55 @@ from enum import Enum
 from typing import Protocol
 
 RETRY_DELAYS_SECONDS = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25)
-"""Seconds between two rounds; the last one repeats."""
+"""The delays between successive rounds. The last one repeats."""
 SHUTDOWN_AFTER_SECONDS = 2.0
-"""Seconds of a fence after which a file system that does not go is shut down in the kernel."""
+"""The time into a fence after which a file system that cannot be unmounted is shut down in the kernel."""
 
 
 class DiskOperations(Protocol):
-    """What the ladder asks of the machine, for one disk. Each call may wait for a disk that hangs."""
+    """The operations that releasing one disk needs. Each call can block on a hung disk."""
 
     def is_in_use(self) -> bool: ...
 
     def unmount(self) -> None:
-        """What can go, in every mount namespace."""
+        """Unmount everything that can be unmounted, in every mount namespace."""
         ...
 
     def kill_holders(self) -> None:
-        """The processes that are in the way."""
+        """Kill the processes that block the release."""
         ...
 
     def find_holders(self) -> str:
-        """Who uses it, in words for people."""
+        """Find the holders of the disk, and return a description for users."""
         ...
 
     def shut_down(self) -> bool:
-        """Make the file system write back and then write nothing more; False: it cannot, or may be written past it."""
+        """Flush the file system and stop all further writes.
+
+        Return False if that is not possible, or if writes could bypass the file system.
+        """
         ...
 
 
 class ReleaseResult(Enum):
-    """How a disk was let go of."""
+    """The outcome of an attempt to release a disk."""
 
     FREE = "free"
-    """Nothing uses it."""
+    """Nothing uses the disk."""
     SHUT_DOWN = "stopped"
-    """It is still mounted, and nothing of it reaches the disk any more."""
+    """The file system is still mounted, but none of its writes reach the disk any more."""
     IN_USE = "in use"
 
 
 @dataclass(frozen=True, slots=True)
 class ReleasePolicy:
-    """How far the ladder may go."""
+    """How far a release may escalate."""
 
     kill: bool
     timeout: float | None
-    """Seconds after which it ends unfinished; None: never."""
+    """The seconds after which the release gives up, or None to keep trying."""
     shut_down_after: float | None = None
-    """Seconds; None: an orderly stop never does that."""
+    """The seconds after which the file system is shut down. A graceful stop uses None and never does that."""
 
 
 UNMOUNT_ONLY = ReleasePolicy(kill=False, timeout=0.0)
@@ -72,8 +75,11 @@ def release(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> tuple[ReleaseResult, str]:
-    """Go on until the kernel has let go, or as far as ``policy`` says; then also who is in the way. ``report``: each time
-    that it is known anew."""
+    """Escalate until the kernel has released the disk or ``policy`` allows nothing more.
+
+    Return the outcome and a description of the remaining holders. ``report`` receives that description after each
+    search.
+    """
     started, rounds = clock(), 0
     while True:
         disk.unmount()
@@ -85,7 +91,7 @@ def release(
             disk.kill_holders()
         elapsed = clock() - started
         if policy.shut_down_after is not None and elapsed >= policy.shut_down_after and disk.shut_down():
-            disk.unmount()  # its last user may have gone while it wrote back
+            disk.unmount()  # the last holder may have exited during the flush
             return (ReleaseResult.SHUT_DOWN, blocker) if disk.is_in_use() else (ReleaseResult.FREE, "")
         if policy.timeout is not None and elapsed >= policy.timeout:
             return ReleaseResult.IN_USE, blocker

@@ -1,6 +1,6 @@
-"""The mount namespaces of this machine: which there are, what is mounted in each, and how to act in it.
+"""List the mount namespaces of this machine, read their mount tables, and act inside them.
 
-Entering one (setns(2)) changes the whole process for a while: this is for processes with a single thread.
+Entering a namespace (setns(2)) temporarily affects the whole process, so only single-threaded processes may do it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def list_namespaces() -> Mapping[str, str]:
-    """``mnt:[NUMBER]`` -> a file to enter it by. Also those that only a file keeps alive."""
+    """Return a file for entering each namespace, keyed by ``mnt:[NUMBER]``.
+
+    The result includes namespaces that only a bind-mounted file keeps alive.
+    """
     namespaces: dict[str, str] = {}
     for process in PROC.iterdir():
         if process.name.isdecimal():
@@ -36,15 +39,15 @@ def list_namespaces() -> Mapping[str, str]:
 
 
 def mount_table() -> tuple[Mount, ...]:
-    """What is mounted where this process is."""
+    """Return the mount table of this process's namespace."""
     return mounts.parse_mountinfo((PROC / "self/mountinfo").read_text(errors="surrogateescape"))
 
 
 @contextmanager
 def enter(file: str) -> Iterator[TableReader]:
-    """Be in the namespace, at its root. Gives what reads its table: all of it, whatever a chroot hides from others.
+    """Enter the namespace at its root for the duration of the block, and yield a function that reads its table.
 
-    Raises ``OSError``.
+    The table is complete, including mounts that a chroot hides from other processes. May raise ``OSError``.
     """
     fds = [os.open(path, flags) for path, flags in _RETURN_PATHS]
     own_namespace, proc, root = fds
@@ -66,7 +69,10 @@ _RETURN_PATHS = (("/proc/self/ns/mnt", os.O_RDONLY), ("/proc", os.O_RDONLY | os.
 
 
 def unmount(point: str) -> int:
-    """0 or the error number. Never lazily: the file system would go on being written. No symbolic link is followed."""
+    """Unmount without following symbolic links, and return 0 or the error number.
+
+    The unmount is never lazy, because the file system would continue to be written.
+    """
     return 0 if _libc.umount2(os.fsencode(point), _UMOUNT_NOFOLLOW) == 0 else ctypes.get_errno()
 
 

@@ -1,7 +1,7 @@
-"""What keeps a file system in use without being a process: no unmount succeeds before a person has ended it.
+"""Find the holders of a file system that are not processes. No unmount succeeds until a user removes them.
 
-Each is one line that says what it is and the command that ends it. Read from the kernel's own lists, which no hung disk
-holds up.
+Each holder is described in one line, with the command that removes it. The information comes from the kernel's own
+lists, which a hung disk cannot block.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _LOOP_GET_STATUS64 = 0x4C05  # linux/loop.h
 
 
 def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
-    """Images on the disk that are attached as loop devices."""
+    """Describe each image on the disk that is attached as a loop device."""
     for name in sorted(os.listdir(BLOCK)):
         if name.startswith("loop"):
             image = _backing_file(name)
@@ -36,7 +36,7 @@ def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
 
 
 def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
-    """Swap on the disk. A swap file is written past its file system."""
+    """Describe the swap space on the disk. Writes to a swap file bypass its file system."""
     for path in _first_column(SWAPS):
         if number and _device_number(path) == number:
             yield f"it is swap: swapoff {path}"
@@ -46,20 +46,20 @@ def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
 
 
 def nfs_exports(points: Collection[str]) -> Iterator[str]:
-    """Folders that this kernel's NFS server exports."""
+    """Describe each directory on the disk that the kernel's NFS server exports."""
     for path in _first_column(EXPORTS):
         if not path.startswith("#") and _is_below_any(path, points):
             yield f"{path} is exported by NFS: exportfs -u, then exportfs -f"
 
 
 def stacked_devices(number: str) -> Iterator[str]:
-    """Devices that are made of this one."""
+    """Describe each device that is stacked on this one."""
     for holder in holders(number):
         yield f"/dev/{name_of(holder)}{_mapper_name_suffix(holder)} is made of it"
 
 
 def claiming_device(number: str) -> str:
-    """How the device is to be named that has claimed this one: a volume of LVM, multipath. Empty: none has."""
+    """Return the path of the device that has claimed this one, such as an LVM or multipath volume, or "" if none."""
     for holder in holders(number):
         suffix = _mapper_name_suffix(holder)
         return f"/dev/mapper/{suffix[2:-1]}" if suffix else f"/dev/{name_of(holder)}"
@@ -67,7 +67,7 @@ def claiming_device(number: str) -> str:
 
 
 def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
-    """What on this machine mounts the disk by itself: at boot, or as soon as somebody looks at the folder."""
+    """Describe everything on this machine that mounts the disk automatically, at boot or on first access."""
     for line in _lines(FSTAB):
         source, directory, _, options = (*line.split(), "", "", "", "")[:4]
         option_list = options.split(",")
@@ -82,12 +82,12 @@ def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterato
 
 
 def _device_number(path: str) -> str:
-    """Its number; empty for what lies elsewhere, as an image or a folder on a file server that may not answer."""
+    """Return the number of a device under /dev, or "" for any other path, which may be on a hung file server."""
     return number_of(path) if is_below(path, str(device.DEV)) else ""
 
 
 def _fstab_device_path(source: str) -> str:
-    """Of a device in fstab(5), which may be named by a mark of its own."""
+    """Return the path of a device in fstab(5), which may be given by a tag such as ``UUID=``."""
     tag, equals, value = source.partition("=")
     return f"/dev/disk/by-{tag.lower()}/{value.strip(chr(34))}" if equals and not tag.startswith("/") else source
 
@@ -106,7 +106,10 @@ def _backing_file(loop: str) -> str:
 
 
 def _is_backed_by(loop: str, number: str) -> bool:
-    """Asked of the loop device itself: another machine's view of the same path is another file."""
+    """Return whether the loop device's image is on this device.
+
+    The loop device itself is queried, because the same path can name a different file in another machine's view.
+    """
     info = bytearray(232)
     try:
         fd = os.open(f"/dev/{loop}", os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
@@ -115,19 +118,19 @@ def _is_backed_by(loop: str, number: str) -> bool:
         finally:
             os.close(fd)
     except OSError:
-        return True  # cannot be asked: the path speaks
+        return True  # cannot be queried, so trust the path
     backing_device = struct.unpack_from("Q", info)[0]
     return f"{os.major(backing_device)}:{os.minor(backing_device)}" == number
 
 
 def _first_column(file: Path) -> Iterator[str]:
-    """The first word of each line but the heading."""
+    """Yield the first field of each line after the header."""
     for line in _lines(file)[1:]:
         yield _unescape(line.split()[0])
 
 
 def _unescape(field: str) -> str:
-    """As it was before the kernel, or whoever wrote fstab(5), put an octal number for each space."""
+    """Replace the octal escapes for spaces that the kernel and fstab(5) use."""
     return field.replace("\\040", " ")
 
 

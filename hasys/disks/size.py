@@ -1,8 +1,10 @@
-"""Lets the kernel look anew how large a disk is. It was enlarged while another machine had it, and nobody told this
-one: the file system would be larger than the disk, which fsck(8) takes for damage.
+"""Make the kernel reread the size of a disk.
 
-As a program, because a disk that hangs holds it up: ``python -m hasys.disks.size DEVICE``. Exit status 0: it has
-another size now, which is printed in bytes.
+If the disk was enlarged while another machine used it, this machine does not know. The file system would then appear
+larger than the disk, which fsck(8) treats as corruption.
+
+This is a program because a hung disk blocks it: ``python -m hasys.disks.size DEVICE``. It prints the size in bytes, and
+exits with status 0 if the size has changed.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ _LOOP_SET_CAPACITY = 0x4C07  # linux/loop.h
 
 
 def main() -> int:
-    """See the module."""
+    """Rescan the device named on the command line. Return 0 if its size has changed, and 1 otherwise."""
     number = device.number_of(sys.argv[1])
     before = device.size_of(number)
     rescan(number)
@@ -31,11 +33,11 @@ def main() -> int:
 
 
 def rescan(number: str) -> None:
-    """Ask the disk, or first those that it is made of."""
+    """Rescan the disk, after first rescanning the devices that it is stacked on."""
     directory, disk_directory = device.SYS / "dev/block" / number, device.disk_directory(number)
     for lower in directory.glob("slaves/*/dev"):
         rescan(read_value(lower))
-    for trigger in ("device/rescan", "device/rescan_controller"):  # SCSI, and iSCSI; NVMe
+    for trigger in ("device/rescan", "device/rescan_controller"):  # SCSI and iSCSI; NVMe
         if (disk_directory / trigger).exists():
             with suppress(OSError):
                 (disk_directory / trigger).write_text("1")
@@ -60,7 +62,7 @@ def _rescan_loop(node: Path) -> None:
 
 
 def _run(*command: str) -> None:
-    with suppress(OSError):  # it is not installed: then nothing here is made by it
+    with suppress(OSError):  # if the tool is not installed, it manages no device here
         subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
 
 

@@ -1,8 +1,8 @@
-"""The processes that keep a file system in use, found by what they hold open, never by a path.
+"""Find the processes that keep a file system in use, by their open files and never by path.
 
-A mount id is asked for each file (statx(2)): the device number alone would also hit who uses another folder of a file
-system that is mounted below the disk. The kernel answers from memory (``AT_STATX_DONT_SYNC``), also for a mount that
-hangs. Process 1, this process and those that it comes from are never killed: they are named.
+The mount ID of each file is queried with statx(2). The device number alone would also match processes that use another
+directory of a file system that is mounted below the disk. The kernel answers from memory (``AT_STATX_DONT_SYNC``), even
+for a hung mount. Process 1, this process and its ancestors are reported but never killed.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ from hasys import syscalls
 PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000
 _MODE, _RDEV, _DEV, _MNT_ID = 28, 128, 136, 144
-"""Where they stand in ``struct statx``: linux/stat.h."""
+"""The offsets of these fields in ``struct statx`` (linux/stat.h)."""
 _SIGKILL_PENDING = 1 << (signal.SIGKILL - 1)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True, slots=True)
 class HolderCriteria:
-    """What a process must have open to be in the way."""
+    """What a process must have open to count as a holder."""
 
     mount_ids: frozenset[int] = frozenset()
-    """Mount ids."""
+    """The IDs of the mounts."""
     devices: frozenset[str] = frozenset()
-    """Numbers of file systems: also for mounts that are in no table any more."""
+    """The device numbers of file systems, which also match mounts that are no longer in any table."""
     namespaces: frozenset[str] = frozenset()
-    """Mount namespaces whose mount only goes when they do."""
+    """The mount namespaces whose mount can be removed only by ending the namespace."""
     raw_devices: frozenset[str] = frozenset()
-    """Numbers of devices that a process has open themselves."""
+    """The numbers of block devices that a process has opened directly."""
 
 
 @dataclass(frozen=True, slots=True)
 class HolderProcess:
-    """A process that is in the way. ``start_time`` tells it from a later one with the same number."""
+    """A process that holds the disk. ``start_time`` distinguishes it from a later process with the same PID."""
 
     pid: int
     start_time: int
@@ -61,17 +61,20 @@ class OpenFile:
     device: str
     mount_id: int
     raw_device: str
-    """The number of the block device that it is; empty for any other file: characters have numbers of their own."""
+    """The device number if the file is a block device, and otherwise "". Character devices are numbered separately."""
 
 
 def find_holders(criteria: HolderCriteria) -> list[HolderProcess]:
-    """By process number."""
+    """Return the processes that match the criteria, ordered by PID."""
     candidates = (_match_process(int(entry.name), criteria) for entry in PROC.iterdir() if entry.name.isdecimal())
     return sorted((process for process in candidates if process is not None), key=lambda process: process.pid)
 
 
 def find_mapping_holders(criteria: HolderCriteria) -> list[HolderProcess]:
-    """Those that have nothing open but map a file. May wait for a process that hangs: ask last."""
+    """Return the processes that have a matching file mapped into memory.
+
+    This can block on a hung process, so use it only when no process has a file open.
+    """
     holders = []
     for entry in PROC.iterdir():
         try:
@@ -80,12 +83,12 @@ def find_mapping_holders(criteria: HolderCriteria) -> list[HolderProcess]:
             ):
                 holders.append(_read_process(int(entry.name)))
         except (OSError, ValueError):
-            continue  # it ended meanwhile
+            continue  # the process has exited
     return holders
 
 
 def identify(pids: Iterable[int]) -> list[HolderProcess]:
-    """The processes with these numbers that still live."""
+    """Return those of the processes with these PIDs that still exist."""
     processes = []
     for pid in pids:
         with suppress(OSError, ValueError):
@@ -94,7 +97,7 @@ def identify(pids: Iterable[int]) -> list[HolderProcess]:
 
 
 def open_file_links(pid: int, device: str) -> Iterator[str]:
-    """Files below /proc that lead to what the process has open on the file system."""
+    """Yield the links under /proc that lead to the files that the process has open on this file system."""
     with suppress(OSError):
         for link in _proc_links(pid):
             file = stat_link(link)
@@ -103,7 +106,7 @@ def open_file_links(pid: int, device: str) -> Iterator[str]:
 
 
 def protected_pids() -> frozenset[int]:
-    """This process, those that it comes from, and process 1."""
+    """Return the PIDs that must never be killed: this process, its ancestors and process 1."""
     pids, pid = {1}, os.getpid()
     while pid > 1:
         pids.add(pid)
@@ -113,7 +116,10 @@ def protected_pids() -> frozenset[int]:
 
 
 def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
-    """SIGKILL, if it is still that process, and still in the way; None: the first is enough."""
+    """Send SIGKILL if the PID still belongs to the same process and that process still matches ``criteria``.
+
+    If ``criteria`` is None, only the identity is checked.
+    """
     try:
         pidfd = syscalls.pidfd_open(process.pid)
     except OSError:
@@ -121,7 +127,7 @@ def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
     try:
         if (
             _read_process(process.pid) if criteria is None else _match_process(process.pid, criteria)
-        ) == process:  # read after the handle was taken: it is what the handle holds
+        ) == process:  # checked after opening the pidfd, so the pidfd refers to this process
             syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
     except (OSError, ValueError):
         return
@@ -130,7 +136,7 @@ def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
 
 
 def is_hung(pid: int) -> bool:
-    """It was killed and waits in the kernel: it will never run another instruction of its own."""
+    """Return whether the process was killed but waits in the kernel, so that it never runs its own code again."""
     threads = PROC / str(pid) / "task"
     try:
         return all(_is_dead_or_hung((threads / thread / "status").read_text()) for thread in os.listdir(threads))
@@ -145,12 +151,12 @@ def _is_dead_or_hung(status: str) -> bool:
 
 
 def _match_process(pid: int, criteria: HolderCriteria) -> HolderProcess | None:
-    """The process, if it is in the way."""
+    """Return the process if it matches the criteria, and otherwise None."""
     try:
         if _is_in_namespace(pid, criteria) or any(_matches(file, criteria) for file in open_files(pid)):
             return _read_process(pid)
     except (OSError, ValueError):
-        return None  # it ended meanwhile
+        return None  # the process has exited
     return None
 
 
@@ -167,7 +173,7 @@ def _matches(file: OpenFile, criteria: HolderCriteria) -> bool:
 
 
 def open_files(pid: int) -> Iterator[OpenFile]:
-    """All that the process has open."""
+    """Yield every file that the process has open."""
     return filter(None, map(stat_link, _proc_links(pid)))
 
 
@@ -193,7 +199,7 @@ def _mapped_files(process: Path, devices: Collection[str]) -> Iterator[OpenFile]
 
 
 def stat_link(link: str) -> OpenFile | None:
-    """What a link below /proc leads to, without asking its file system."""
+    """Return the file that a link under /proc leads to, without accessing its file system, or None on failure."""
     buffer = ctypes.create_string_buffer(256)
     if _libc.statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, _STATX_MNT_ID, buffer):
         return None

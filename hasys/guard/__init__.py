@@ -1,7 +1,14 @@
-"""The guard: keeps this node's lease, opens and closes the gate, fences. Small enough to trust; it outlives the agent.
+"""The guard process, which holds this node's lease, controls the address filter and fences groups.
 
-Read in this order: :mod:`core` (what a grant, a plan, a failure lead to) with :mod:`ledger` (what its parts share),
-:mod:`gate` (the lease of an address, which the kernel keeps) with :mod:`gatekeeper`, :mod:`ruleset` and
-:mod:`elements`, :mod:`fence` and :mod:`fences`, :mod:`plan` (what survives a restart), :mod:`protocol` and :mod:`desk`
-(the agent's requests), :mod:`main` (the process). The agent imports :mod:`client` and :mod:`protocol` alone.
+The guard is small enough to audit, and it outlives the agent. Read the modules in this order:
+
+1.  :mod:`hasys.guard.core` reacts to grants, plans and failures. :mod:`hasys.guard.ledger` has the shared state.
+2.  :mod:`hasys.guard.gate` lets the kernel enforce the lease of an address, with the help of
+   :mod:`hasys.guard.gatekeeper`, :mod:`hasys.guard.ruleset` and :mod:`hasys.guard.elements`.
+3.  :mod:`hasys.guard.fence` and :mod:`hasys.guard.fences` take groups away.
+4.  :mod:`hasys.guard.plan` stores what must survive a restart.
+5.  :mod:`hasys.guard.protocol` and :mod:`hasys.guard.desk` define and handle the agent's requests.
+6.  :mod:`hasys.guard.main` runs the process.
+
+The agent imports only :mod:`hasys.guard.client` and :mod:`hasys.guard.protocol`.
 """

@@ -1,8 +1,8 @@
-"""Takes groups over by itself where the policy of two nodes says so, and only there (docs/two-nodes.md).
+"""Take groups over without a leader when the two-node policy allows it (docs/two-nodes.md).
 
-The agent says which groups this node would run in their Active's place. The rules that speak against it are here: a
-peer that can be heard, a network of this node that is not well, an agent that is not there, and a machine that has not
-seen its peer since it was started, for then only what ran here last may begin.
+The agent lists the groups that this node would run in place of their Active. A takeover does not happen if the peer is
+reachable, if a network of this node is unhealthy, or if the agent is not connected. A machine that has not seen its
+peer since it booted may start only the groups that it ran last.
 """
 
 from __future__ import annotations
@@ -20,27 +20,33 @@ from hasys.model.networks import FaultLevel, InterfaceFault
 from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5
-"""Seconds between looks."""
+"""The interval between two checks for groups to take over."""
 _DISTANT_PAST = float("-inf")
 
 
 class TwoNodeTakeover:
-    """One per guard, in its thread; without such a policy it does nothing."""
+    """Decides which groups to take over. It runs in the guard's thread and does nothing without a takeover policy."""
 
     def __init__(self, state: GuardState, holder: LeaseHolder, locks: ArbiterLocks | None) -> None:
         self._state, self._holder, self._locks = state, holder, locks
         self.standbys: Mapping[str, StandbyGroup] = {}
-        """Groups that this node would take over."""
+        """The groups that this node would take over."""
         self.suppressed: set[str] = set()
-        """What an operator took from this node while it was alone: not taken again before a leader is heard."""
+        """The groups that an operator stopped while this node was isolated.
+
+        They are not retaken until a leader answers.
+        """
         self._peer_seen_at = _DISTANT_PAST
 
     def on_peer_contact(self, now: float) -> None:
-        """Another node's store answered, whatever it says. A guard that starts counts from its start."""
+        """Record that another node's store sent any answer. A starting guard also calls this to begin the wait."""
         self._peer_seen_at = now
 
     def check(self, now: float, *, can_serve: bool) -> list[tuple[str, int, str]]:
-        """What may be taken over now: group, lowest epoch and why. ``can_serve``: this node could serve."""
+        """Return the group, lowest epoch and reason of each takeover that may start now.
+
+        ``can_serve`` says whether this node would be able to serve.
+        """
         holder, locks, persistent = self._holder, self._locks, self._state.persistent
         if holder.lease_status(now)[0]:
             self.suppressed.clear()
@@ -59,7 +65,7 @@ class TwoNodeTakeover:
         return [(group, self.standbys[group].epoch, f"policy {holder.policy}: {reason}") for group in groups]
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
-        """By the policy this node has every client of a farm that both nodes serve."""
+        """Return whether the policy gives this node every client of a farm that both nodes serve."""
         if self._locks is not None:
             return self._locks.owns_whole_farm(farm, now)
         wait = self._holder.isolation_timeout
@@ -69,11 +75,11 @@ class TwoNodeTakeover:
         return self._holder.policy == ALONE_ALLOWED and peer_unreachable
 
     def _can_take_over(self, group: str, now: float) -> bool:
-        """Policy alone-allowed."""
+        """Return whether the ``alone-allowed`` policy lets this node take the group over now."""
         holder, persistent = self._holder, self._state.persistent
         if group in holder.contested:
             return False
-        ran_last = group in persistent.tokens  # it ran here last: nothing that the other node had lives on
+        ran_last = group in persistent.tokens  # if so, nothing of the group can linger on the peer
         wait = holder.isolation_timeout if ran_last else max(holder.isolation_timeout, self.standbys[group].outlives)
         peer_unreachable = holder.is_isolated(now) and now - max(self._peer_seen_at, holder.answered_at) >= wait
         return (
@@ -85,7 +91,10 @@ class TwoNodeTakeover:
 
 
 def is_cut_off(addresses: Iterable[Address], faults: Iterable[InterfaceFault]) -> bool:
-    """Is an interface that carries addresses not well? That a peer is not heard proves nothing: it may be off."""
+    """Return whether an interface that carries one of the addresses is unhealthy.
+
+    An unreachable peer alone does not count, because the peer may be powered off.
+    """
     interfaces = {address.interface for address in addresses}
     return any(
         fault.interface in interfaces and (fault.fault is not FaultLevel.SILENT or fault.gateway) for fault in faults

@@ -1,9 +1,12 @@
-"""The disk that decides between two nodes: where the blocks lie, and who writes and reads them, round after round.
+"""The arbiter disk of a two-node cluster: its layout, and the loop that writes and reads it.
 
-Layout: two areas for the node whose name comes first, two for the other; a write goes to the area that the last one did
-not go to, so a write that the power cut leaves the one before. An area holds a header (magic, length, checksum), the
-cluster's id and the block as JSON; zeros are a disk that nobody used yet, anything else is not ours and is refused.
-Always past the page cache (O_DIRECT, O_DSYNC): another machine must see it. A disk may hang: the guard goes on without.
+The disk has two areas for the node whose name sorts first, followed by two for the other node. Writes alternate between
+a node's areas, so a write that a power failure interrupts leaves the previous block intact. An area holds a header
+(magic, length, checksum) and then the cluster ID and the block as JSON. An area of zeros is unused. Any other content
+belongs to something else and is refused.
+
+All I/O bypasses the page cache (O_DIRECT, O_DSYNC), because the other machine must see it. If the disk hangs, the guard
+continues without it.
 """
 
 from __future__ import annotations
@@ -29,32 +32,32 @@ from hasys.lease.locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.model.errors import Refused
 
 AREA_BYTES = 32 * 1024
-"""Bytes of one area; a multiple of every block size."""
+"""The size of one area, which is a multiple of every block size."""
 AREA_COUNT = 4
 MIN_DISK_BYTES = AREA_BYTES * AREA_COUNT
-"""Bytes that must be there."""
+"""The minimum size of the disk."""
 _HEADER = struct.Struct(">8sII")
 _MAGIC = b"hasysarb"
 
 
 @dataclass(frozen=True, slots=True)
 class ArbiterSlot:
-    """Whose areas are whose. Both nodes must say the same."""
+    """Identifies the disk and assigns its areas to the two nodes. Both nodes must agree on these values."""
 
     path: Path
     cluster: str
-    """Its id: a disk of another cluster is refused."""
+    """The cluster ID. A disk that belongs to another cluster is refused."""
     node: str
     peer: str
 
     def area_offsets(self, node: str) -> tuple[int, int]:
-        """Offsets in bytes."""
+        """Return the byte offsets of the node's two areas."""
         first = 2 * sorted((self.node, self.peer)).index(node)
         return first * AREA_BYTES, (first + 1) * AREA_BYTES
 
 
 def slot_from_config(config: NodeConfig) -> ArbiterSlot | None:
-    """None: no disk decides."""
+    """Return this node's arbiter slot, or None if the cluster has no arbiter disk."""
     if config.arbiter is None:
         return None
     peer = next(m.name for m in config.members if m.name != config.name)
@@ -62,12 +65,14 @@ def slot_from_config(config: NodeConfig) -> ArbiterSlot | None:
 
 
 class ArbiterDevice:
-    """The open disk. Every call may take as long as the disk does and raises ``OSError`` or ``Refused``; so does
-    the constructor."""
+    """The open arbiter disk.
+
+    The constructor and every method can block for as long as the disk does, and raise ``OSError`` or ``Refused``.
+    """
 
     def __init__(self, slot: ArbiterSlot) -> None:
         self._slot = slot
-        self._buffer = mmap.mmap(-1, AREA_BYTES)  # aligned, as O_DIRECT wants it
+        self._buffer = mmap.mmap(-1, AREA_BYTES)  # page-aligned, as O_DIRECT requires
         try:
             self._fd = os.open(slot.path, os.O_RDWR | os.O_DIRECT | os.O_DSYNC | os.O_CLOEXEC)
         except OSError as e:
@@ -78,7 +83,7 @@ class ArbiterDevice:
         os.close(self._fd)
 
     def write(self, block: ClaimBlock) -> None:
-        """Durable, and seen by every later read of any machine, when it returns."""
+        """Write the block. On return, it is durable and visible to every later read from any machine."""
         data = encode(self._slot.cluster, block)
         self._buffer[:] = data.ljust(AREA_BYTES, b"\0")
         offset = self._slot.area_offsets(block.node)[block.seq % 2]
@@ -86,7 +91,7 @@ class ArbiterDevice:
             raise OSError(5, "the disk took less than a whole block")
 
     def read(self, node: str) -> ClaimBlock | None:
-        """The newest whole block of a node; None: it never wrote one."""
+        """Return the node's newest intact block, or None if the node has never written one."""
         blocks: list[ClaimBlock] = []
         torn = 0
         for offset in self._slot.area_offsets(node):
@@ -108,16 +113,16 @@ class ArbiterDevice:
 
 
 class TornWrite(Exception):
-    """A write was cut by the power."""
+    """A power failure interrupted the write of an area."""
 
 
 def wipe_instructions(path: Path) -> str:
-    """How to begin anew; only while both nodes are stopped."""
+    """Return the instructions for erasing the disk, which is safe only while both nodes are stopped."""
     return f"stop both nodes, then: dd if=/dev/zero of={path} bs={AREA_BYTES} count={AREA_COUNT} conv=fsync,notrunc"
 
 
 def encode(cluster: str, block: ClaimBlock) -> bytes:
-    """One area. Raises ``Refused`` when it does not fit."""
+    """Encode a block as the content of one area. Raise ``Refused`` if it does not fit."""
     claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
     content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
     if _HEADER.size + len(content) > AREA_BYTES:
@@ -126,7 +131,10 @@ def encode(cluster: str, block: ClaimBlock) -> bytes:
 
 
 def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
-    """The block of an area; None: never written. Raises :class:`TornWrite`, ``Refused`` for what is not ours."""
+    """Return the block in an area, or None if the area has never been written.
+
+    Raise :class:`TornWrite` for a bad checksum, and ``Refused`` for content that is not this cluster's.
+    """
     magic, length, checksum = _HEADER.unpack_from(area)
     if magic != _MAGIC:
         if not any(area):
@@ -152,21 +160,21 @@ def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
 
 
 def _parse_counter(value: Any) -> int:
-    """A count that can still grow. Raises ``ValueError``, ``TypeError``."""
+    """Return a counter that still has room to grow. Raise ``ValueError`` or ``TypeError`` for any other value."""
     if not 0 <= value < 1 << 63:
         raise ValueError("a number that nobody counts to")
     return int(value)
 
 
 class RoundRunner:
-    """Opens the disk when it must, and again after an error; each call does one round, which may hang."""
+    """Runs one disk round per call, which may hang. It opens the disk on first use and again after an error."""
 
     def __init__(self, slot: ArbiterSlot, clock: Callable[[], float]) -> None:
         self._slot, self._clock = slot, clock
         self._device: ArbiterDevice | None = None
 
     def __call__(self, block: ClaimBlock | None) -> DiskRound | Refused:
-        """Write the block, if there is one, and read both."""
+        """Write the block, if there is one, and read both blocks. Return an error instead of raising it."""
         try:
             return self._run_round(block)
         except (OSError, Refused) as e:
@@ -185,7 +193,10 @@ class RoundRunner:
 
 
 ArbiterWorker: TypeAlias = WorkerThread[ClaimBlock | None, DiskRound | Refused]
-"""Writes the block, if there is one, and reads both; then calls. A fence device could stand behind the same port."""
+"""A worker that writes the block, if there is one, reads both blocks, and then calls back.
+
+A fence device could implement the same interface.
+"""
 
 
 def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker:
@@ -193,14 +204,17 @@ def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float])
 
 
 class Arbiter:
-    """Round after round, as long as the guard runs. One per guard, in its thread; ``on_effects`` takes what each led to."""
+    """Runs disk rounds for as long as the guard runs.
+
+    It runs in the guard's thread and passes the effects of each round to ``on_effects``.
+    """
 
     def __init__(
         self, locks: ArbiterLocks, worker: ArbiterWorker, loop: EventLoop, on_effects: Callable[[list[Effect]], None]
     ) -> None:
         self.locks, self._worker, self._loop, self._on_effects = locks, worker, loop, on_effects
         self.error = ""
-        """Why the disk decides nothing now; "" when it does."""
+        """Why the arbiter is unusable, or "" if it works."""
         self._round_started = 0.0
 
     def start(self) -> None:
@@ -208,7 +222,7 @@ class Arbiter:
         self._loop.call_at(self._round_started + self._interval, self._check_overdue)
 
     def to_json(self) -> dict[str, Any]:
-        """For status: what this node claims, and whether it would take anything over."""
+        """Return the status: this node's claims, and whether it is up to date enough to take anything over."""
         table = self.locks.claim_table
         return {
             "trouble": self.error,
@@ -218,7 +232,10 @@ class Arbiter:
         }
 
     def set_standalone(self, group: str, standalone: bool) -> bool:
-        """See :meth:`hasys.lease.ballots.ClaimTable.set_standalone`. Raises ``Refused`` while the disk decides nothing."""
+        """Call :meth:`hasys.lease.ballots.ClaimTable.set_standalone` and return its result.
+
+        Raise ``Refused`` if the flag is not on the disk yet and the arbiter is unusable.
+        """
         published = self.locks.claim_table.set_standalone(group, standalone)
         if self.error and not published:
             raise Refused(self.error)
@@ -229,7 +246,7 @@ class Arbiter:
         return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
     def _check_overdue(self) -> None:
-        """A round that does not end is said; the next one begins after it."""
+        """Report a round that does not finish. The next round starts only after that one has finished."""
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
             self.error = "arbiter: the disk does not answer"

@@ -1,6 +1,6 @@
-"""Interfaces that carry farms: what the kernel must do otherwise there, and the multicast addresses that they hear.
+"""Configure the interfaces that carry farms: their kernel settings and their multicast memberships.
 
-What was set before is kept in a file under the run directory, and put back when the last farm leaves the interface.
+The original settings are saved in a file in the run directory and restored when the last farm leaves the interface.
 """
 
 from __future__ import annotations
@@ -29,9 +29,11 @@ from hasys.netlink import (
 )
 
 REQUIRED_SETTINGS = {18: 2, 19: 1, 30: 1}
-"""Of linux/ip.h: ``arp_announce``, ``arp_ignore``: an address on ``lo`` is not spoken of in ARP.
-``drop_unicast_in_l2_multicast``: without our rules this node is silent for the farm, and does not answer beside
-others."""
+"""The IPv4 settings that a farm needs, by their numbers in linux/ip.h.
+
+``arp_announce`` and ``arp_ignore`` keep an address on ``lo`` out of ARP. ``drop_unicast_in_l2_multicast`` makes the
+node ignore the farm's traffic when the hasys rules are missing, so that it does not answer alongside other nodes.
+"""
 IPV6_SETTING_PATH = "/proc/sys/net/ipv6/conf/{}/drop_unicast_in_l2_multicast"
 _SIOCADDMULTI, _SIOCDELMULTI = 0x8931, 0x8932
 _IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
@@ -39,16 +41,16 @@ _IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
 
 @dataclass(frozen=True, slots=True)
 class _FarmInterface:
-    """One interface."""
+    """The saved state of one interface."""
 
     original_settings: Mapping[int, int]
-    """Its settings before the first farm came; that of IPv6 has the number 0."""
+    """The settings from before the first farm was added. The IPv6 setting has the number 0."""
     addresses: frozenset[str]
-    """Farms whose multicast addresses it may hear."""
+    """The farm addresses whose multicast MAC address the interface may be subscribed to."""
 
 
 class FarmInterfaces:
-    """Of the network namespace in which it was made. Raises ``OSError``."""
+    """Manages the farm interfaces of the network namespace in which it was created. Methods raise ``OSError``."""
 
     def __init__(self, route: RouteNetlink, state_path: Path) -> None:
         self._route = route
@@ -58,11 +60,14 @@ class FarmInterfaces:
 
     @property
     def has_changes(self) -> bool:
-        """Whether an interface is not as it was."""
+        """Whether any interface differs from its original configuration."""
         return bool(self._interfaces)
 
     def prepare(self, farms: Mapping[str, Collection[str]]) -> None:
-        """Before the first rule: set what these interfaces need, given the addresses that they will carry."""
+        """Apply the required settings before the first rule is installed.
+
+        ``farms`` maps each interface to the addresses that it will carry.
+        """
         current, records = self._read_settings(), dict(self._interfaces)
         for interface in farms.keys() & current.keys():
             old = records.get(interface) or _FarmInterface(
@@ -78,13 +83,12 @@ class FarmInterfaces:
                 Path(IPV6_SETTING_PATH.format(interface)).write_text("1")
 
     def finish(self, farms: Mapping[str, Collection[str]]) -> None:
-        """Behind the last rule: hear the farms' multicast addresses and no others, and leave other interfaces as they
-        were."""
+        """Update the multicast memberships after the last rule is installed, and restore interfaces without a farm."""
         current, records = self._read_settings(), dict[str, _FarmInterface]()
         for interface in self._interfaces.keys() & current.keys():
             record, desired = self._interfaces[interface], frozenset(farms.get(interface, ()))
             for address in record.addresses:
-                with suppress(OSError) if address not in desired else nullcontext():  # it was made anew meanwhile
+                with suppress(OSError) if address not in desired else nullcontext():  # it may have been recreated
                     self._change_membership(_SIOCADDMULTI if address in desired else _SIOCDELMULTI, interface, address)
             if desired:
                 records[interface] = _FarmInterface(record.original_settings, desired)
@@ -99,7 +103,7 @@ class FarmInterfaces:
         self._apply_settings(index, original)
 
     def _read_settings(self) -> dict[str, tuple[int, dict[int, int]]]:
-        """Interface -> its index, and its settings for IPv4 by number."""
+        """Return the index and the IPv4 settings, keyed by number, of each interface."""
         result = {}
         for body in self._route.dump(RTM_GETLINK, _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
             attrs = dict(attributes(body[_IFINFO.size :]))
@@ -116,7 +120,7 @@ class FarmInterfaces:
         return result
 
     def _apply_settings(self, index: int, settings: Mapping[int, int]) -> None:
-        """By netlink: /proc/sys may be read-only."""
+        """Change the settings through netlink, because /proc/sys may be read-only."""
         values = b"".join(attribute(number, struct.pack("=I", value)) for number, value in settings.items())
         spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, values)))
         (code,) = self._route.change([Request(RTM_SETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + spec)])
@@ -124,7 +128,10 @@ class FarmInterfaces:
             raise OSError(code, "settings of an interface that carries a farm")
 
     def _change_membership(self, command: int, interface: str, address: str) -> None:
-        """The kernel counts what it was told in this way once, and keeps it without any process."""
+        """Add or remove a multicast membership.
+
+        The kernel counts a membership that is added this way only once, and keeps it after the process exits.
+        """
         request = struct.pack("16sH14s", interface.encode(), socket.AF_UNSPEC, multicast_mac(address))
         fcntl.ioctl(self._socket, command, request)
 
@@ -143,12 +150,12 @@ class FarmInterfaces:
 def _with_ipv6_setting(interface: str, settings: Mapping[int, int]) -> Mapping[int, int]:
     try:
         return {**settings, 0: int(Path(IPV6_SETTING_PATH.format(interface)).read_text())}
-    except (OSError, ValueError):  # a kernel without IPv6
+    except (OSError, ValueError):  # the kernel has no IPv6
         return settings
 
 
 def _load(path: Path) -> dict[str, _FarmInterface]:
-    """Nothing when there is no file, or none that can be read: then what is set stays."""
+    """Load the saved state. If the file is missing or unreadable, return nothing, so the current settings stay."""
     try:
         return {
             str(interface): _FarmInterface(

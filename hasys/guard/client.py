@@ -1,10 +1,12 @@
-"""The agent's connection to the guard. One connection is one hello: when it ends, everything is asked anew.
+"""The agent's client for the guard socket.
 
-async with connect(config.guard_socket) as guard:
-    known = await guard.hello(os.getpid(), "/sys/fs/cgroup/hasys.demo-n1/agent")
-    state = await guard.plan(Plan("web", 7, 120, (AddressEntry("eth0", "10.77.0.100", "web-ip"),)))
-    async for event in guard.events:
-        ...
+Each connection starts with one hello. When a connection ends, the agent must repeat its requests on a new one::
+
+    async with connect(config.guard_socket) as guard:
+        snapshot = await guard.hello(os.getpid(), "/sys/fs/cgroup/hasys.demo-n1/agent")
+        state = await guard.plan(Plan("web", 7, 120, (AddressEntry("eth0", "10.77.0.100", "web-ip"),)))
+        async for event in guard.events:
+            ...
 """
 
 from __future__ import annotations
@@ -31,20 +33,20 @@ from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.networks import InterfaceFault
 
 MAX_EVENTS = 1024
-"""Events that wait for the agent; one more means that it no longer reads, and the connection is given up."""
+"""The maximum number of unread events. One more means that the agent has stopped reading, and ends the connection."""
 
 
 class GuardUnavailable(Unavailable):
-    """No guard answers on the socket: start nothing, connect again."""
+    """No guard answers on the socket. The caller must start nothing and reconnect."""
 
 
 class ReleaseBlocked(Refused):
-    """Something of the group still runs or is still on the interface; the text names it."""
+    """Something of the group is still running or still on an interface. The message names it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Permitted:
-    """Effects of this group, epoch and planned version may start; its addresses are un-muted already."""
+    """The group may start its resources at this epoch and planned version. Its addresses are already unblocked."""
 
     group: str
     epoch: int
@@ -52,7 +54,7 @@ class Permitted:
 
 @dataclass(frozen=True, slots=True)
 class Revoked:
-    """The guard undoes, or has undone, everything of the group at this epoch: touch nothing of it again."""
+    """The guard is fencing or has fenced the group at this epoch. The agent must not touch its resources again."""
 
     group: str
     epoch: int
@@ -61,18 +63,21 @@ class Revoked:
 
 @dataclass(frozen=True, slots=True)
 class OverrideStarted:
-    """The group is held here by an operator's oath at this epoch; ``leaving``: stop it in order, then release."""
+    """The group is held by a quorum override at this epoch.
+
+    If ``leaving`` is set, the agent must stop the group gracefully and then release it.
+    """
 
     group: str
     epoch: int
     leaving: bool = False
     by_policy: bool = False
-    """The policy of two nodes gave it, and no operator."""
+    """Whether the two-node policy started the override instead of an operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class OverrideEnded:
-    """The oath of this epoch is over: the assignment counts again."""
+    """The quorum override of this epoch has ended, so the assignment applies again."""
 
     group: str
     epoch: int
@@ -80,7 +85,7 @@ class OverrideEnded:
 
 @dataclass(frozen=True, slots=True)
 class ReportAvailable:
-    """There is another :class:`FenceReport`."""
+    """The guard has a new :class:`FenceReport`."""
 
 
 GuardEvent: TypeAlias = Permitted | Revoked | LeaseChanged | OverrideStarted | OverrideEnded | ReportAvailable
@@ -88,50 +93,53 @@ EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
     "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": OverrideStarted, "oath-ended": OverrideEnded,
     "note": ReportAvailable,
 }  # fmt: skip
-"""By the names that the guard gives them; their fields are spelled as there."""
+"""The event classes by their wire names. The field names of each class are the JSON keys of the event."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuardSnapshot:
-    """What the guard knew when the agent connected: for adoption."""
+    """The guard's state at the time that the agent connected, which the agent uses to adopt running groups."""
 
     instance: str
     lease_valid: bool
     lease_epoch: int
     remaining_ms: int
     plans: tuple[Plan, ...]
-    """Stored plans, without a word whether anything of them still runs."""
+    """The stored plans. A plan does not imply that any of its resources still runs."""
     permitted: tuple[tuple[str, int], ...]
-    """(group, epoch) that may act now."""
+    """The group and epoch of everything that may act now."""
     released: tuple[tuple[str, int], ...]
-    """(group, epoch): at this epoch and below nothing will be permitted again."""
+    """The epoch of each group at and below which nothing will be permitted again."""
     overrides: tuple[OverrideStarted, ...] = ()
     override_reports: tuple[OverrideReport, ...] = ()
     fence_reports: tuple[FenceReport, ...] = ()
     tokens: frozenset[str] = frozenset()
-    """Groups that this node held last and may hold though no store answers (hasys.lease.rights)."""
+    """The groups that this node held last and may hold even if no store answers (:mod:`hasys.lease.rights`)."""
     boot: str = ""
-    """New for each start of the guard; empty: its version does not say it."""
+    """An ID that changes with each start of the guard, or "" if the guard's version does not report it."""
 
 
 class GuardClient:
-    """Requests may overlap. Each raises :class:`GuardUnavailable` when the connection ends, ``TimedOut`` after ``timeout``."""
+    """One connection to the guard, on which requests may overlap.
+
+    Each request raises :class:`GuardUnavailable` if the connection ends, and ``TimedOut`` after ``timeout`` seconds.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, timeout: float) -> None:
         self._reader = reader
         self._writer = writer
         self._timeout = timeout
         self._pending: dict[int, asyncio.Future[dict[str, Any] | None]] = {}
-        """Answers by the number of their request; None: the connection ended."""
+        """The future reply to each request, by request ID. A result of None means that the connection ended."""
         self._next_id = 1
         self._close_reason: str | None = None
         self._send_events, self.events = anyio.create_memory_object_stream[GuardEvent](MAX_EVENTS)
 
     events: MemoryObjectReceiveStream[GuardEvent]
-    """Ends when the connection does."""
+    """The events that the guard pushes. The stream ends with the connection."""
 
     async def hello(self, pid: int, cgroup: str, networks: tuple[InterfaceFault, ...] | None = None) -> GuardSnapshot:
-        """Introduce the agent; the guard kills ``cgroup`` first when it fences."""
+        """Introduce the agent and return the guard's state. The guard kills ``cgroup`` first when it fences."""
         reply = _with_override_defaults(await self._request(protocol.Hello(pid, cgroup, networks)))
         lease = reply["lease"]
         return GuardSnapshot(
@@ -152,32 +160,41 @@ class GuardClient:
         )
 
     async def submit(self, request: protocol.Request) -> None:
-        """What is only answered to be done. Raises ``Refused`` where the guard's version does not know it."""
+        """Send a request whose reply is only an acknowledgement.
+
+        Raise ``Refused`` if the guard's version does not support the request.
+        """
         await self._request(request)
 
     async def plan(self, plan: Plan) -> bool:
-        """Store what is about to be done; True when it is permitted already, else wait for :class:`Permitted`.
+        """Store a plan. Return True if it is already permitted; otherwise wait for a :class:`Permitted` event.
 
-        Replaces the group's earlier plan. Addresses of the plan may be put on their interface from now on (muted until
-        permitted), processes only when permitted. Raises :class:`StaleEpoch` for an epoch below one planned or released.
+        The plan replaces the group's previous one. The agent may add its addresses to their interfaces from now on,
+        where they stay blocked until the plan is permitted. Processes may start only once it is permitted. Raise
+        :class:`StaleEpoch` if a higher epoch was planned or this one was released.
         """
         return bool((await self._request(plan))["state"] == PERMITTED)
 
     async def is_permitted(self, group: str, epoch: int) -> bool:
-        """Ask right before an effect: may it happen now?"""
+        """Return whether the group may act now. Call this immediately before each action."""
         return bool((await self._request(protocol.Permit(group, epoch)))["state"] == PERMITTED)
 
     async def release(self, group: str, epoch: int) -> None:
-        """Confirm that nothing of the group is left here. Raises :class:`ReleaseBlocked` naming what is."""
+        """Confirm that nothing of the group is left on this node. Raise :class:`ReleaseBlocked` if something is."""
         await self._request(protocol.Release(group, epoch))
 
     async def start_override(self, group: str, epoch: int, cause: str) -> int:
-        """Root: hold the group by an operator's oath, at this epoch or a higher one, which is returned. Raises
-        ``Refused`` while a leader answers."""
+        """Hold the group by a quorum override at this epoch or a higher one, and return the epoch.
+
+        Only root may call this. Raise ``Refused`` while a leader answers.
+        """
         return int((await self._request(protocol.Swear(group, epoch, cause)))["epoch"])
 
     async def set_standalone(self, group: str, standalone: bool) -> bool:
-        """See :class:`.protocol.GoesAlone`. Raises ``Refused`` while the arbiter's disk cannot say it."""
+        """Send :class:`hasys.guard.protocol.GoesAlone`, and return whether the peer can see the flag yet.
+
+        Raise ``Refused`` while the flag cannot be written to the arbiter disk.
+        """
         return bool((await self._request(protocol.GoesAlone(group, standalone)))["said"])
 
     async def status(self) -> dict[str, Any]:
@@ -209,12 +226,12 @@ class GuardClient:
         await self._writer.drain()
 
     async def _read_loop(self) -> None:
-        """Sort what arrives until the connection ends."""
+        """Dispatch incoming messages until the connection ends."""
         try:
             while True:
                 line = await self._reader.readuntil(b"\n")
                 raw = fields.parse_object(line, protocol.MAX_REPLY_BYTES)
-                if raw.get("event") == "ping":  # answered here: it proves that this event loop turns
+                if raw.get("event") == "ping":  # answering here proves that this event loop is running
                     await self._send(0, protocol.Alive())
                 else:
                     self._dispatch(raw)
@@ -238,7 +255,7 @@ class GuardClient:
                 kind = EVENT_TYPES[event]
                 self._send_events.send_nowait(kind(*(raw[field.name] for field in dataclasses.fields(kind))))
             case _:
-                pass  # a newer guard may say more; what matters is read again on each connection
+                pass  # unknown event of a newer guard; each hello returns the essential state
 
     def _close(self, reason: str) -> None:
         self._close_reason = reason
@@ -249,20 +266,25 @@ class GuardClient:
 
 
 def _with_override_defaults(reply: dict[str, Any]) -> dict[str, Any]:
-    """An answer to hello or status; a guard of a version without oaths, not yet restarted by an upgrade, has none."""
+    """Add empty override lists to a hello or status reply that lacks them.
+
+    They are missing if the guard predates quorum overrides and has not been restarted since an upgrade.
+    """
     return {"oaths": [], "reports": [], **reply}
 
 
 def parse_override_reports(reply: dict[str, Any]) -> tuple[OverrideReport, ...]:
+    """Return the quorum override reports in a hello or status reply."""
     return journal.from_json(reply["reports"], OverrideReport)
 
 
 def parse_fence_reports(reply: dict[str, Any]) -> tuple[FenceReport, ...]:
-    """The notes in an answer to hello or status; an older guard has none."""
+    """Return the fence reports in a hello or status reply. An older guard sends none."""
     return journal.from_json(reply.get("notes"), FenceReport)
 
 
 def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
+    """Return a successful reply, or raise the exception that matches its error code."""
     if reply.get("ok") is True:
         return reply
     text = f"guard: {reply.get('error', 'refused')}"
@@ -277,7 +299,7 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
 
 @asynccontextmanager
 async def _aborting(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
-    """Drop the connection at the end of the block, whatever a guard that does not read has left in it."""
+    """Abort the connection at the end of the block, discarding any data that the guard has not read."""
     try:
         yield
     finally:
@@ -288,9 +310,9 @@ async def _aborting(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardClient]:
-    """A connection to the guard, closed at the end of the block. ``timeout`` in seconds, per request.
+    """Connect to the guard, and close the connection at the end of the block.
 
-    Raises :class:`GuardUnavailable` when nobody listens.
+    ``timeout`` is in seconds and applies to each request. Raise :class:`GuardUnavailable` if no guard is listening.
     """
     try:
         reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_REPLY_BYTES)
@@ -302,7 +324,7 @@ async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardC
         tasks.start_soon(client._read_loop)
         try:
             yield client
-        except Exception as e:  # carried around the task group, which would wrap it in a group of exceptions
+        except Exception as e:  # re-raised outside the task group to avoid an ExceptionGroup
             failure = e
         finally:
             client._close("guard: connection closed")

@@ -1,7 +1,8 @@
-"""What the guard does with grants and plans: the one place where a lease becomes effects, or their end.
+"""The guard's core, which turns grants and plans into actions and ends them when the lease ends.
 
-Everything runs in one thread. Order in every path: durable first, then the effect, then the word to others. Its parts
-share the :class:`~hasys.guard.ledger.GuardState` and return what is to be done; only the guard does it.
+Everything runs in one thread. Every path follows the same order: persist the state, then act, then notify others. The
+components share a :class:`~hasys.guard.ledger.GuardState` and return the effects that are needed; only :class:`Guard`
+carries them out.
 """
 
 from __future__ import annotations
@@ -40,20 +41,23 @@ from hasys.model.errors import Refused
 from hasys.model.networks import InterfaceFault
 
 RECONCILE_INTERVAL_SECONDS = 10.0
-"""Seconds between looks at the whole kernel state: events are hints, this is the truth."""
+"""The interval between full checks of the kernel state. Events are only hints; the full check is authoritative."""
 PING_INTERVAL_SECONDS = 1.0
-"""Seconds between pings of the agent."""
+"""The interval between two pings of the agent."""
 
 
 class Guard:
-    """Keeps the lease, opens the gate, fences. ``agent_connected`` is set by whoever serves the socket."""
+    """Holds the node's lease, controls the address filter and fences groups.
+
+    The request handler sets ``agent_connected``.
+    """
 
     def __init__(self, deps: GuardDependencies, persistent: PersistentState) -> None:
         holder, loop = deps.holder, deps.loop
         self.deps = deps
         fence_jobs: list[FenceJob] = []
         self.counts: Counter[str] = Counter()
-        """Datagrams refused and grants ignored, by reason."""
+        """The number of refused datagrams and ignored grants, by reason."""
         self.crash_log = CrashLog(deps.crash_log_file, loop, deps.watchdog, fence_jobs, self.counts)
         self.state = GuardState(persistent, deps.state_file, self.crash_log.update)
         self.filters = FilterController(deps, self.state)
@@ -72,10 +76,10 @@ class Guard:
             self.arbiter = Arbiter(locks, deps.arbiter, loop, self._on_arbiter_round)
         self.agent_connected = False
         self.agent_seen_at = deps.clock()
-        """When the agent last showed that it works."""
-        self.networks: tuple[InterfaceFault, ...] | None = None  # as the agent last said; None: no agent has yet
+        """When the agent last showed that it is responsive."""
+        self.networks: tuple[InterfaceFault, ...] | None = None  # None until an agent reports them
         self.releasing: set[str] = set()
-        """Groups that began to release: silent until their next plan."""
+        """The groups whose release has started. Their addresses stay blocked until their next plan."""
         self._timer: Timer | None = None
         self._clone_detector: CloneDetector | None = None
         self._last_datagram, self._node_problem = b"", ""
@@ -87,9 +91,9 @@ class Guard:
     def persistent(self) -> PersistentState:
         return self.state.persistent
 
-    # ---- life
+    # ---- Main loop
     def start(self) -> None:
-        """Gate what must be gated, fence what has no time left, then send the first keep-alive."""
+        """Install the address filter, fence the groups that have no time left, and send the first keep-alive."""
         self.state.save_best_effort(self.crash_log.recover(self.persistent))
         self.filters.sync()
         self.overrides.recover()
@@ -119,7 +123,7 @@ class Guard:
         return self.deps.clock()
 
     def tick(self) -> None:
-        """Give up what has ended, send the keep-alive that is due, and say when to come back."""
+        """Give up expired groups, send a keep-alive if one is due, and schedule the next call."""
         holder, now = self.deps.holder, self.now()
         self.apply(holder.expire(now))
         now = self.now()
@@ -144,10 +148,13 @@ class Guard:
         self._timer = self.deps.loop.call_at(holder.next_wakeup(now), self.tick)
 
     def on_datagram(self, data: bytes, *, remote: bool = False) -> bool:
-        """One datagram from any network, ``remote`` when another machine sent it; what is not a grant or a hint for
-        this node is counted and forgotten. True for a grant that is news."""
+        """Handle one datagram from any network, and return True if it is a grant that was not seen before.
+
+        ``remote`` says that another machine sent it. An invalid datagram, or one for another node, is counted and
+        dropped.
+        """
         if data == self._last_datagram:
-            return False  # the copy that came over the other network
+            return False  # a duplicate that arrived over another network
         deps = self.deps
 
         def key_of(node: str) -> bytes | None:
@@ -181,7 +188,7 @@ class Guard:
         return isinstance(message, Grant)
 
     def health(self) -> GuardHealth:
-        """What every keep-alive says about this guard."""
+        """Return the health report that every keep-alive carries."""
         stuck = (blocker for job in self.fences.jobs if job.attempts > 3 for blocker in job.blockers)
         message = "; ".join(filter(None, (*self.state.problems.values(), self.deps.watchdog.refusal, *stuck)))
         agent_responsive = self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2
@@ -198,16 +205,19 @@ class Guard:
         )
 
     def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
-        """The agent's word; news travel at once."""
+        """Record the interface faults that the agent reports, and pass a change on to the leader immediately."""
         if faults != self.networks:
             self.networks = faults
             self.deps.holder.schedule.expedite(self.now())
             self.tick()
 
-    # ---- effects of the lease
+    # ---- Lease effects
     def apply(self, effects: Iterable[lease.Effect], requested_group: str = "") -> None:
-        """Carry out what the keeper decided, in its order; revocations of one batch are one fence. ``requested_group``: the agent
-        asks for this group, and hears of its permit by the answer."""
+        """Carry out the lease holder's effects in order. All revocations in one batch form a single fence.
+
+        No ``permit_state`` event is pushed for ``requested_group``, because the agent learns of that permit from the
+        reply to its request.
+        """
         revoked: list[lease.Revoke] = []
         for effect in effects:
             match effect:
@@ -238,7 +248,7 @@ class Guard:
         self._revoke(revoked)
 
     def _permit(self, permit: lease.Permit) -> bool:
-        """Durably, then let its addresses speak. False when it is not permitted after all."""
+        """Persist the permit and then unblock the group's addresses. Return False if the group cannot be permitted."""
         stored = self.persistent.plans.get(permit.group)
         if stored is None or stored.plan.epoch != permit.epoch or permit.group in self.releasing:
             return False
@@ -255,16 +265,17 @@ class Guard:
         self._revoke(lost)
         return all(revoke.group != permit.group for revoke in lost)
 
-    # ---- fencing
+    # ---- Fencing
     def _revoke(self, revoked: list[lease.Revoke]) -> None:
         if revoked:
             self.fences.begin([(r.group, r.epoch) for r in revoked], revoked[0].reason)
 
     def _block_groups(self, groups: Iterable[str]) -> None:
+        """Close the buckets of these groups and block their addresses."""
         given_up = tuple(groups)
         had_open_buckets = self.filters.buckets.close(given_up)
         self._revoke(self.filters.drop(given_up))
-        if had_open_buckets:  # other nodes of the farm may have its clients
+        if had_open_buckets:  # other nodes of the farm can now take its clients
             self.deps.holder.schedule.send_now(self.now())
             self.deps.loop.call_at(self.now(), self.tick)
 
@@ -273,9 +284,9 @@ class Guard:
             self.apply(self.deps.holder.on_released(stored.plan.group, stored.plan.epoch, self.now()))
         self.tick()
 
-    # ---- looks at the machine, the agent, and the other node
+    # ---- Periodic checks of the machine, the agent and the peer
     def on_nft_change(self) -> None:
-        """Somebody else changed the table, or may have."""
+        """Check and repair the nftables tables, which another process may have changed."""
         self._revoke(self.filters.check())
 
     def on_link_change(self) -> None:
@@ -290,7 +301,10 @@ class Guard:
         self.deps.loop.call_at(self.now() + RECONCILE_INTERVAL_SECONDS, self._reconcile)
 
     def _ping_agent(self) -> None:
-        """Without an agent nobody repairs or stops anything: keep what runs for the grace time, then give it up."""
+        """Ping the agent, and give up all groups if it has been unresponsive for longer than the grace period.
+
+        Without an agent, nothing would repair or stop the groups.
+        """
         self.deps.push({"event": "ping"})
         self._node_problem = self.deps.node_problem()
         self.apply(self.filters.buckets.take_whole_farms(self.now(), self.takeover.owns_whole_farm))
@@ -313,16 +327,19 @@ class Guard:
         self.tick()
 
     def _take_over(self) -> None:
-        """What this node may run in the other's place, if it could serve: agent, gate and network are well."""
+        """Take over the groups that the policy allows, provided that the agent, filter and network are healthy."""
         can_serve = self.agent_connected and self.deps.address_filter is not None
         can_serve = can_serve and not alone.is_cut_off(self.persistent.candidate_addresses, self.networks or ())
         for group, epoch, reason in self.takeover.check(self.now(), can_serve=can_serve):
-            with suppress(Refused):  # asked again at the next look
+            with suppress(Refused):  # the next check tries again
                 self.start_override(group, epoch, reason, by_policy=True)
 
-    # ---- the agent's side
+    # ---- Requests from the agent
     def plan(self, plan: Plan) -> str:
-        """Store and gate a plan; ``permit_state`` or ``pending``. Raises ``Stale``, ``Refused``."""
+        """Store a plan, put its addresses under the filter, and return ``permit_state`` or ``pending``.
+
+        Raise ``StaleEpoch`` or ``Refused`` if the plan cannot be accepted.
+        """
         group = plan.group
         if self.fences.is_fencing(group):
             raise Refused(f"group {group} is being fenced here: wait for its end")
@@ -337,7 +354,7 @@ class Guard:
         state, effects = self.deps.holder.register_plan(group, plan.epoch, plan.version, self.now())
         gained = stored is not None and _addresses(plan) - _addresses(stored.plan)
         if gained and state == "permitted" and not any(isinstance(effect, lease.Permit) for effect in effects):
-            # This version was permitted before, and the keeper permits each version only once.
+            # This version was permitted before, and the lease holder permits each version only once.
             effects.append(lease.Permit(group, plan.epoch, plan.version, self.deps.holder.holdings()[group].until))
         self.apply(effects, requested_group=group)
         return self.permit_state(group, plan.epoch) if state == "permitted" else state
@@ -359,24 +376,30 @@ class Guard:
             raise Refused(str(e)) from None
 
     def set_filtered_addresses(self, addresses: frozenset[Address]) -> None:
-        """The full set of addresses that must be gated beside those of plans. Raises ``Refused``."""
+        """Set all the addresses that must be filtered in addition to those in plans. May raise ``Refused``."""
         if addresses != self.persistent.candidate_addresses:
             self.state.save_or_raise(replace(self.persistent, candidate_addresses=addresses))
         self.filters.sync()
         self.deps.save_filtered(addresses)
 
     def set_stores(self, stores: Collection[StoreEndpoint], cluster_level: int) -> None:
-        """The members changed, or their level: keep-alives go to these from now on. The members are not kept: the agent
-        says them to each guard anew, and until then node.yaml's serve. Whoever is asked, only a store that knows this
-        node's key can answer. The level is: a guard that starts anew must be able to say what it has."""
+        """Send keep-alives to these stores from now on, and record the cluster level that they all support.
+
+        The stores are not persisted. The agent sends them to each new guard, which uses those from node.yaml until
+        then. That is safe because only a store that knows this node's key can answer. The level is persisted, because a
+        restarted guard must be able to report what it holds.
+        """
         if cluster_level != self.persistent.level:
             self.state.save_best_effort(replace(self.persistent, level=cluster_level))
         self.deps.sockets.set_stores(stores)
         self.deps.holder.schedule.stores = tuple(store.name for store in stores)
 
     def start_override(self, group: str, epoch: int, cause: str, *, by_policy: bool = False) -> int:
-        """Hold a group without a majority; returns the epoch. ``by_policy``: no operator asked. Raises ``Refused``,
-        ``Stale``; nothing has changed then."""
+        """Hold a group without a majority, and return the epoch.
+
+        ``by_policy`` says that the two-node policy requested this instead of an operator. If this raises ``Refused`` or
+        ``StaleEpoch``, nothing has changed.
+        """
         if self.fences.is_fencing(group):
             raise Refused(f"group {group} is being fenced here: wait for its end")
         if farm_epoch := self.filters.buckets.start_override(group, self.now()):
@@ -386,31 +409,34 @@ class Guard:
         return epoch
 
     def end_override(self, group: str, cause: str) -> None:
-        """Hold it by an oath no longer. Raises ``Refused``."""
+        """Stop holding the group by a quorum override. May raise ``Refused``."""
         effects = self.overrides.end(group, cause, agent_connected=self.agent_connected)
         self.takeover.suppressed.add(group)
         self.apply(effects)
 
     def acknowledge_reports(self, kind: type[journal.Report], serial: int) -> None:
-        """The store knows these reports. Raises ``Refused``."""
+        """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""
         remaining = journal.drop_acknowledged(self.persistent.reports, kind, serial)
         if remaining != self.persistent.reports:
             self.state.save_or_raise(self.persistent.with_reports(remaining))
 
     def permit_state(self, group: str, epoch: int) -> str:
-        """``permit_state`` or ``pending``, asked right before an effect. Raises ``Stale``."""
+        """Return ``permit_state`` or ``pending`` for an action that is about to start. May raise ``StaleEpoch``."""
         if self.fences.is_fencing(group) or group in self.releasing:
             return "pending"
         return self.deps.holder.permit_state(group, epoch, self.now())
 
     def set_ready(self, group: str, epoch: int, *, ready: bool) -> None:
-        """Whether the application of a farm's seat works. Raises ``Stale``, ``Refused``."""
+        """Record whether the application of a farm instance is ready. May raise ``StaleEpoch`` or ``Refused``."""
         ready = ready and not self.fences.is_fencing(group) and group not in self.releasing
         self.apply(self.filters.buckets.set_ready(group, epoch, ready=ready))
         self.tick()
 
     def release(self, group: str, epoch: int) -> list[str]:
-        """Confirm that nothing is left, durably; returns what is, by name. Raises ``Refused``."""
+        """Verify that nothing of the group is left and persist its release, or return descriptions of what is left.
+
+        Raise ``Refused`` if the release cannot be persisted.
+        """
         if self.fences.is_fencing(group):
             return [f"group {group} is being fenced: {', '.join(self.fences.blockers(group))}"]
         stored = self.persistent.plans.get(group)

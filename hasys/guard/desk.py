@@ -1,4 +1,4 @@
-"""Serves the socket: checks who asks and what, turns requests into calls of the guard, refusals into answers."""
+"""Handle requests on the guard socket: authorize the caller, call the guard, and turn errors into replies."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from hasys.procfs import started_at
 
 
 class AgentChannel:
-    """To the agent, when it is connected."""
+    """Pushes events to the agent while it is connected."""
 
     agent: Connection | None = None
 
@@ -32,7 +32,10 @@ class AgentChannel:
 
 
 class RequestHandler:
-    """One agent at a time; anybody of the same user may ask for status, root may swear."""
+    """Serves one agent at a time.
+
+    Any process of the same user may request the status, and root may start or end a quorum override.
+    """
 
     def __init__(
         self,
@@ -45,19 +48,20 @@ class RequestHandler:
     ) -> None:
         self._guard, self._channel = guard, channel
         self._config_path = config_path
-        """Path of node.yaml, for tools that found the socket."""
+        """The path of node.yaml, for tools that know only the socket."""
         self._instance = instance
         self._node_cgroup = node_cgroup
-        """The node's cgroup: nothing outside of it is ever killed. None: no cgroup v2 here."""
+        """The node's cgroup, outside of which nothing is ever killed. None if the machine has no cgroup v2."""
         self._hardening = hardening
 
     def on_closed(self, connection: Connection) -> None:
-        """The peer has gone; the grace time of the agent begins."""
+        """Handle a closed connection. If it was the agent's, the agent's grace period begins."""
         if connection is self._channel.agent:
             self._channel.agent = None
             self._guard.agent_connected = False
 
     def on_request(self, connection: Connection, request: protocol.Request) -> Mapping[str, Any] | None:
+        """Authorize and execute a request. Return the fields of the reply, or None if it needs no reply."""
         if connection is self._channel.agent:
             self._guard.agent_seen_at = self._guard.now()
         elif isinstance(request, protocol.Swear | protocol.Forswear):
@@ -157,13 +161,14 @@ class RequestHandler:
             return False
 
     def _check_cgroups(self, plan: protocol.Plan) -> None:
+        """Refuse a plan that names a cgroup which the group may not use."""
         for entry in plan.entries:
             if isinstance(entry, CgroupEntry) and not self._is_external_cgroup(entry.path):
                 is_replica = self._node_cgroup is not None and entry.path.startswith(f"{self._node_cgroup}/copies/")
                 self._check_below(entry.path, f"{'copies' if is_replica else 'groups'}/{plan.group}/")
 
     def _is_external_cgroup(self, path: str) -> bool:
-        """The cgroup of one program that somebody else runs for the group: systemd, Docker, libvirt."""
+        """Return whether this is the cgroup of a single program that systemd, Docker or libvirt runs for the group."""
         if self._node_cgroup is None:
             return False
         root = f"{self._node_cgroup.parent}/"
@@ -225,7 +230,7 @@ class RequestHandler:
         return groups
 
     def _bucket_status(self, group: str) -> dict[str, Any]:
-        """Of a seat of a farm: which part of the clients it serves."""
+        """Return the readiness and the open buckets of a farm instance, or nothing for any other group."""
         instances = self._guard.deps.holder.instances
         opened = instances.open_buckets().get(group)
         return {} if opened is None else {"serving": instances.is_ready(group), "buckets": to_hex(opened)}

@@ -1,4 +1,7 @@
-"""The guard's questions to the kernel about shared disks. It never waits for a disk: forked processes do."""
+"""Check and release shared disks for the guard.
+
+The guard never waits for a disk itself. Forked processes do the waiting.
+"""
 
 from __future__ import annotations
 
@@ -15,24 +18,30 @@ from hasys.guard.entries import MountEntry
 from hasys.model import mounts
 
 PROBE_WAIT_SECONDS = 0.02
-"""Seconds in which a disk that is well has answered many times over: so long the guard looks at nothing else."""
+"""How long the guard blocks for the result of a probe. A healthy disk answers many times over in this time."""
 PROBE_MAX_AGE_SECONDS = 1.0
-"""Seconds after which no answer means that the disk is in use, and one that comes later counts no more."""
+"""The age after which the result of a probe is discarded. A disk without a result counts as in use."""
 UNMOUNT_STALL_SECONDS = 2.0
-"""Seconds without a word after which the process that unmounts is said to wait for the disk."""
+"""The time without progress after which the unmounting process is reported as waiting for the disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReleaseProgress:
-    """How far a disk is let go of."""
+    """The progress of releasing one disk."""
 
     done: bool
     text: str = ""
-    """What is in the way; when it is done: that the file system was only made to stop writing, and why."""
+    """What blocks the release.
+
+    Once the release is done, the text is set only if the file system was shut down instead of unmounted, and says why.
+    """
 
 
 class DiskReleaser:
-    """At most one process for each disk and question: one that hangs in the kernel stays, and none is sent after it."""
+    """Probes and releases disks in forked processes, with at most one process per disk and operation.
+
+    A process that hangs in the kernel is left there, and no second one is started.
+    """
 
     def __init__(self, node: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._node, self._clock = node, clock
@@ -40,7 +49,7 @@ class DiskReleaser:
         self._releases: dict[tuple[str, str], ForkedWorker] = {}
 
     def is_in_use(self, entry: MountEntry) -> bool:
-        """Does this kernel still use the disk? No answer means that it does."""
+        """Return whether the kernel still uses the disk. A probe without a timely result counts as yes."""
         if not entry.permitted:
             return _is_visibly_mounted(entry)
         key = entry.number or entry.device, entry.path
@@ -53,6 +62,7 @@ class DiskReleaser:
         return worker.result != ReleaseResult.FREE.value
 
     def release(self, entry: MountEntry) -> ReleaseProgress:
+        """Start to release the disk, or return the progress of the running release. Never block."""
         if not entry.permitted and not _is_visibly_mounted(entry):
             return ReleaseProgress(True)
         key = entry.number or entry.device, entry.path
@@ -87,6 +97,9 @@ def _release(entry: MountEntry, report: ProgressCallback) -> str:
 
 
 def _is_visibly_mounted(entry: MountEntry) -> bool:
-    """By the table of our own namespace: enough for what this node was never permitted to mount."""
+    """Return whether the disk is in the mount table of this namespace.
+
+    That is sufficient for a disk that this node was never permitted to mount.
+    """
     table = mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text(errors="surrogateescape"))
     return any(mounts.is_mount_of(m, entry.device, _disk_of(entry).current_number) for m in table)

@@ -1,12 +1,14 @@
-"""Keeps a cloned machine from starting the groups of its original (two nodes without a witness).
+"""Prevent a cloned machine from starting the groups of its original (two nodes without a witness).
 
 An ownership token on the disk lets a node start a group without its peer. A clone or an old disk image has the same
-token, and no protocol state tells it from the original. The network does: another machine answers for this node's own
-address, or for the group's. While a group with a token waits to start, the guard therefore probes those addresses.
+token, and no protocol state distinguishes it from the original. The network does: another machine answers for this
+node's own address, or for the group's. While a group with a token waits to start, the guard therefore probes those
+addresses.
 
-A clone must not speak for its original either: the leader would accept its report that the group is stopped, and start
-the group on the peer. So a guard that boots with a token ignores all grants until its own address has proved unique.
-Its keep-alives then confirm no grant and count for nothing, but still let the leader report two machines of one name.
+A clone must not report on behalf of its original either: the leader would accept its report that the group is stopped,
+and start the group on the peer. So a guard that boots with a token ignores all grants until its own address has proved
+unique. Its keep-alives then confirm no grant and have no effect, but still let the leader report two machines with the
+same name.
 
 The check only ever withholds a start. It never applies to the target of a failover, which has no token yet.
 """
@@ -21,18 +23,18 @@ from hasys.guard.ledger import GuardState
 from hasys.lease.keeping import LeaseHolder
 
 PROBE_INTERVAL_SECONDS = 0.25
-"""Seconds between two probes."""
+"""The interval between two probes."""
 
 
 class AddressClaim(NamedTuple):
-    """Another machine answers for an address."""
+    """Another machine's answer for an address."""
 
     address: str
     mac: str
 
 
 class AddressProber(Protocol):
-    """The network operations of the check."""
+    """The network operations that clone detection needs."""
 
     def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
         """Return the interface of each of these addresses that is configured on this machine."""
@@ -42,18 +44,24 @@ class AddressProber(Protocol):
 
 
 class CloneDetector:
-    """Maintains ``LeaseHolder.contested``. ``peers`` maps each own address to the peer's address in the same network."""
+    """Maintains ``LeaseHolder.contested``.
+
+    ``peers`` maps each address of this node to the peer's address in the same network.
+    """
 
     def __init__(self, state: GuardState, holder: LeaseHolder, prober: AddressProber, peers: Mapping[str, str]) -> None:
         self._state, self._holder, self._prober, self._peers = state, holder, prober, peers
         self._last_seen: dict[AddressClaim, float] = {}
         self._probing = False
         self._planned: set[str] = set()
-        """The groups whose addresses were known at the last probe. After a boot the agent has yet to name them."""
+        """The groups whose addresses were known at the last probe.
+
+        After a boot, the agent has yet to send their plans.
+        """
         self._own_address_probed = False
         self._leader_answered = False
         self._may_be_clone = True
-        """Once false, it stays false: a guard that serves must always hear its leader."""
+        """Once false, this stays false, because a guard that serves groups must always accept its leader's grants."""
 
     def admit_grant(self, now: float) -> bool:
         """Note that a grant has arrived, and return whether the guard may accept it."""
@@ -92,7 +100,8 @@ class CloneDetector:
         return [e.key for e in stored.plan.entries if isinstance(e, AddressEntry | RelayEntry)] if stored else []
 
     def _probe(self, virtual: set[Address], now: float) -> None:
-        # An own address is probed only on its own link: other clusters may use the same private heartbeat addresses.
+        # This node's addresses are probed only on their own links, because other clusters may use the same private
+        # heartbeat addresses.
         interfaces = self._prober.interfaces_of(self._peers.keys())
         members = {Address(name, a) for own, name in interfaces.items() for a in (own, self._peers[own])}
         targets = virtual | members

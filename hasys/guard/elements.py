@@ -1,7 +1,7 @@
-"""Transactions on elements of nftables sets, written straight to netlink: the hot path of the lease.
+"""Transactions on the elements of nftables sets, sent directly over netlink. This is the hot path of the lease.
 
-One refresh is one ``sendmsg`` (about 0.05 ms); libnftables would read the machine's whole ruleset first. Layouts:
-linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
+A refresh takes one ``sendmsg`` call (about 0.05 ms), whereas libnftables would first read the machine's entire ruleset.
+The message layouts are in linux/netfilter/nfnetlink.h and linux/netfilter/nf_tables.h.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hasys.guard.nft import NftError
 from hasys.netlink import HEADER, NLM_F_DUMP, NLMSG_DONE, NLMSG_ERROR, attribute, attributes, messages
 
 INET, NETDEV = 1, 5
-"""Families of tables."""
+"""The nftables table families."""
 _NETLINK_NETFILTER, _SUBSYSTEM = 12, 10
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
 _NEWSETELEM, _GETSETELEM, _DELSETELEM = _SUBSYSTEM << 8 | 12, _SUBSYSTEM << 8 | 13, _SUBSYSTEM << 8 | 14
@@ -31,7 +31,10 @@ _GENERIC = struct.Struct(">BBH")
 
 
 class ElementOperation(NamedTuple):
-    """Add an element that expires after ``timeout_ms`` milliseconds (None: never), or delete one (``timeout_ms`` is None)."""
+    """The addition or deletion of one set element.
+
+    An added element expires after ``timeout_ms``, or never if that is None. A deletion has no timeout.
+    """
 
     add: bool
     set_name: str
@@ -40,7 +43,7 @@ class ElementOperation(NamedTuple):
 
 
 class NftElements:
-    """Changes elements in sets of one table. Belongs to the namespace in which it was made."""
+    """Changes the set elements of one table, in the network namespace in which the object was created."""
 
     def __init__(self, table: str, family: int = NETDEV) -> None:
         self._table, self._family = table, family
@@ -48,10 +51,10 @@ class NftElements:
         self._socket.setblocking(False)
         self._socket.bind((0, 0))
         self.port: int = self._socket.getsockname()[0]
-        """Netlink port: changes that come from here are told apart in events by it."""
+        """The netlink port, which identifies this object's own changes in nftables events."""
 
     def run(self, operations: Sequence[ElementOperation]) -> None:
-        """All of them in this order, as one transaction, or none. Raises :class:`hasys.guard.nft.NftError`."""
+        """Apply the operations in order as one atomic transaction. May raise :class:`hasys.guard.nft.NftError`."""
         parts, last = [_BEGIN], len(operations) - 1
         for i, (add, set_name, key, timeout_ms) in enumerate(operations):
             parts.append(
@@ -69,7 +72,7 @@ class NftElements:
             raise NftError(os.strerror(code), missing=code == errno.ENOENT)
 
     def members(self, set_name: str) -> list[bytes]:
-        """The keys that a set holds now. Raises :class:`hasys.guard.nft.NftError`, ``OSError``."""
+        """Return the keys that are in the set now. May raise :class:`hasys.guard.nft.NftError` or ``OSError``."""
         body = _GENERIC.pack(self._family, 0, 0) + attribute(_LIST_TABLE, self._table.encode() + b"\0")
         body += attribute(_LIST_SET, set_name.encode() + b"\0")
         self._socket.send(_message(_GETSETELEM, _REQUEST | NLM_F_DUMP, body))
@@ -89,10 +92,10 @@ class NftElements:
         self._socket.close()
 
     def _read_result(self) -> int:
-        """The first error of the batch; 0 when there was none.
+        """Return the first error number of the batch, or 0 if it succeeded.
 
-        The kernel answers before ``send`` returns, in the order of the messages, one datagram each: errors, and the
-        acknowledgement of the last message. No answer is an error too.
+        The kernel replies before ``send`` returns, in message order and with one datagram per reply. It sends every
+        error and the acknowledgement of the last message. A missing reply also counts as an error.
         """
         code = _error_number(self._socket.recv(65536))
         if code:
@@ -111,7 +114,10 @@ def _error_number(datagram: bytes) -> int:
 def _message_prefix(
     table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
 ) -> bytes:
-    """One message up to the value of its timeout, which is last; kept, since a refresh repeats it for ever."""
+    """Return a message without the value of its timeout, which comes last.
+
+    The result is cached because every refresh sends the same prefix.
+    """
     timeout = attribute(_ELEM_TIMEOUT, bytes(8)) if add and timed else b""
     element = attribute(_ELEM_KEY | _NESTED, attribute(_DATA_VALUE, key)) + timeout
     body = attribute(_LIST_TABLE, table.encode() + b"\0") + attribute(_LIST_SET, set_name.encode() + b"\0")

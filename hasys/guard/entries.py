@@ -1,4 +1,4 @@
-"""Entries of a plan: what the agent may leave on the machine, and the guard must be able to undo."""
+"""The entries of a plan, each of which describes something that the agent may create and the guard must undo."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _INTERFACE = re.compile(r"^[^\s/\"\\{};,*$@:]{1,15}$")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Address:
-    """One virtual address on one interface. ``address`` has no prefix length and is in canonical spelling."""
+    """A virtual address on an interface. ``address`` is in canonical form and has no prefix length."""
 
     interface: str
     address: str
@@ -25,7 +25,7 @@ class Address:
 
 @dataclass(frozen=True, slots=True, order=True)
 class AddressEntry:
-    """Plan entry: this resource may put the address on the interface; undone by deleting it there."""
+    """A resource may add the address to the interface. The guard undoes this by deleting the address."""
 
     interface: str
     address: str
@@ -41,7 +41,7 @@ class AddressEntry:
 
 @dataclass(frozen=True, slots=True, order=True)
 class CgroupEntry:
-    """Plan entry: this resource may run processes in the cgroup; undone by killing the cgroup. ``path`` is absolute."""
+    """A resource may run processes in the cgroup at the absolute ``path``. The guard undoes this by killing them."""
 
     path: str
     resource: str
@@ -52,20 +52,26 @@ class CgroupEntry:
 
 @dataclass(frozen=True, slots=True, order=True)
 class MountEntry:
-    """Plan entry: this resource may mount the device at ``path``; undone when the kernel has let go of the disk."""
+    """A resource may mount the device at ``path``. This is undone once the kernel has released the disk."""
 
     device: str
     path: str
     resource: str
     number: str = ""
-    """``major:minor`` that the device had before it was mounted. Empty: an older agent, or there was none."""
+    """The ``major:minor`` number of the device before it was mounted.
+
+    It is empty if the agent is of an older version or the device did not exist.
+    """
     seq: int = 0
-    """The kernel's serial number of the disk, as :class:`hasys.disks.device.Disk` has it."""
+    """The kernel's sequence number of the disk, as in :class:`hasys.disks.device.Disk`."""
     permitted: bool = field(default=True, compare=False)
-    """Not of the message: the guard marks what it never permitted. There only a mount that can be seen counts."""
+    """False if the guard never permitted the mount, in which case only a visible mount counts.
+
+    The guard sets this field itself. It is not part of the message.
+    """
 
     def covers(self, other: PlanEntry) -> bool:
-        """The same mount, and nothing that the other one knows of the device is missing here."""
+        """Return whether ``other`` is the same mount and has no device details that this entry lacks."""
         return (
             isinstance(other, MountEntry)
             and (self.device, self.path) == (other.device, other.path)
@@ -79,7 +85,7 @@ class MountEntry:
 
 @dataclass(frozen=True, slots=True, order=True)
 class FuseEntry:
-    """Plan entry: this resource may serve a file system at ``path`` by a process of its own; undone by aborting it."""
+    """A resource may serve a FUSE file system at ``path``. The guard undoes this by aborting the file system."""
 
     path: str
     resource: str
@@ -90,18 +96,21 @@ class FuseEntry:
 
 @dataclass(frozen=True, slots=True, order=True)
 class SharedEntry:
-    """Plan entry: this resource may serve its part of the clients of an address that a farm's other nodes serve too.
-    The address is on ``lo``, clients come by the interface; undone by deleting it on ``lo``."""
+    """A resource may serve its share of the clients of an address that the other nodes of a farm also serve.
+
+    The address is on ``lo``, and clients arrive through ``interface``. The guard undoes this by deleting the address
+    from ``lo``.
+    """
 
     interface: str
     address: str
     resource: str
     seed: int
-    """Of the hash that gives each client a bucket: the same on all nodes."""
+    """The seed of the hash that maps each client to a bucket. It is the same on all nodes."""
     sticky: bool = False
-    """The hash knows the client's address alone, not its port."""
+    """Whether the hash uses only the client's address and ignores its port."""
     balanced: bool = False
-    """A load balancer in front shares the clients: this node serves all that come."""
+    """Whether an external load balancer distributes the clients, so that this node serves every client that arrives."""
 
     @property
     def key(self) -> Address:
@@ -115,14 +124,16 @@ class SharedEntry:
 
 @dataclass(frozen=True, slots=True, order=True)
 class RelayEntry:
-    """Plan entry: this resource may answer for a farm's address on the interface, and pass its frames on to the other
-    nodes; undone by deleting the address there."""
+    """A resource may answer for a farm's address on the interface and relay its frames to the other nodes.
+
+    The guard undoes this by deleting the address from the interface.
+    """
 
     interface: str
     address: str
     resource: str
     multicast: bool = False
-    """Its answers name the farm's multicast address, so that the network passes the frames on, and not this node."""
+    """Whether answers name the farm's multicast MAC address, so that the network distributes the frames instead."""
 
     def to_json(self) -> dict[str, Any]:
         location = {"interface": self.interface, "address": self.address, "resource": self.resource}
@@ -135,12 +146,12 @@ class RelayEntry:
 
 FarmEntry: TypeAlias = SharedEntry | RelayEntry
 AnyAddress: TypeAlias = AddressEntry | SharedEntry | RelayEntry
-"""What puts a virtual address on this machine."""
+"""An entry that puts a virtual address on this machine."""
 PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedEntry | RelayEntry
 
 
 def parse_address(interface: object, text: object, where: str = "address") -> Address:
-    """A checked address; a prefix length is accepted and dropped. Raises :class:`BadMessage`."""
+    """Validate an interface and an address, dropping any prefix length. Raise :class:`BadMessage` if invalid."""
     if not isinstance(interface, str) or not _INTERFACE.match(interface) or not interface.isprintable():
         raise BadMessage(f"{where}.interface: {fields.safe_repr(interface)} is no interface name")
     if not isinstance(text, str) or "%" in text:
@@ -152,7 +163,7 @@ def parse_address(interface: object, text: object, where: str = "address") -> Ad
 
 
 def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
-    """Raises :class:`BadMessage` naming the field."""
+    """Parse a plan entry. Raise :class:`BadMessage`, naming the invalid field."""
     resource = fields.get_name(raw, "resource", where + ".")
     match raw.get("kind"):
         case "address":

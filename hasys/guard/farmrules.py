@@ -1,13 +1,16 @@
-"""The text of the tables that share a farm's clients among its nodes. Pure.
+"""Generate the nftables rules that distribute a farm's clients among its nodes. This module does no I/O.
 
-A hash of the client's address and port gives each connection one of 256 buckets, and each node has sets of them: *mine*
-are open here, and *whole* are those of which no other living node has connections. Two more the kernel keeps by itself:
-*used* has a bucket as long as one of its connections is here. *noted* has the buckets whose connections cannot be
-counted (there were too many, the host's firewall exempts them from tracking, or they predate the table) until none of
-them has sent anything for :data:`ESTABLISHED_TIMEOUT_SECONDS` seconds.
+A hash of the client's address and port maps each connection to one of 256 buckets. Each node has four sets of buckets:
 
-Family *inet*: who of the clients is served. Family *netdev*: frames on their way from and to the other nodes, before
-and behind the gate (:mod:`hasys.guard.ruleset`).
+- *mine* has the buckets that are open on this node.
+- *whole* has the exclusive buckets, in which no other live node has connections.
+- *used* has a bucket for as long as one of its connections is on this node.
+- *noted* has the buckets whose connections cannot be counted, because there were too many, the host's firewall exempts
+  them from tracking, or they predate the table. A bucket stays until none of its connections has sent anything for
+  :data:`ESTABLISHED_TIMEOUT_SECONDS`.
+
+The kernel maintains the last two sets by itself. The *inet* table decides which clients are served. The *netdev* table
+handles frames to and from the other nodes, before and after the address filter (:mod:`hasys.guard.ruleset`).
 """
 
 from __future__ import annotations
@@ -22,14 +25,14 @@ from hasys.model.buckets import BUCKET_COUNT
 from hasys.model.farms import MULTICAST_PROBE_PROTOCOL, multicast_mac
 
 ESTABLISHED_TIMEOUT_SECONDS, CLOSED_TIMEOUT_SECONDS = 10_800, 10
-"""Seconds for which the kernel remembers a silent connection, longer than TCP looks whether its other end lives, and
-one that is closed or was never open."""
-MAX_COUNTED_PER_SECOND = 2000
-"""New connections per second that are counted: with a flood of them that would cost more than it is worth."""
+"""How long the kernel tracks an idle connection, and a connection that is closed or was never established.
 
-_BUCKET_SET_TYPE = (
-    "typeof numgen inc mod 256; size 256"  # a set of typeof jhash crashes libnftables 1.0.6 when it is listed
-)
+The first value is longer than the TCP keep-alive time.
+"""
+MAX_COUNTED_PER_SECOND = 2000
+"""The rate of new connections up to which they are counted. Counting a flood would cost more than it is worth."""
+
+_BUCKET_SET_TYPE = "typeof numgen inc mod 256; size 256"  # libnftables 1.0.6 crashes listing a typeof jhash set
 _SET_FLAGS = {"used": " flags dynamic;", "noted": " flags dynamic,timeout;"}
 _SYN, _SYN_ACK = "tcp flags & (syn|ack|rst) == syn", "tcp flags & (syn|ack) == (syn|ack)"
 _BARE_RESET = "tcp flags & (rst|ack) == rst"
@@ -41,11 +44,14 @@ _HOOKS = {
     "unknown": "prerouting priority -150",
     "answers": "postrouting priority 300",
 }
-"""The first before connection tracking, and behind what puts fragments together."""
+"""The first hook runs after defragmentation and before connection tracking."""
 
 
 class BucketSets(NamedTuple):
-    """Names of a group's sets. They name the hash too: buckets of another one are other buckets, and begin closed."""
+    """The names of a group's nftables sets.
+
+    The names include the hash parameters, because a different hash defines different buckets, which must start closed.
+    """
 
     mine: str
     whole: str
@@ -59,7 +65,7 @@ def bucket_sets(group: str, entry: SharedEntry) -> BucketSets:
 
 
 def hashed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, list[SharedEntry]]:
-    """Those whose clients are shared by the kernel."""
+    """Return the entries, by group, whose clients the kernel distributes instead of a load balancer."""
     by_group = {
         g: [e for e in entries if isinstance(e, SharedEntry) and not e.balanced] for g, entries in shared.items()
     }
@@ -67,7 +73,10 @@ def hashed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, lis
 
 
 def distribution_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], listing: str) -> Iterator[str]:
-    """From what a listing ``listing`` shows to what is wanted; elements of sets that stay are not touched."""
+    """Yield the commands that change the inet table from the state in ``listing`` to the desired state.
+
+    The elements of sets that remain are not changed.
+    """
     t = f"inet {table}"
     desired = hashed_entries(shared)
     sets = {name for group, entries in desired.items() for e in entries for name in bucket_sets(group, e)}
@@ -104,8 +113,10 @@ def distribution_commands(table: str, shared: Mapping[str, Collection[FarmEntry]
 
 
 def relay_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], macs: Mapping[str, bytes]) -> Iterator[str]:
-    """Each frame for a farm that comes to this node alone goes on to all of them. ``macs``: of the interfaces that are
-    there."""
+    """Yield the commands that relay a farm's frames to all of its nodes if they reach only this node.
+
+    ``macs`` holds the MAC address of each existing interface.
+    """
     t = f"netdev {table}"
     yield from (f"add table {t}", f"delete table {t}")
     entries = _relayed_entries(shared)
@@ -126,7 +137,7 @@ def relay_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], macs
 
 
 def note_buckets_commands(table: str, sets: BucketSets, buckets: int) -> Iterator[str]:
-    """Record that these buckets may have connections on this node."""
+    """Yield the command that records that these buckets may have connections on this node."""
     if elements := ", ".join(
         f"{n} timeout {ESTABLISHED_TIMEOUT_SECONDS}s" for n in range(BUCKET_COUNT) if buckets >> n & 1
     ):
@@ -136,9 +147,9 @@ def note_buckets_commands(table: str, sets: BucketSets, buckets: int) -> Iterato
 def port_relay_commands(
     table: str, shared: Mapping[str, Collection[FarmEntry]], bridge: str, mac: bytes, port: str
 ) -> Iterator[str]:
-    """Relay frames already at a port of the bridge that carries a farm.
+    """Yield the commands that relay frames early, at a port of the bridge that carries a farm.
 
-    With br_netfilter the bridge runs the prerouting hooks before its own ingress hook. They would drop the frames of
+    With br_netfilter, the bridge runs the prerouting hooks before its own ingress hook. They would drop the frames of
     other nodes' buckets, or translate their address, before the rules of :func:`relay_commands` could relay them.
     """
     addresses = sorted({e.address for e in _relayed_entries(shared) if e.interface == bridge})
@@ -152,8 +163,11 @@ def port_relay_commands(
 
 
 def arp_filter_commands(table: str, shared: Mapping[str, Collection[FarmEntry]]) -> Iterator[str]:
-    """Who asks for a farm's address by another interface of this node hears nothing: else he sends his frames there,
-    past what passes them on. Family *arp*, which unlike *netdev* knows by which VLAN a question came."""
+    """Yield the commands that drop ARP requests for a farm's address that arrive on another interface.
+
+    A client that got an answer there would send its frames to that interface and bypass the relay. The rules use the
+    *arp* family because, unlike *netdev*, it knows on which VLAN a request arrived.
+    """
     t = f"arp {table}"
     yield from (f"add table {t}", f"delete table {t}")
     entries = {(e.address, e.interface) for e in _relayed_entries(shared) if _family(e.address) == "ip"}
@@ -169,7 +183,7 @@ def _relayed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> list[FarmEn
 
 
 def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str, ...]]:
-    """The chains of an address."""
+    """Return the rules of each chain of one address."""
     ip = _family(entry.address)
     client = f"{ip} saddr" if entry.sticky else f"{ip} saddr . th sport"
     client_out = f"{ip} daddr" if entry.sticky else f"{ip} daddr . th dport"
@@ -180,9 +194,9 @@ def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str
     from_others, to_others = f'iifname != "{entry.interface}" return', f'oifname != "{entry.interface}" return'
     closed = (
         from_others,
-        # With br_netfilter this chain sees a greeting before the agent does. The IP stack discards it later.
+        # With br_netfilter, this chain sees a multicast probe before the agent does. The IP stack discards it later.
         f"meta l4proto {MULTICAST_PROBE_PROTOCOL} return",
-        "meta pkttype set host",  # it came by the farm's multicast address, for which TCP has no ear
+        "meta pkttype set host",  # TCP ignores frames sent to a multicast MAC address
         f"{_SYN} {bucket} != @{sets.mine} drop",
         f"meta l4proto udp {bucket} != @{sets.mine} drop",
         f"{icmp} type echo-request {bucket_of_ping} != @{sets.mine} drop",
@@ -195,8 +209,9 @@ def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str
         f'{_SYN} ct timeout set "closed_{ip}"',
         f"{_SYN} goto {count}",
         "ct state established return",
-        f"{bucket} @{sets.whole} goto {count}",  # what the stack does not know either it resets
-        # Connection tracking cannot tell whose segment this is, so TCP decides; its reset is dropped on the way out.
+        f"{bucket} @{sets.whole} goto {count}",  # the stack resets it if it is unknown there too
+        # Connection tracking cannot tell which node owns this segment, so TCP decides. If TCP answers with a reset, the
+        # reset is dropped on the way out.
         f"{bucket} @{sets.mine} return",
         f"ct state untracked {bucket} @{sets.noted} fib daddr type local return",
         "drop",
@@ -209,10 +224,10 @@ def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str
     answers = (
         to_others,
         "meta l4proto != tcp return",
-        # A connection that was half open when its bucket moved: the client is about to get another answer.
+        # The connection was half open when its bucket moved, so the client is about to get an answer from another node.
         f"{_SYN_ACK} {bucket_out} != @{sets.mine} drop",
         f"{_BARE_RESET} ct status assured return",
-        f"{_BARE_RESET} {bucket_out} != @{sets.whole} drop",  # the connection may live on another node
+        f"{_BARE_RESET} {bucket_out} != @{sets.whole} drop",  # the connection may be on another node
         "tcp flags & rst == rst return",
         f"ct state established {bucket_out} != @{sets.noted} return",
         f"update @{sets.noted} {{ {bucket_out} timeout {ESTABLISHED_TIMEOUT_SECONDS}s }}",
@@ -224,7 +239,7 @@ def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str
 def _relay_rules(interface: str, own_mac: str, address: str) -> Iterator[str]:
     ip, farm_mac = _family(address), _format_mac(multicast_mac(address))
     if ip == "ip6":
-        # Before the rules of the other family: IPv6 drops by its own setting before it asks them.
+        # This must happen before the inet rules, because IPv6 applies its own drop setting before it runs them.
         yield f"ip6 daddr {address} ether daddr {farm_mac} meta pkttype set host"
         yield f"{_neighbor_discovery_match(address)} return"
     yield _duplicate_rule(interface, own_mac, address)
@@ -241,15 +256,15 @@ def _duplicate_rule(interface: str, own_mac: str, address: str) -> str:
 
 
 def _mac_rewrite_rules(own_mac: bytes, address: str) -> Iterator[str]:
-    """Who asks or answers for the address names the farm's multicast address in place of this node's."""
+    """Yield the rules that replace this node's MAC address with the farm's multicast address in ARP and NDP."""
     farm_mac = multicast_mac(address)
     if _family(address) == "ip":
         yield f"arp saddr ip {address} arp saddr ether set {_format_mac(farm_mac)}"
         return
-    # Nobody corrects the checksum, so 16 reserved bits of the message make up for the difference.
+    # Nothing recomputes the checksum, so 16 reserved bits of the message compensate for the difference.
     difference = (sum(_mac_words(own_mac)) - sum(_mac_words(farm_mac))) % 0xFFFF
     rewrite = f"@th,48,16 set 0x{difference:04x} @th,208,48 set 0x{farm_mac.hex()}"
-    # The first option: type (1 of who asks, 2 of who answers) and length, then the hardware address.
+    # The first option has a type (1 in a solicitation, 2 in an advertisement), a length and the MAC address.
     yield f"icmpv6 type nd-neighbor-advert @th,64,128 {format_element(address)} @th,192,16 0x0201 {rewrite}"
     yield f"ip6 saddr {address} icmpv6 type nd-neighbor-solicit @th,192,16 0x0101 {rewrite}"
 

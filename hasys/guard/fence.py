@@ -1,13 +1,16 @@
-"""Give up what a node may no longer hold, in the order that makes it safe, without asking anybody.
+"""Fence groups that this node may no longer hold, in a safe order and without depending on any other process.
 
-1. The agent and its helpers are killed, so that nothing is begun again (SIGKILL of a cgroup works on stopped ones too).
-2. Addresses are muted in the kernel, then taken off their interfaces.
-3. File systems that the group serves itself are aborted: whoever waits for one could not be killed. Then the group's
-   processes are killed, and only then are those file systems taken away: nobody writes to what lies below.
-4. Its disks are let go of, once nothing of the agent and the group can mount or write any more: unmounted in every
-   mount namespace, their users killed, at last the file system shut down (:mod:`hasys.disks.letting_go`).
-A job is not done until the kernel says that nothing is left; what stays is named, and then only the machine's end
-helps.
+1.  Kill the agent and its helpers, so that nothing is started again. Killing a cgroup also works on stopped processes.
+2.  Block the addresses in the kernel, and then remove them from their interfaces.
+3.  Abort the FUSE connections of the group, because a process that waits on one could not be killed. Then kill the
+   group's processes. Unmount the FUSE file systems only after that, so that no process writes to the underlying
+   directory.
+4.  Release the disks, once neither the agent nor the group can mount or write any more. Unmount them in every mount
+   namespace, kill the processes that use them, and as a last step shut the file system down
+   (:mod:`hasys.disks.letting_go`).
+
+A job is complete only when the kernel confirms that nothing is left. Anything that remains is reported by name, and
+only a reset of the machine can remove it.
 """
 
 from __future__ import annotations
@@ -28,43 +31,43 @@ from hasys.netlink import InterfaceAddress, RouteNetlink
 from hasys.procfs import started_at
 
 MAX_STACKED_MOUNTS = 4
-"""File systems of earlier workers that may be left above one another."""
+"""The maximum number of FUSE file systems that earlier workers may have left stacked on one mount point."""
 RETRY_DELAYS_SECONDS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1)
-"""Seconds between looks at what is still alive; the last one repeats."""
+"""The delays between successive checks for what is still alive. The last one repeats."""
 
 
 @dataclass
 class FenceJob:
-    """One job: the groups to give up. ``step`` is called until it returns True."""
+    """The fencing of a set of groups. Call :meth:`step` until it returns True."""
 
     groups: tuple[StoredPlan, ...]
     agent: AgentProcess | None
-    """Killed first; None when it has never begun anything for these groups."""
+    """The agent to kill first, or None if it never started anything for these groups."""
     reason: str
     started: float
     block: Callable[[Iterable[str]], None]
-    """Silences these groups in the kernel; does not raise."""
+    """Blocks the addresses of the given groups in the kernel. It must not raise."""
     machine: LinuxMachine
     steps: dict[str, float] = field(default_factory=dict)
-    """Seconds from the start until each step was first done: agent, muted, addresses, processes, mounts."""
+    """The seconds from the start until each step first completed: agent, muted, addresses, processes and mounts."""
     blockers: Sequence[str] = ()
     attempts: int = 0
     hanging: list[str] = field(default_factory=list)
-    """Processes that were killed and are left behind in the kernel: they count as gone."""
+    """The processes that were killed but hang in the kernel. They count as gone."""
     shutdown_messages: list[str] = field(default_factory=list)
-    """File systems that could not be unmounted and were made to stop writing, for people."""
+    """A message for users about each file system that could not be unmounted and was shut down instead."""
     _released_mounts: set[MountEntry] = field(default_factory=set)
-    """Disks that the kernel has let go of: nothing mounts them again while the job lasts."""
+    """The mounts whose disk the kernel has released. Nothing mounts them again while the job runs."""
 
     @property
     def unreleased_devices(self) -> tuple[str, ...]:
-        """Devices that the kernel has not let go of yet, as it has of a file system that was made to stop writing."""
+        """The devices that the kernel has not released yet. A file system that was shut down counts as released."""
         return tuple(
             sorted({e.device for group in self.groups for e in group.mounts if e not in self._released_mounts})
         )
 
     def step(self, now: Callable[[], float]) -> bool:
-        """Do or repeat everything that is not finished; True when nothing is left."""
+        """Run or repeat every unfinished step. Return True when nothing is left."""
         self.attempts += 1
         blockers: list[str] = []
         addresses = addresses_by_interface(e for g in self.groups for e in g.entries)
@@ -72,14 +75,14 @@ class FenceJob:
         self._run_step("muted", self._block_addresses, blockers, now)
         self._run_step("addresses", lambda: self._remove_addresses(addresses), blockers, now)
         self._run_step("processes", self._kill_processes, blockers, now)
-        if self.agent is None or "agent" in self.steps:  # else a mount may still be under way
+        if self.agent is None or "agent" in self.steps:  # otherwise a mount may still be in progress
             self._run_step("mounts", self._release_mounts, blockers, now)
         self.blockers = blockers
         return not blockers
 
     @property
     def retry_delay(self) -> float:
-        """Seconds until the next step makes sense."""
+        """The seconds to wait before the next call of :meth:`step`."""
         return RETRY_DELAYS_SECONDS[min(self.attempts, len(RETRY_DELAYS_SECONDS)) - 1]
 
     def _run_step(
@@ -95,7 +98,7 @@ class FenceJob:
 
     def _kill_agent(self) -> list[str]:
         if self.agent is None or "agent" in self.steps or not self.machine.is_agent_alive(self.agent):
-            return []  # once it was dead, whoever lives in its cgroup is its successor
+            return []  # once the agent has died, any process in its cgroup is its successor
         self.machine.kill_agent(self.agent)
         return [f"agent (process {self.agent.pid}) does not die"] if self.machine.is_agent_alive(self.agent) else []
 
@@ -121,14 +124,14 @@ class FenceJob:
                 self.machine.kill_cgroup(path)
         alive = [path for path in paths if self.machine.has_live_processes(path)]
         self.hanging = [process for path in paths if path not in alive for process in self.machine.hung_processes(path)]
-        if not alive:  # before, somebody could write to what lies below
+        if not alive:  # a live process could write to the underlying directory
             for path in fuse_paths:
                 self.machine.unmount_fuse(path)
         still_mounted = [f"{path} is still served" for path in fuse_paths if self.machine.has_fuse_mount(path)]
         return [f"processes in {path} do not die" for path in alive] + still_mounted
 
     def _release_mounts(self) -> list[str]:
-        """Those of a group whose programs are gone: what they write must not come after the answer."""
+        """Release the disks of the groups whose processes are gone, so that no write can follow the release."""
         ended = [g for g in self.groups if not any(self.machine.has_live_processes(path) for path in g.cgroups)]
         blockers = []
         for entry in sorted({e for g in ended for e in g.mounts} - self._released_mounts):
@@ -142,7 +145,7 @@ class FenceJob:
 
 
 class LinuxMachine:
-    """What fencing does to the kernel. Each may raise ``OSError``; each may be repeated."""
+    """The kernel operations that fencing needs. Each one can be repeated and may raise ``OSError``."""
 
     def __init__(self, route: RouteNetlink, node: str = "this node") -> None:
         self._route = route
@@ -160,47 +163,47 @@ class LinuxMachine:
         return started_at(agent.pid) == agent.start_time
 
     def remove_addresses(self, addresses: Iterable[str], interface: str = "") -> None:
-        """From this interface; without one from all."""
+        """Remove the addresses from this interface, or from all interfaces if none is given."""
         self._route.delete_addresses(self._find_addresses(addresses, interface))
 
     def present_addresses(self, addresses: Iterable[str], interface: str = "") -> list[str]:
-        """Which of the addresses are on this interface; without one: on any."""
+        """Return those of the addresses that are on this interface, or on any interface if none is given."""
         return sorted({assigned.address for assigned in self._find_addresses(addresses, interface)})
 
     def abort_fuse(self, path: str) -> None:
-        """Let every request to the file system served there fail."""
+        """Make every request to the FUSE file system at ``path`` fail."""
         fuse.abort_connection(path)
 
     def unmount_fuse(self, path: str) -> None:
-        """Take the file systems served there away."""
+        """Remove the FUSE file systems that are mounted at ``path``."""
         for _ in range(MAX_STACKED_MOUNTS):
             if not self.has_fuse_mount(path):
                 return
             fuse.force_unmount(path)
 
     def has_fuse_mount(self, path: str) -> bool:
-        """Is a file system of hasys mounted there?"""
+        """Return whether a hasys FUSE file system is mounted at ``path``."""
         return path in fuse.mount_points(path)
 
     def kill_cgroup(self, path: str) -> None:
         cgroup.kill(path)
 
     def has_live_processes(self, path: str) -> bool:
-        """Can anything in the group run another instruction?"""
+        """Return whether any process in the cgroup can still execute an instruction."""
         return cgroup.has_live_processes(path)
 
     def hung_processes(self, path: str) -> list[str]:
-        """What was killed there and hangs in the kernel."""
+        """Return a description of each process in the cgroup that was killed but hangs in the kernel."""
         if not cgroup.is_populated(path):
             return []
         return [str(process) for process in users.identify(cgroup.processes(path)) if users.is_hung(process.pid)]
 
     def is_disk_in_use(self, entry: MountEntry) -> bool:
-        """Does the kernel still use the disk? No answer: it does."""
+        """Return whether the kernel still uses the disk. A probe without a timely result counts as yes."""
         return self._disks.is_in_use(entry)
 
     def release_disk(self, entry: MountEntry) -> ReleaseProgress:
-        """Begin to let go of the disk, or say how far it is; returns at once."""
+        """Start to release the disk, or return the progress of the running release. Never block."""
         return self._disks.release(entry)
 
     def _find_addresses(self, addresses: Iterable[str], interface: str) -> list[InterfaceAddress]:
@@ -212,7 +215,7 @@ class LinuxMachine:
 
 
 def addresses_by_interface(entries: Iterable[PlanEntry]) -> dict[str, list[str]]:
-    """Interface -> the addresses that these entries may have put there; "" is any."""
+    """Return the addresses that these entries may have added to each interface. The key "" means any interface."""
     result = defaultdict[str, set[str]](set)
     for entry in entries:
         match entry:
@@ -226,7 +229,10 @@ def addresses_by_interface(entries: Iterable[PlanEntry]) -> dict[str, list[str]]
 
 
 def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> list[PlanEntry]:
-    """Those of which something is on this machine. The addresses are read once, however many they are."""
+    """Return the entries of which something is present on this machine.
+
+    The addresses are read once for all entries, however many there are.
+    """
     present = {
         (interface, a)
         for interface, planned in addresses_by_interface(entries).items()
@@ -252,7 +258,7 @@ def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> li
 
 
 def describe_leftover(entry: PlanEntry) -> str:
-    """What is still here, for people."""
+    """Return a message for users that says what is left of the entry."""
     match entry:
         case AddressEntry():
             return f"{entry.resource}: address {entry.address} is still on {entry.interface}"

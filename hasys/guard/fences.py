@@ -1,4 +1,4 @@
-"""Fences under way: each goes on until nothing of its groups is left and that is durable."""
+"""Track running fence jobs. Each job runs until nothing of its groups is left and that fact is persisted."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ from hasys.guard.plan import StoredPlan
 from hasys.guard.protocol import Plan
 
 RESET_RETRY_SECONDS = 1.0
-"""Seconds after which a machine that was to end itself, and did not, is asked again."""
+"""The delay after which an emergency reset is attempted again if the machine is still running."""
 MAX_RECENT_FENCES = 16
 
 
 class FenceTracker:
-    """One per guard, in its thread. ``block`` mutes groups in the kernel, ``on_done`` gets each fence that ended."""
+    """Runs fence jobs in the guard's thread.
+
+    ``block`` blocks the addresses of groups in the kernel, and ``on_done`` is called with each completed job.
+    """
 
     def __init__(
         self,
@@ -37,13 +40,13 @@ class FenceTracker:
     ) -> None:
         self.jobs = jobs
         self.recent: deque[dict[str, Any]] = deque(maxlen=MAX_RECENT_FENCES)
-        """The last finished ones, for status."""
+        """The most recently completed fences, for the status."""
         self.emergency_reset = EmergencyReset(deps)
         self._deps, self._state, self._crash_log, self._overrides = deps, state, crash_log, overrides
         self._block, self._on_done = block, on_done
 
     def is_fencing(self, group: str) -> bool:
-        """The group is being given up."""
+        """Return whether the group is being fenced."""
         return any(group == stored.plan.group for job in self.jobs for stored in job.groups)
 
     def blockers(self, group: str) -> list[str]:
@@ -55,7 +58,7 @@ class FenceTracker:
         ]
 
     def begin(self, groups: Collection[tuple[str, int]], reason: str) -> None:
-        """Give these groups up at these epochs, starting now."""
+        """Start to fence these groups at these epochs."""
         persistent, targets = self._state.persistent, []
         for group, epoch in groups:
             if self.is_fencing(group):
@@ -94,7 +97,10 @@ class FenceTracker:
         self._deps.loop.call_at(self._deps.clock() + delay, lambda: self._step(job))
 
     def _save(self, job: FenceJob) -> bool:
-        """Durable together: that the groups are given up, and the report of it."""
+        """Persist the release of the groups and the report about it in a single write.
+
+        Return whether that succeeded.
+        """
         persistent = self._state.persistent
         for stored in job.groups:
             persistent = self._overrides.mark_released(persistent, stored.plan.group, stored.plan.epoch, job.reason)

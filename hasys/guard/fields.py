@@ -1,4 +1,7 @@
-"""Lines of JSON from another process: bounded before they are parsed, each field checked and named when it is wrong."""
+"""Parse and validate lines of JSON from another process.
+
+The length of a line is checked before it is parsed. Every field is validated, and an error names the field.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +11,18 @@ from collections.abc import Mapping
 from typing import Any, TypeGuard
 
 MAX_LINE_BYTES = 64 * 1024
-"""Longest request in bytes, newline included."""
+"""The maximum length of a request, including the newline."""
 MAX_ENTRIES = 1024
-"""Most elements of any list: entries of one plan, addresses behind the gate."""
+"""The maximum length of any list, such as the entries of a plan or the filtered addresses."""
 MAX_NUMBER = 2**63 - 1
 MAX_TEXT_CHARS = 512
-"""Longest free text in characters."""
+"""The maximum length of free text."""
 _LABEL = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _NAME = re.compile(f"^{_LABEL}(@{_LABEL})?$")
 
 
 class BadMessage(ValueError):
-    """The line is no message of this protocol; the text is one line. ``id`` is the request's, if it had one."""
+    """The line is not a valid message. The error text is one line, and ``id`` is the request's ID if it had one."""
 
     def __init__(self, reason: str, id: int = 0) -> None:
         super().__init__(reason)
@@ -27,7 +30,7 @@ class BadMessage(ValueError):
 
 
 def parse_object(line: bytes, limit: int = MAX_LINE_BYTES) -> dict[str, Any]:
-    """One JSON object from one line of at most ``limit`` bytes. Raises :class:`BadMessage`."""
+    """Parse one JSON object from a line of at most ``limit`` bytes. Raise :class:`BadMessage` for anything else."""
     if len(line) > limit:
         raise BadMessage(f"line longer than {limit} bytes")
     try:
@@ -40,7 +43,7 @@ def parse_object(line: bytes, limit: int = MAX_LINE_BYTES) -> dict[str, Any]:
 
 
 def encode(message: Mapping[str, Any], limit: int = MAX_LINE_BYTES) -> bytes:
-    """One line, newline included. Raises :class:`BadMessage` when it is over the limit."""
+    """Encode a message as one line with a trailing newline. Raise :class:`BadMessage` if it exceeds ``limit``."""
     line = json.dumps(message, separators=(",", ":")).encode() + b"\n"
     if len(line) > limit:
         raise BadMessage(f"message of {len(line)} bytes is over the limit of {limit}")
@@ -48,7 +51,10 @@ def encode(message: Mapping[str, Any], limit: int = MAX_LINE_BYTES) -> bytes:
 
 
 def get_list(raw: Mapping[str, Any], field: str) -> list[Any]:
-    """Each of these raises :class:`BadMessage`."""
+    """Return a field that is a list of bounded length.
+
+    Like all the ``get_`` functions, raise :class:`BadMessage` if the field is missing or invalid.
+    """
     value = raw.get(field)
     if not isinstance(value, list) or len(value) > MAX_ENTRIES:
         raise BadMessage(f"{field}: expected a list of at most {MAX_ENTRIES}")
@@ -56,6 +62,7 @@ def get_list(raw: Mapping[str, Any], field: str) -> list[Any]:
 
 
 def get_objects(raw: Mapping[str, Any], field: str) -> list[Mapping[str, Any]]:
+    """Return a field that is a list of JSON objects."""
     elements = get_list(raw, field)
     for i, element in enumerate(elements):
         if not isinstance(element, dict):
@@ -64,7 +71,7 @@ def get_objects(raw: Mapping[str, Any], field: str) -> list[Mapping[str, Any]]:
 
 
 def get_name(raw: Mapping[str, Any], field: str, where: str = "") -> str:
-    """A DNS label, as all names are; of what belongs to a farm's seat with its node behind an ``@``."""
+    """Return a field that is a DNS label. A name that belongs to a farm instance ends with ``@`` and its node."""
     value = raw.get(field)
     if not isinstance(value, str) or not _NAME.match(value) or value.endswith("\n"):
         raise BadMessage(f"{where}{field}: {safe_repr(value)} is no DNS label")
@@ -72,7 +79,7 @@ def get_name(raw: Mapping[str, Any], field: str, where: str = "") -> str:
 
 
 def get_text(raw: Mapping[str, Any], field: str) -> str:
-    """One line."""
+    """Return a field that is one printable line of bounded length."""
     value = raw.get(field)
     if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT_CHARS:
         raise BadMessage(f"{field}: {safe_repr(value)} is no line of at most {MAX_TEXT_CHARS} characters")
@@ -80,7 +87,7 @@ def get_text(raw: Mapping[str, Any], field: str) -> str:
 
 
 def get_number(raw: Mapping[str, Any], field: str) -> int:
-    """A count: see :func:`is_number`."""
+    """Return a field that satisfies :func:`is_number`."""
     value = raw.get(field)
     if not is_number(value):
         raise BadMessage(f"{field}: expected a number from 0 to 2^63 - 1")
@@ -88,12 +95,12 @@ def get_number(raw: Mapping[str, Any], field: str) -> int:
 
 
 def is_number(value: object) -> TypeGuard[int]:
-    """A count as the protocol takes it: from 0 to ``MAX_NUMBER``."""
+    """Return whether the value is an integer from 0 to ``MAX_NUMBER``."""
     return isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= MAX_NUMBER
 
 
 def get_path(raw: Mapping[str, Any], field: str, where: str) -> str:
-    """An absolute path without any way back."""
+    """Return a field that is an absolute path without empty, ``.`` or ``..`` components."""
     value = raw.get(field)
     plain = isinstance(value, str) and value.isprintable() and 1 < len(value) <= 1024 and value[0] == "/"
     if not isinstance(value, str) or not plain or {"", ".", ".."} & set(value[1:].split("/")):
@@ -102,5 +109,5 @@ def get_path(raw: Mapping[str, Any], field: str, where: str) -> str:
 
 
 def safe_repr(value: object) -> str:
-    """Bounded and printable, whatever it is."""
+    """Return a printable representation of any value, with a bounded length."""
     return ascii(value)[:80]

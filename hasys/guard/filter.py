@@ -1,4 +1,4 @@
-"""What the guard asks of the kernel for farms: which clients of a shared address this node serves."""
+"""The interface of the kernel packet filter that decides which clients of a farm's address this node serves."""
 
 from __future__ import annotations
 
@@ -9,23 +9,35 @@ from hasys.guard.entries import FarmEntry
 
 
 class FarmFilter(Protocol):
-    """One per guard. Buckets are as :mod:`hasys.model.buckets` has them. Whatever fails raises
-    :class:`~hasys.guard.gate.FilterError`, and leaves no more open than before."""
+    """The packet filter for the farms of one guard.
+
+    Buckets are represented as in :mod:`hasys.model.buckets`. A method that fails raises
+    :class:`~hasys.guard.gate.FilterError` and leaves no more buckets open than before.
+    """
 
     def install(self, shared: Mapping[str, Collection[FarmEntry]]) -> None:
-        """Share the addresses of these groups, and of no others. What is new begins closed, what is open stays. With
-        another seed, or another ``sticky``, the buckets of a group are new ones."""
+        """Install the rules for the addresses of exactly these groups.
+
+        New buckets start closed, and open buckets stay open. A group whose ``seed`` or ``sticky`` has changed gets new
+        buckets.
+        """
 
     def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
-        """Open ``owned`` and close all others, in one step. ``exclusive``: no other living node has connections of them, so
-        that unknown ones are answered with a reset."""
+        """Open the ``owned`` buckets and close all others in one atomic step.
+
+        No other live node has connections in the ``exclusive`` buckets, so unknown connections in them are answered
+        with a reset.
+        """
 
     def open_buckets(self, group: str) -> int:
-        """Buckets that are open, perhaps by an earlier guard."""
+        """Return the open buckets, including any that the previous guard opened."""
 
     def draining_buckets(self, group: str) -> int:
-        """Buckets that were given away while clients had connections here, as long as they have them."""
+        """Return the buckets that were given away but still have client connections on this node."""
 
     def repair(self) -> bool:
-        """Make anew what somebody else changed or removed, everything closed, and answer True; False: nothing was.
-        An interface that came or changed has its rules then, and nothing is closed for it."""
+        """Reinstall the rules, with all buckets closed, if another process changed or removed them.
+
+        Return whether that was necessary. An interface that has appeared or changed also gets its rules, without any
+        bucket being closed.
+        """

@@ -1,13 +1,13 @@
-"""The kernel-held lease of addresses: an address speaks only while the kernel's own timer says so.
+"""The address filter, in which the kernel enforces the lease: an address passes traffic only until its timer expires.
 
-What the guard does not refresh in time the kernel mutes by itself, though every process of the node be frozen or dead.
+If the guard does not refresh an address in time, the kernel blocks it, even if every process on the node is frozen or
+dead. After a freeze, no unblock and no refresh can take effect, wherever and however often the process is stopped. Each
+of them is one transaction, which the kernel rejects as a whole in two cases:
 
-No un-mute and no refresh can happen after a freeze, wherever the process is stopped and however often. Each is one
-transaction, and the kernel refuses it as a whole when
-
-- the *fuse* has burnt down: an element with a timeout of :data:`FUSE_SECONDS`, lit right before the clock was read. So a
-  transaction is done at most that long after the reading from which its timeouts were computed, or not at all;
-- an element that it extends has expired: deleting it is part of the transaction.
+- The *fuse* has expired. The fuse is a set element with a timeout of :data:`FUSE_SECONDS` that is added just before the
+  clock is read. A transaction therefore either completes within that time of the clock reading from which its timeouts
+  were computed, or does not happen.
+- An element that the transaction extends has expired, because the transaction deletes the element first.
 """
 
 from __future__ import annotations
@@ -24,67 +24,78 @@ from hasys.guard.ruleset import Permission, permitted_set
 from hasys.model.farms import is_instance
 
 FUSE_SECONDS = 0.02
-"""Seconds. Longest time from reading the clock to the end of the transaction that was computed from it. A multiple of
-every kernel's tick (at most 10 ms), which is how finely the kernel counts it."""
+"""The maximum time from reading the clock to the end of the transaction that was computed from the reading.
+
+It is a multiple of every kernel's tick (at most 10 ms), which is the resolution of the kernel's timeouts.
+"""
 MARGIN_SECONDS = FUSE_SECONDS
-"""Seconds. A timeout is this much shorter than the grant: what the fuse lets pass is still in time."""
+"""The amount by which a timeout is shorter than the grant, so that any delay that the fuse allows is still safe."""
 MIN_GAIN_SECONDS = 0.01
-"""Seconds. A refresh that gains less is left out: every grant comes once per network."""
+"""A refresh that gains less than this is skipped, because every grant arrives once per network."""
 MAX_ATTEMPTS = 5
-"""Fuses in a row that may burn down before the lease counts as over."""
+"""The number of consecutive expired fuses after which the lease counts as expired."""
 MIN_TIMEOUT_SECONDS = 0.01
-"""Seconds. Less than this is not worth a refresh: the lease counts as over."""
+"""A lease with less time left than this is not refreshed and counts as expired."""
 
 
 TransactionBuilder = Callable[[Mapping[str, int]], list[ElementOperation]]
-"""Content of one transaction, given the milliseconds that each group has left."""
+"""Builds the operations of one transaction from the milliseconds that each group has left."""
 
 
 class FilterError(Exception):
-    """The kernel does not hold what the guard asked for; the text says why. Addresses are muted, or must be fenced."""
+    """The kernel did not apply what the guard requested. The addresses are either blocked or must be fenced."""
 
 
 class LeaseExpired(FilterError):
-    """The lease had ended, by the kernel's clock or by ours, before it could be extended."""
+    """The lease expired, by the kernel's clock or by the guard's, before it could be extended."""
 
 
 class FilterModified(FilterError):
-    """Something of the table was missing though its time had not come: somebody else removed it. Repair it."""
+    """Part of the table was missing before its expiry, so another process removed it. The table needs a repair."""
 
 
 @dataclass
 class FilterStats:
-    """For status: what went not as it should."""
+    """Counters of abnormal events, for the status."""
 
     expired_fuses: int = 0
-    """Transactions that the kernel refused because the fuse had burnt down."""
+    """The number of transactions that the kernel rejected because the fuse had expired."""
     reinstalled: int = 0
-    """Times that the table had been changed or removed by somebody else."""
+    """The number of times that another process changed or removed the table."""
     last_exposure: float = 0.0
-    """Seconds from noticing the last such change until the gate was closed again."""
+    """The seconds from detecting the last such change until the filter was back in place."""
     longest_exposure: float = 0.0
 
 
 def probe_rules(nft: Nft, table: str) -> None:
-    """Make the rules in a table of that name, and remove it. Raises ``NftError`` where the kernel lacks a part."""
+    """Create the rules in a table of this name and delete it again.
+
+    Raise ``NftError`` if the kernel lacks a feature.
+    """
     script = ruleset.interface_chains(table, "lo", carries_addresses=False)
     nft.run(f"{ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
 
 
 class AddressFilter:
-    """One per node. Times are seconds of ``clock``, which must be CLOCK_MONOTONIC as the kernel's timers."""
+    """The address filter of one node.
+
+    Times are in seconds of ``clock``, which must be CLOCK_MONOTONIC like the kernel's timers.
+    """
 
     found_restored = False
-    """:meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
+    """Whether :meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
 
     def __init__(self, nft: Nft, elements: NftElements, table: str, clock: Callable[[], float]) -> None:
         self.table = table
         self.stats = FilterStats()
         self.filtered: frozenset[str] = frozenset()
         self.held: dict[str, frozenset[str]] = {}
-        """Group -> its live addresses, as the kernel was told; what was not extended in time has expired there."""
+        """The live addresses of each group, as last sent to the kernel.
+
+        Any that were not extended in time have expired.
+        """
         self._relays: set[str] = set()
-        """Those that only announce theirs."""
+        """The groups that may only announce their addresses."""
         self._nft = nft
         self._elements = elements
         self._clock = clock
@@ -92,16 +103,17 @@ class AddressFilter:
         self.other_interfaces: frozenset[str] = frozenset()
         self._installed_listing = ""
         self._expiries: dict[str, float] = {}
-        """Group -> when its elements expire, at the latest."""
+        """The latest time at which each group's elements expire."""
         self._installed_at = 0.0
-        """When the kernel took the rules last."""
+        """When the kernel last accepted the rules."""
 
-    # ---- structure
+    # ---- Table structure
     def adopt(self, groups: Mapping[str, Collection[str]]) -> dict[str, float]:
-        """Read what an earlier guard left, given its groups and their addresses. Call before :meth:`install`.
+        """Read the state that the previous guard left, given its groups and their addresses.
 
-        Returns until when (seconds of the clock) the kernel still carries each group; those not named it carries not.
-        A table that was restored from a saved ruleset counts as missing.
+        Call this before :meth:`install`. Return the time until which the kernel still carries the lease of each group;
+        a group that is missing from the result has no lease. A table that was restored from a saved ruleset counts as
+        missing.
         """
         try:
             self.found_restored = origin.is_restored(self._list_structure())
@@ -129,7 +141,7 @@ class AddressFilter:
         return dict(self._expiries)
 
     def _read_set(self, set_name: str) -> dict[str, int | None]:
-        """What a set holds; nothing where an earlier version has made the table without it."""
+        """Return the elements of a set, or nothing if an earlier version created the table without that set."""
         try:
             return ruleset.parse_elements(self._list_set(set_name))
         except NftError as e:
@@ -138,7 +150,7 @@ class AddressFilter:
             raise
 
     def probe(self) -> None:
-        """Whether this kernel has what the gate needs: try the rules in a table of their own. Raises ``NftError``."""
+        """Check that the kernel supports the filter by trying the rules in a separate table. May raise ``NftError``."""
         probe_rules(self._nft, f"{self.table}_probe")
 
     def install(
@@ -149,10 +161,11 @@ class AddressFilter:
         *,
         recreate: bool = False,
     ) -> None:
-        """Gate ``addresses`` on the interfaces: one transaction, never open in between. Live addresses stay live.
+        """Filter ``addresses`` on the interfaces in one transaction, so that there is never a gap.
 
-        ``address_interfaces`` interfaces carry addresses, ``other_interfaces`` get the rules for this host's own traffic. All must exist.
-        ``recreate`` throws away what is there, live addresses too. Raises :class:`FilterError`.
+        Live addresses stay live. ``address_interfaces`` carry the addresses, and ``other_interfaces`` get the rules for
+        this host's own traffic. All of the interfaces must exist. ``recreate`` discards the existing table, including
+        its live addresses. Raise :class:`FilterError` on failure.
         """
         address_interfaces, other_interfaces, desired = (
             frozenset(address_interfaces),
@@ -188,7 +201,7 @@ class AddressFilter:
         return bool(self._installed_listing)
 
     def is_intact(self) -> bool:
-        """Check that table, chains, rules and gated addresses are as installed, and that no other address is live."""
+        """Return whether the table, rules and filtered addresses are as installed, and no other address is live."""
         try:
             if self._list_structure() != self._installed_listing or origin.is_restored(self._installed_listing):
                 return False
@@ -213,10 +226,10 @@ class AddressFilter:
     def repair(
         self, address_interfaces: Collection[str], other_interfaces: Collection[str], detected_at: float
     ) -> None:
-        """Install again what somebody removed, then make live again what was and whose time has not come.
+        """Reinstall the table after another process changed it, and unblock the groups whose lease is still valid.
 
-        ``detected_at``: when the change was first seen. From then until the kernel took the rules the gate counts as open:
-        what is read and compared afterwards is no part of it.
+        ``detected_at`` is when the change was first seen. The exposure counts from then until the kernel has accepted
+        the rules. It does not include the reading and comparing that follow.
         """
         held, expiries = self.held, self._expiries
         self.held, self._expiries = {}, {}
@@ -228,12 +241,13 @@ class AddressFilter:
             if expiries[group] - self._clock() >= MIN_TIMEOUT_SECONDS + MARGIN_SECONDS:
                 self.hold(group, addresses, expiries[group], relays=group in self._relays)
 
-    # ---- the lease
+    # ---- Leases
     def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
-        """Carry a group until then, and let these addresses of it speak; others of it fall silent.
+        """Hold a group until ``until``, unblock these addresses of the group, and block its other addresses.
 
-        A seat of a farm serves them and does not announce them; for a farm itself, which ``relays``, it is the other
-        way round. The only way in which an address begins to speak. Raises :class:`LeaseExpired`, :class:`FilterModified`.
+        This is the only way to unblock an address. A farm instance may serve its addresses but not announce them. For
+        the farm itself, which ``relays``, the reverse applies. May raise :class:`LeaseExpired` or
+        :class:`FilterModified`.
         """
         if relays != (group in self._relays):
             self.drop([group])
@@ -255,10 +269,13 @@ class AddressFilter:
         self.held[group] = desired
 
     def extend(self, until: Mapping[str, float]) -> dict[str, FilterError]:
-        """Extend held groups, each to its own time; earlier than before is allowed. Never creates anything.
+        """Extend each held group to its own time, which may be earlier than its current one.
 
-        Returns what failed, by group: :class:`LeaseExpired` when its time had come, :class:`FilterModified` when somebody
-        else removed it. A group that is about to end is left to end, one that would gain next to nothing as it is.
+        Never create an element.
+
+        Return the error of each group that failed: :class:`LeaseExpired` if its time had run out, or
+        :class:`FilterModified` if another process removed its elements. A group that is about to expire is left to
+        expire, and a group that would gain almost nothing is skipped.
         """
         soonest = self._clock() + MARGIN_SECONDS + MIN_TIMEOUT_SECONDS
         due = {
@@ -277,12 +294,12 @@ class AddressFilter:
             if len(due) == 1:
                 return dict.fromkeys(due, e)
         failed = {}
-        for group, t in due.items():  # the transaction failed as a whole: find out whose fault it was
+        for group, t in due.items():  # the whole transaction failed, so find the groups that caused it
             failed.update(self.extend({group: t}))
         return failed
 
     def drop(self, groups: Collection[str]) -> None:
-        """Hold these groups no longer: silence their addresses now. Raises :class:`FilterError`."""
+        """Stop holding these groups and block their addresses now. Raise :class:`FilterError` on failure."""
         operations: list[ElementOperation] = []
         for group in groups:
             permission = self._permission(group)
@@ -293,14 +310,14 @@ class AddressFilter:
         self._apply(operations)
 
     def block(self, group: str, addresses: Iterable[str]) -> None:
-        """Silence addresses of a group now, whatever their state. Raises :class:`FilterError`."""
+        """Block these addresses of a group now, whatever their state. Raise :class:`FilterError` on failure."""
         blocked, permission = frozenset(addresses), self._permission(group)
         self._apply([o for a in blocked for o in _ensure_absent(permitted_set(permission, a), ruleset.address_key(a))])
         self.held = {g: live - blocked if self._permission(g) is permission else live for g, live in self.held.items()}
 
-    # ---- inside
+    # ---- Internals
     def _run_with_fuse(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
-        """Run a transaction whose timeouts end by ``until``; anew when it came too late and was refused for that."""
+        """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
         for _ in range(MAX_ATTEMPTS):
             self._apply(
                 [
@@ -338,7 +355,7 @@ class AddressFilter:
         return Permission.ANNOUNCE if group in self._relays else Permission.ALL
 
     def _renewal_operations(self, group: str, ms: int) -> list[ElementOperation]:
-        """Delete and add again: fails, and with it the whole transaction, when one has expired."""
+        """Return operations that delete and re-add the group's elements. They fail if any element has expired."""
         permission = self._permission(group)
         elements = [
             ("held", _group_key(group)),
@@ -374,11 +391,11 @@ class AddressFilter:
                 for command in ruleset.remove_chains(self.table, suffix):
                     self._run(command, missing_ok=True)
             self._installed_listing = self._list_structure()
-        except NftError as e:  # the ruleset was flushed again meanwhile
+        except NftError as e:  # the ruleset was flushed again in the meantime
             raise FilterError(f"gate: {e}") from None
 
     def _run(self, commands: str, *, missing_ok: bool = False) -> None:
-        """``missing_ok``: what is not there is no failure."""
+        """Run nft commands. With ``missing_ok``, an object that does not exist is not an error."""
         try:
             self._nft.run(commands)
         except NftError as e:
@@ -406,5 +423,8 @@ _FUSE_KEY = _host_order(ruleset.FUSE_MARK)
 
 
 def _ensure_absent(set_name: str, key: bytes) -> list[ElementOperation]:
-    """Whether it is there or not: added and deleted in the same transaction, never visible."""
+    """Return operations that remove an element whether or not it exists.
+
+    The element is added and deleted in the same transaction, so it never becomes visible.
+    """
     return [ElementOperation(True, set_name, key), ElementOperation(False, set_name, key)]

@@ -1,8 +1,8 @@
-"""The virtual addresses that this node knew when it went down.
+"""Save the filtered virtual addresses, so that they are known again right after a reboot.
 
-An address of a group may stand in the network settings of a node, from the time before hasys or by mistake. When the
-node starts, it would answer for it beside the Active until the agent has read the store. So the guard, which starts
-before the network, gates at once what was gated last.
+A group's address may be in a node's network configuration, either by mistake or from the time before hasys. At boot,
+the node would answer for that address alongside the Active until the agent has read the store. The guard starts before
+the network does, so it immediately filters the addresses that it filtered last.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from hasys.guard.worker import FileWriter
 
 
 def load(path: Path) -> frozenset[Address]:
-    """What was kept; nothing when there is no file, or none that can be read: the agent will say it."""
+    """Return the saved addresses, or none if the file is missing or unreadable. The agent sends them again later."""
     try:
         saved = fields.parse_object(path.read_bytes(), limit=MAX_FILE_BYTES)
         return frozenset(parse_address(interface, text) for text, interface in saved.items())
@@ -27,7 +27,7 @@ def load(path: Path) -> frozenset[Address]:
 
 
 class AddressSaver:
-    """Writes the file when something changed, without making the guard wait."""
+    """Rewrites the file when the addresses change, without blocking the guard."""
 
     def __init__(self, writer: FileWriter, saved: frozenset[Address]) -> None:
         self._writer = writer
@@ -41,4 +41,4 @@ class AddressSaver:
 
     def _on_written(self, error: OSError | None) -> None:
         if error is not None:
-            self._saved = frozenset()  # tried again with the next word of the agent
+            self._saved = frozenset()  # retried with the agent's next update

@@ -1,6 +1,7 @@
-"""Keeps the gate as plans, interfaces and leases ask for, and closes it again after somebody else opened it.
+"""Keep the address filter in line with plans, interfaces and leases, and repair it after external changes.
 
-What can speak no more, though its lease goes on, is returned to be fenced.
+If a group's addresses can no longer be unblocked although its lease is valid, a ``Revoke`` is returned so that the
+group is fenced.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from hasys.model.errors import Refused
 
 
 class FilterController:
-    """One per guard, in its thread; on a machine without a gate it does nothing."""
+    """Controls the address filter in the guard's thread. It does nothing on a machine without an address filter."""
 
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._filter, self._deps, self._state = deps.address_filter, deps, state
@@ -24,16 +25,15 @@ class FilterController:
         self.buckets = BucketController(deps, state)
 
     def sync(self) -> None:
-        """Bring table and chains to what plans and interfaces ask for now. Raises ``Refused``."""
+        """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``."""
         address_filter = self._filter
         if address_filter is None:
             return
         desired = frozenset(a.address for a in self._state.persistent.filtered_addresses)
         dropped = address_filter.filtered - desired
         try:
-            desired |= frozenset(
-                self._deps.machine.present_addresses(dropped)
-            )  # un-gated only once it is off its interface
+            # filtered until it is off its interface
+            desired |= frozenset(self._deps.machine.present_addresses(dropped))
             address_interfaces, other_interfaces = self._interfaces()
             if (desired, address_interfaces, other_interfaces) != (
                 address_filter.filtered,
@@ -48,7 +48,7 @@ class FilterController:
         self.buckets.install()
 
     def check(self) -> list[Revoke]:
-        """Somebody else changed the tables, or may have. Buckets are closed before addresses speak again."""
+        """Check the tables for external changes and repair them. Buckets are closed before addresses are unblocked."""
         detected_at = self._deps.clock()
         lost = self.buckets.check()
         return lost + (
@@ -58,7 +58,10 @@ class FilterController:
         )
 
     def hold(self, permit: Permit, addresses: Collection[str], *, relays: bool = False) -> list[Revoke]:
-        """Let the addresses of a group speak; ``relays``: it answers for a farm, whose seats serve."""
+        """Unblock the addresses of a group.
+
+        ``relays`` says that it answers for a farm whose instances serve the clients.
+        """
         address_filter, lost = self._filter, self.buckets.prepare(permit.group)
         if address_filter is None or lost:
             return lost
@@ -74,7 +77,7 @@ class FilterController:
         return lost
 
     def extend(self, until: Mapping[str, float]) -> list[Revoke]:
-        """Let groups that speak go on, each to its own time."""
+        """Extend the lease of each unblocked group to its own time."""
         if self._filter is None:
             return []
         failed, lost = self._filter.extend(until), list[Revoke]()
@@ -84,23 +87,23 @@ class FilterController:
         return [*lost, *self._revocations(failed, "; ".join({str(e) for e in failed.values()}))]
 
     def drop(self, groups: Iterable[str]) -> list[Revoke]:
-        """Silence these groups now."""
+        """Block the addresses of these groups now."""
         dropped = tuple(groups)
         try:
             if self._filter is not None:
                 self._filter.drop(dropped)
             self.buckets.on_blocked(dropped)
         except FilterError:
-            return self._repair(self._deps.clock())  # what is not held is muted in a table made anew
+            return self._repair(self._deps.clock())  # a recreated table blocks every group that is not held
         return []
 
     def block(self, group: str, addresses: Collection[str]) -> None:
-        """Silence addresses that the group no longer has. Raises :class:`FilterError`."""
+        """Block addresses that the group no longer has. Raise :class:`FilterError` on failure."""
         if self._filter is not None:
             self._filter.block(group, addresses)
 
     def _repair(self, detected_at: float) -> list[Revoke]:
-        """Close the gate again; what cannot speak again in time is lost."""
+        """Reinstall the filter, and revoke the groups that cannot be unblocked again before their lease expires."""
         address_filter, problems = self._filter, self._state.problems
         assert address_filter is not None
         before = dict(address_filter.held)
@@ -117,6 +120,7 @@ class FilterController:
         return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
 
     def _interfaces(self) -> tuple[frozenset[str], frozenset[str]]:
+        """Return the interfaces that carry filtered addresses, and the other interfaces that need rules."""
         links = {link.name: link for link in self._deps.links.links()}
         address_interfaces = frozenset(
             a.interface for a in self._state.persistent.filtered_addresses if a.interface in links

@@ -1,6 +1,7 @@
-"""The guard's socket: accepts the agent (and people's tools), reads bounded lines, answers, pushes events.
+"""The server for the guard's Unix socket, which the agent and command-line tools connect to.
 
-What a request does is not decided here: :data:`RequestCallback` gets it parsed. A line that is no request costs one answer.
+It reads lines of bounded length, sends replies and pushes events. It does not interpret requests, but passes them to a
+:data:`RequestCallback` after parsing. An invalid line causes only an error reply.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from hasys.guard.protocol import Request
 
 MAX_CONNECTIONS = 16
 SOCKET_CHECK_SECONDS = 1.0
-"""Seconds between looks whether the socket file is still there: without it no new agent finds the guard."""
+"""The interval between checks that the socket file still exists. Without it, a new agent cannot find the guard."""
 MAX_UNSENT_BYTES = 2 * protocol.MAX_REPLY_BYTES
-"""Bytes that wait for a peer that does not read; more closes its connection."""
+"""The maximum amount of buffered output for a peer that does not read. Exceeding it closes the connection."""
 
 
 class RequestError(Exception):
-    """Answered with its one line and ``code``: refused, stale or blocked."""
+    """An error that is sent to the peer as one line of text with a ``code``: refused, stale or blocked."""
 
     def __init__(self, text: str, code: str = "refused") -> None:
         super().__init__(text)
@@ -35,7 +36,7 @@ class RequestError(Exception):
 
 
 class Connection:
-    """One peer, whose uid the kernel vouches for."""
+    """The connection to one peer, whose user ID the kernel has authenticated."""
 
     def __init__(self, sock: socket.socket, server: SocketServer) -> None:
         self._socket = sock
@@ -50,7 +51,7 @@ class Connection:
         return self._socket.fileno()
 
     def push(self, message: Mapping[str, Any]) -> None:
-        """Send an event or an answer; never blocks. A peer that does not read is cut off."""
+        """Send an event or a reply without blocking. A peer that does not read is disconnected."""
         if not self.is_open:
             return
         waiting = bool(self._unsent)
@@ -61,7 +62,7 @@ class Connection:
             self._write()
 
     def close(self) -> None:
-        """End the connection; the handler is told once."""
+        """Close the connection and notify the handler once."""
         if self.is_open:
             self.is_open = False
             self._server.unregister(self)
@@ -111,11 +112,14 @@ class Connection:
 
 
 RequestCallback: TypeAlias = Callable[[Connection, Request], Mapping[str, Any] | None]
-"""Gives the fields of the answer, without ``id`` and ``ok``; None: no answer. Raises :class:`RequestError`."""
+"""Returns the fields of the reply without ``id`` and ``ok``, or None for no reply. May raise :class:`RequestError`."""
 
 
 class SocketServer:
-    """Listens on ``path`` with mode 0600. An old socket file is replaced: hold the run directory's lock first."""
+    """Listens on ``path`` with mode 0600.
+
+    It replaces an existing socket file, so the caller must hold the lock of the run directory first.
+    """
 
     def __init__(
         self, path: Path, loop: EventLoop, on_request: RequestCallback, on_closed: Callable[[Connection], None]
@@ -141,23 +145,23 @@ class SocketServer:
         return sock
 
     def _check_socket_file(self) -> None:
-        """Listen anew when somebody removed the socket file; who is connected stays connected."""
+        """Listen again if the socket file was removed. Existing connections are not affected."""
         if not self._path.exists():
             old = self._socket
-            with contextlib.suppress(OSError):  # the disk refuses: tried again at the next look
+            with contextlib.suppress(OSError):  # a file system error; the next check retries
                 self._socket = self._listen()
                 self.loop.remove(old.fileno())
                 old.close()
         self._timer = self.loop.call_at(self.loop.now() + SOCKET_CHECK_SECONDS, self._check_socket_file)
 
     def unregister(self, connection: Connection) -> None:
-        """Called by the connection when it ends."""
+        """Remove a connection. The connection calls this when it closes."""
         self.loop.remove(connection.fileno())
         self._connections.discard(connection)
         self.on_closed(connection)
 
     def close(self) -> None:
-        """Stop listening and end every connection. The socket file stays, dead."""
+        """Stop listening and close every connection. The socket file is left behind."""
         self._timer.cancel()
         self.loop.remove(self._socket.fileno())
         self._socket.close()
@@ -168,7 +172,7 @@ class SocketServer:
         try:
             sock, _ = self._socket.accept()
         except OSError:
-            return  # the peer has gone already
+            return  # the peer has already disconnected
         sock.setblocking(False)
         connection = Connection(sock, self)
         if len(self._connections) >= MAX_CONNECTIONS or connection.uid not in (0, os.geteuid()):

@@ -1,4 +1,4 @@
-"""The kernel's part in a farm: which clients this node serves. Implements :class:`hasys.guard.filter.FarmFilter`."""
+"""The nftables implementation of :class:`hasys.guard.filter.FarmFilter`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class NftFarmFilter:
-    """One per guard. ``elements``: of the family inet, in the table that has the gate's name."""
+    """The farm filter of one guard. ``elements`` must be for the inet table that is named like the address filter's."""
 
     def __init__(
         self, nft: Nft, elements: NftElements, table: str, route: RouteNetlink, interfaces: FarmInterfaces
@@ -30,14 +30,14 @@ class NftFarmFilter:
         self._nft, self._elements, self._route, self._interfaces = nft, elements, route, interfaces
         self._table, self._relay_table = table, f"{table}_relay"
         self._shared: Mapping[str, Collection[FarmEntry]] | None = None
-        """What is installed; None: this guard has not looked yet."""
+        """The installed entries, or None if this guard has not checked the kernel yet."""
         self._listing = ""
-        """How the kernel lists the rules that share."""
+        """The kernel's listing of the rules that distribute clients."""
         self._relay_state: tuple[list[str], str, str] = [], "", ""
-        """How what passes frames on was made and is listed, and how what keeps other interfaces quiet is."""
+        """The commands that created the relay rules, the listing of those rules, and the listing of the ARP filter."""
         self._sets: dict[str, BucketSets] = {}
         self._open: dict[str, tuple[int, int]] = {}
-        """Group -> its buckets that are open, and those of them that are whole."""
+        """The open buckets of each group, and the exclusive ones among them."""
         self._in_use: dict[BucketSets, int] = {}
         """Buckets that may have connections here. The kernel's own record is lost when the ruleset is flushed."""
 
@@ -50,7 +50,7 @@ class NftFarmFilter:
     def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
         if group not in (self._shared or ()):
             raise FilterError(f"farm: no address of {group} is shared here")
-        if sets := self._sets.get(group):  # else a load balancer shares the clients
+        if sets := self._sets.get(group):  # otherwise a load balancer distributes the clients
             _translate_errors(lambda: self._update_sets(sets, self._open[group], (owned, exclusive)))
             self._open[group] = owned, exclusive
             self._in_use[sets] = self._in_use.get(sets, 0) | owned
@@ -71,9 +71,9 @@ class NftFarmFilter:
     def repair(self) -> bool:
         return bool(self._shared) and _translate_errors(self._repair)
 
-    # ---- inside
+    # ---- Internals
     def _has_leftovers(self) -> bool:
-        """Whether an earlier guard shared addresses here. It had no time to put everything back."""
+        """Return whether an earlier guard served farms on this node and exited before it could clean up."""
         if self._shared is not None:
             return False
         return self._interfaces.has_changes or bool(
@@ -86,12 +86,15 @@ class NftFarmFilter:
             self._install(shared, "", recreate=True)
             return True
         if self._relay_state != (self._relay_scripts(shared), *self._relay_listings()):
-            self._install(shared, self._listing)  # an interface was made anew, or has another MAC address or port
+            self._install(shared, self._listing)  # an interface was recreated, or its MAC or ports changed
         return False
 
     def _install(self, shared: Mapping[str, Collection[FarmEntry]], listing: str, *, recreate: bool = False) -> None:
-        """``listing``: how the kernel lists what is there. ``recreate`` throws that away, in the same transaction: without
-        any rule who answers for the farm would reset the clients of the others."""
+        """Install the rules, given the kernel's ``listing`` of the current table.
+
+        ``recreate`` deletes the current table in the same transaction. Without any rules, the node that answers for the
+        farm would reset the connections of the other nodes' clients.
+        """
         farms = defaultdict[str, set[str]](set)
         for entry in (e for entries in shared.values() for e in entries):
             farms[entry.interface].add(entry.address)
@@ -119,7 +122,7 @@ class NftFarmFilter:
         for port in relay_scripts[1:]:
             with suppress(NftError):  # the port has just been removed
                 self._nft.run(port)
-        with suppress(NftError):  # a kernel without this family: it matters where two interfaces are in one network
+        with suppress(NftError):  # no arp family; only matters for two interfaces in one network
             self._nft.run("\n".join(farmrules.arp_filter_commands(self._relay_table, shared)))
         self._sets, self._in_use = sets, in_use
         self._open = self._read_open_buckets()
@@ -142,13 +145,14 @@ class NftFarmFilter:
         return ["\n".join(farmrules.relay_commands(self._relay_table, shared, macs)), *filter(None, at_ports)]
 
     def _relay_listings(self) -> tuple[str, str]:
+        """Return the kernel's listings of the relay table and of the ARP filter."""
         arp_listing = ""
         with suppress(NftError):
             arp_listing = self._list("arp", self._relay_table)
         return self._list("netdev", self._relay_table), arp_listing
 
     def _update_sets(self, sets: BucketSets, before: tuple[int, int], after: tuple[int, int]) -> None:
-        """All in one transaction, which fails if one of them is not as it was."""
+        """Update the sets in one transaction, which fails if their elements are not as expected."""
         operations = [
             ElementOperation(bool(new >> bucket & 1), name, struct.pack("=I", bucket))
             for name, old, new in zip(sets, before, after, strict=False)

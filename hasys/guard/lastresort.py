@@ -1,10 +1,12 @@
-"""The last resort: a machine that cannot let go of a disk and hears no leader ends itself, without writing back.
+"""The emergency reset: a machine that can neither release a disk nor reach a leader resets itself without flushing.
 
-Nothing else makes a hung unmount harmless: what it holds would be written over the next node's data as soon as the
-disk answers. The others wait for the same moment on their own clocks, and a second longer: the end of the last grant
-that this node may have got, then the group's ``unmountTimeout`` (api/schema/outliving.py). An armed watchdog does it
-instead where there is one; ``lastResort: none`` in node.yaml forbids it, and then a silent node is waited for until its
-operator says that it is off.
+Nothing else makes a hung unmount harmless. As soon as the disk responded again, the cached data would overwrite the
+data of the next node. The other nodes wait for the same moment on their own clocks, plus one second. That moment is the
+expiry of the last grant that this node may have received, plus the group's ``unmountTimeout``
+(hasys/api/schema/outliving.py).
+
+If a watchdog is armed, it performs the reset instead. ``lastResort: none`` in node.yaml forbids the reset. The cluster
+then waits for an unreachable node until an operator confirms that it is powered off.
 """
 
 from __future__ import annotations
@@ -25,24 +27,26 @@ SYSRQ = Path("/proc/sysrq-trigger")
 INITIAL_PID_NAMESPACE = "pid:[4026531836]"
 """PROC_PID_INIT_INO in the kernel's include/linux/proc_ns.h."""
 REBOOT_CMD_RESTART = 0x01234567
-"""LINUX_REBOOT_CMD_RESTART: reboot(2)."""
+"""``LINUX_REBOOT_CMD_RESTART`` of reboot(2)."""
 CAP_SYS_BOOT = 22
 _LEASE_END = struct.Struct("d")
 
 
 class EmergencyReset:
-    """One per guard, in its thread."""
+    """Decides when to reset the machine. It runs in the guard's thread."""
 
     def __init__(self, deps: GuardDependencies) -> None:
         self._deps = deps
 
     @property
     def is_disabled(self) -> bool:
-        """Nothing ends this machine by itself: its silence frees no disk."""
+        """Whether this machine never resets itself, so that its disks cannot be presumed free when it is
+        unreachable.
+        """
         return self._deps.reset_machine is None and not self._deps.watchdog.timeout
 
     def reset_if_overdue(self, job: FenceJob) -> bool:
-        """End the machine if it is time. True when it was."""
+        """Reset the machine if the job has not released a disk in time. Return True if the reset was started."""
         reset = self._deps.reset_machine
         if (
             reset is None
@@ -54,23 +58,23 @@ class EmergencyReset:
         return True
 
     def _is_overdue(self, group: StoredPlan, devices: tuple[str, ...]) -> bool:
-        """Others may begin to use its disks soon, or do already."""
+        """Return whether the group still uses a disk that other nodes may be using already or may use soon."""
         holder, machine = self._deps.holder, self._deps.machine
         if holder.policy == SAFE:
-            return False  # nobody takes over but on an operator's word
+            return False  # the peer takes over only after an operator's confirmation
         if self._deps.clock() < holder.last_right_end(group.plan.group) + group.plan.patience:
             return False
         return any(machine.is_disk_in_use(entry) for entry in group.mounts if entry.device in devices)
 
 
 class LeaseEndFile:
-    """Until when this node had a lease, for a guard that starts anew. Below /run: gone when the machine is."""
+    """Stores the end of this node's lease for a restarted guard. The file is under /run, so a reboot removes it."""
 
     def __init__(self, run_dir: Path) -> None:
         self._fd = os.open(run_dir / "lease.until", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def read(self, now: float) -> float:
-        """On the machine's monotonic clock; ``now`` when the guard before this one left no note."""
+        """Return the saved time on the machine's monotonic clock, or ``now`` if the previous guard saved none."""
         data = os.pread(self._fd, _LEASE_END.size, 0)
         return float(_LEASE_END.unpack(data)[0]) if len(data) == _LEASE_END.size else now
 
@@ -79,7 +83,10 @@ class LeaseEndFile:
 
 
 def reset_machine() -> None:
-    """Begin to; in a child, for the call may hang. What is not written yet must not be written any more."""
+    """Start to reset the machine, in a child process because the call may hang.
+
+    Data that has not been written yet must never reach the disk.
+    """
     if os.fork() == 0:
         _reset_now()
 
@@ -88,7 +95,7 @@ def _reset_now() -> NoReturn:
     try:
         os.closerange(0, MAX_FD)
         if os.readlink("/proc/self/ns/pid") == INITIAL_PID_NAMESPACE and SYSRQ.exists():
-            SYSRQ.write_text("b")  # at once: reboot(2) waits for devices first
-        ctypes.CDLL(None).reboot(REBOOT_CMD_RESTART)  # of a container: ends all that is in it
+            SYSRQ.write_text("b")  # immediate, whereas reboot(2) waits for devices
+        ctypes.CDLL(None).reboot(REBOOT_CMD_RESTART)  # in a container, this ends all of its processes
     finally:
         os._exit(1)

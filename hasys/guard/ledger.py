@@ -1,4 +1,4 @@
-"""The book, its file, and what is wrong with this guard: what all its parts share."""
+"""The state that all components of the guard share: the persistent state, its file, and the current problems."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from hasys.model.errors import Refused
 
 
 class GuardState:
-    """One per guard, in its thread. ``on_saved`` is called with each book that is durable."""
+    """The state of one guard, for use in its thread. ``on_saved`` is called with each state that has been persisted."""
 
     def __init__(
         self, persistent: PersistentState, file: StateFile, on_saved: Callable[[PersistentState], None]
     ) -> None:
         self.persistent = persistent
         self.problems: dict[str, str] = {}
-        """What keeps the guard from being armed, by topic; empty texts do not."""
+        """The problems that keep the guard from being armed, by topic. An empty text means no problem."""
         self._file, self._on_saved = file, on_saved
 
     def save(self, persistent: PersistentState) -> bool:
-        """Make the book durable, then true; False when the disk refuses."""
+        """Persist the state and then make it current. Return False, without any change to it, if the write fails."""
         try:
             self._file.save(persistent)
         except OSError as e:
@@ -32,11 +32,11 @@ class GuardState:
         return True
 
     def save_or_raise(self, persistent: PersistentState) -> None:
-        """Make a changed book durable. Raises ``Refused``."""
+        """Persist the state and make it current. Raise ``Refused`` if the write fails."""
         if not self.save(persistent):
             raise Refused(self.problems["plan"])
 
     def save_best_effort(self, persistent: PersistentState) -> None:
-        """What is true whether it can be stored or not: if it cannot, it is with the next book that can."""
+        """Make the state current even if it cannot be persisted. The next successful write then includes it."""
         if not self.save(persistent):
             self.persistent = persistent

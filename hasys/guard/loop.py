@@ -1,6 +1,6 @@
-"""The guard's event loop: descriptors and timers, one thread, and a measure of how late it woke.
+"""The guard's single-threaded event loop for file descriptors and timers, which also measures its wake-up delay.
 
-Smaller than asyncio on purpose: what happens between a timer and its effect fits on one page.
+It is deliberately smaller than asyncio: all the code between a timer and its effect fits on one page.
 """
 
 from __future__ import annotations
@@ -12,33 +12,33 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 LAG_WINDOW_SECONDS = 30.0
-"""Seconds. The worst lag is remembered for one to two windows."""
+"""The worst delay is remembered for between one and two windows of this length."""
 
 
 @dataclass(order=True, slots=True)
 class Timer:
-    """A call that is due at ``when`` (seconds of the loop's clock)."""
+    """A callback that is due at ``when``, in seconds on the loop's clock."""
 
     when: float
     order: int
     callback: Callable[[], None] | None = field(compare=False)
 
     def cancel(self) -> None:
-        """Harmless when it has run already."""
+        """Cancel the timer. This has no effect if it has already run."""
         self.callback = None
 
 
 class LagTracker:
-    """By how much timers ran late: the worst of the last minute, in seconds."""
+    """Tracks how late timers run, and provides the worst delay of the last minute in seconds."""
 
     def __init__(self) -> None:
         self.last = 0.0
-        """Of the last timer."""
+        """The delay of the last timer."""
         self._window_start = 0.0
         self._previous = self._current = 0.0
 
     def record(self, delay: float, now: float) -> None:
-        """A timer ran ``delay`` seconds after its time."""
+        """Record that a timer ran ``delay`` seconds after it was due."""
         self.last = delay
         if now - self._window_start > LAG_WINDOW_SECONDS:
             self._previous = self._current if now - self._window_start < 2 * LAG_WINDOW_SECONDS else 0.0
@@ -51,7 +51,7 @@ class LagTracker:
 
 
 class EventLoop:
-    """Level-triggered epoll and a heap of timers."""
+    """An event loop built on level-triggered epoll and a heap of timers."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.lag = LagTracker()
@@ -64,12 +64,12 @@ class EventLoop:
         self._running = False
 
     def add_reader(self, fd: int, callback: Callable[[], None]) -> None:
-        """Call whenever ``fd`` can be read."""
+        """Call ``callback`` whenever ``fd`` is readable."""
         self._readers[fd] = callback
         self._epoll.register(fd, select.EPOLLIN)
 
     def set_writer(self, fd: int, callback: Callable[[], None] | None) -> None:
-        """Call whenever ``fd``, which has a reader, can be written; None: no longer."""
+        """Call ``callback`` whenever ``fd`` is writable, or stop doing so if it is None. ``fd`` must have a reader."""
         if callback is None:
             self._writers.pop(fd, None)
             self._epoll.modify(fd, select.EPOLLIN)
@@ -78,7 +78,7 @@ class EventLoop:
             self._epoll.modify(fd, select.EPOLLIN | select.EPOLLOUT)
 
     def remove(self, fd: int) -> None:
-        """Before ``fd`` is closed."""
+        """Stop watching ``fd``. Call this before closing it."""
         if self._readers.pop(fd, None) is not None:
             self._writers.pop(fd, None)
             self._epoll.unregister(fd)
@@ -92,19 +92,22 @@ class EventLoop:
         return self._clock()
 
     def stop(self) -> None:
-        """Return from :meth:`run` after the current call."""
+        """Make :meth:`run` return after the current iteration."""
         self._running = False
 
     def run(self) -> None:
-        """Serve until :meth:`stop`. An exception of a callback ends it: nothing is swallowed."""
+        """Run until :meth:`stop` is called. An exception in a callback propagates and ends the loop."""
         self._running = True
         while self._running:
             self.run_once()
 
     def run_once(self) -> None:
-        """Wait for the next descriptor or timer and make every call that is due. Timers first: they are the lease."""
+        """Wait for the next descriptor or timer, and run every callback that is due.
+
+        Timers run first, because the lease depends on them.
+        """
         while self._timers and self._timers[0].callback is None:
-            heapq.heappop(self._timers)  # cancelled: nothing to wake for
+            heapq.heappop(self._timers)  # cancelled, so there is no need to wake for it
         timeout = max(0.0, self._timers[0].when - self._clock()) if self._timers else -1
         ready = self._epoll.poll(timeout)
         now = self._clock()

@@ -1,6 +1,7 @@
-"""The guard process: puts the parts together, hardens itself, and serves until it is told to stop.
+"""The guard process, which assembles the components, hardens itself and serves until it is asked to stop.
 
-It stops without fencing: what is held then ends in the kernel at the end of its lease. A planned stop hands over first.
+The guard does not fence when it stops. The kernel blocks the addresses that it holds when their lease expires. A
+planned stop hands the groups over first.
 """
 
 from __future__ import annotations
@@ -49,13 +50,16 @@ from hasys.procfs import boot_id, has_capability
 from hasys.validity import is_clock_behind, wrong_clock_message
 
 GC_INTERVAL_SECONDS = 60.0
-"""Seconds between garbage collections, otherwise off. What lives from the start is frozen, so they are short."""
+"""The interval between garbage collections, which are otherwise disabled.
+
+Objects created at startup are frozen, so each collection is short.
+"""
 MAX_PROBLEM_CHARS = 500
-"""Characters of what another process asks the guard to say."""
+"""The maximum length of a problem message that another process asks the guard to report."""
 
 
 class GuardProcess:
-    """Everything that one guard process owns."""
+    """Owns all the resources of one guard process."""
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
@@ -74,11 +78,11 @@ class GuardProcess:
         self.guard = Guard(self._build_dependencies(persistent), persistent)
 
     def _load_state(self) -> PersistentState:
-        """What an earlier guard promised to undo. When that cannot be read, everything of this node is undone now."""
+        """Load what the previous guard promised to undo. If that is unreadable, fence everything on this node now."""
         try:
             self._check_missing_state()
             if self.saved_addresses and not self.state_file.exists():
-                with suppress(OSError):  # the status says so when the next plan cannot be stored either
+                with suppress(OSError):  # shown in the status if the next save fails too
                     self.state_file.save(PersistentState(candidate_addresses=self.saved_addresses))
             return self.state_file.load()
         except StateFileCorrupt as e:
@@ -94,8 +98,10 @@ class GuardProcess:
             return PersistentState(candidate_addresses=self.saved_addresses)
 
     def _check_missing_state(self) -> None:
-        """No file is right on a machine that has nothing of ours. Raises :class:`StateFileCorrupt` when there is something:
-        an earlier guard kept a plan, and somebody removed it."""
+        """Raise :class:`StateFileCorrupt` if the state file is missing although hasys resources exist on the machine.
+
+        In that case, an earlier guard saved a plan and something removed the file.
+        """
         if self.state_file.exists():
             return
         if self.address_filter is not None:
@@ -167,7 +173,7 @@ class GuardProcess:
         )
 
     def run(self) -> None:
-        """Serve until SIGTERM or SIGINT."""
+        """Serve until SIGTERM or SIGINT arrives."""
         self._stop_on_signals()
         routes = RouteEvents()
         self.loop.add_reader(routes.fileno(), lambda: self.guard.on_link_change() if routes.drain() else None)
@@ -229,7 +235,10 @@ class GuardProcess:
         print(formatted, file=sys.stderr, flush=True)  # noqa: T201
 
     def _notify_alive(self, notifier: Notifier, message: str = READY) -> None:
-        """To systemd or our supervisor: this loop turns, and this is to stay open when it ends."""
+        """Notify systemd or the hasys supervisor that the loop is running, and hand it the watchdog descriptor.
+
+        The supervisor keeps the descriptor open when this process exits.
+        """
         notifier.send(message, watchdog=self.guard.deps.watchdog.descriptor)
         if notifier.period:
             self.loop.call_at(self.clock() + notifier.period, lambda: self._notify_alive(notifier, ALIVE))
@@ -245,8 +254,11 @@ def _peer_addresses(config: NodeConfig) -> dict[str, str]:
 
 
 def holder_state(persistent: PersistentState) -> HolderState:
-    """What the keeper must know of the book. Under an oath, what runs belongs to the oath's epoch, whatever the agent
-    planned since: an epoch that no grant has named must not be reported as held."""
+    """Return the part of the persistent state that the lease holder needs.
+
+    Under a quorum override, the running resources belong to the epoch of the override, whatever the agent has planned
+    since. An epoch that no grant has named must not be reported as held.
+    """
     held = {group: stored.plan for group, stored in persistent.plans.items() if stored.permitted}
     plans = {
         g: PlannedGroup(persistent.overrides[g].epoch if g in persistent.overrides else p.epoch, p.version)
@@ -256,7 +268,7 @@ def holder_state(persistent: PersistentState) -> HolderState:
 
 
 def run(config: NodeConfig) -> None:
-    """The guard of this node, until it is stopped. Raises :class:`hasys.model.errors.Refused` when it cannot serve."""
+    """Run this node's guard until it is stopped. Raise :class:`hasys.model.errors.Refused` if it cannot start."""
     ensure_private_directory(config.run_dir)
     lock = os.open(config.run_dir / "guard.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -267,7 +279,7 @@ def run(config: NodeConfig) -> None:
 
 
 def read_problem_file(path: Path) -> str:
-    """The one line of a file that is there only while something is wrong; "" when nothing is."""
+    """Return the line in a file that exists only while there is a problem, or "" if there is none."""
     try:
         return one_line(path.read_text("utf-8", "replace")[:MAX_PROBLEM_CHARS].strip())
     except OSError:
@@ -275,7 +287,7 @@ def read_problem_file(path: Path) -> str:
 
 
 def _clock_problem(certificate: Path) -> str:
-    """Why this node's agent may reach no store."""
+    """Return a message if the clock is behind, which may keep this node's agent from reaching any store."""
     return wrong_clock_message(certificate) if is_clock_behind(certificate) else ""
 
 
@@ -286,8 +298,10 @@ def _drain(sock: socket.socket) -> None:
 def _open_filters(
     config: NodeConfig, route: RouteNetlink
 ) -> tuple[AddressFilter | None, NftFarmFilter | None, tuple[int, ...], str]:
-    """The gate and the filter for farms, their netlink ports, or why there are none: shown in status, and addresses are
-    then refused."""
+    """Return the address filter, the farm filter, their netlink ports, and an error text if they are unavailable.
+
+    The error is shown in the status, and plans with addresses are then refused.
+    """
     table = table_name(config.instance)
     try:
         nft, elements, farm_elements = Nft(), NftElements(table), NftElements(table, INET)

@@ -1,7 +1,7 @@
-"""Events of the kernel that tell the guard when to look again: links and addresses, and its own nftables table.
+"""Kernel events that trigger a check by the guard: changes of links, addresses and the guard's nftables table.
 
-Layouts: linux/rtnetlink.h, linux/netfilter/nf_tables.h. Every socket belongs to the network namespace in which it was
-made.
+The message layouts are in linux/rtnetlink.h and linux/netfilter/nf_tables.h. Each socket belongs to the network
+namespace in which it was created.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ NFNLGRP_NFTABLES = 7
 NFNL_SUBSYS_NFTABLES = 10
 NFT_MSG_NEWGEN = 15
 NFTA_TABLE = 1
-"""The table's name is attribute 1 of every nftables message about a table or what is in it."""
+"""The table name is attribute 1 of every nftables message about a table or its contents."""
 
 
 class RouteEvents:
-    """Says that links or addresses changed. Readable = something happened; :meth:`drain` empties it."""
+    """Signals changes of links or addresses. The socket becomes readable on a change, and :meth:`drain` empties it."""
 
     family, groups = NETLINK_ROUTE, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 
@@ -37,8 +37,9 @@ class RouteEvents:
         self._socket.close()
 
     def drain(self) -> bool:
-        """Whether anything happened since the last call; lost events count."""
-        relevant = [not data or self._is_relevant(data) for data in read_events(self._socket)]  # all of it is taken
+        """Return whether anything relevant happened since the last call. Lost events count as relevant."""
+        # a list, to read every event
+        relevant = [not data or self._is_relevant(data) for data in read_events(self._socket)]
         return any(relevant)
 
     def _is_relevant(self, data: bytes) -> bool:
@@ -46,8 +47,11 @@ class RouteEvents:
 
 
 class NftEvents(RouteEvents):
-    """The same of somebody else's changes to a table. Own changes are told apart by the netlink port of their sender,
-    and kept out by a filter in the kernel: a refresh must not wake the process that made it."""
+    """Signals changes that other processes make to an nftables table.
+
+    A socket filter in the kernel drops the guard's own changes by the netlink port of their sender, because a refresh
+    must not wake the process that made it.
+    """
 
     family, groups = NETLINK_NETFILTER, 0
 
@@ -67,8 +71,8 @@ class NftEvents(RouteEvents):
 
 
 def _drop_from_ports(sock: socket.socket, ports: Collection[int]) -> None:
-    """Drop messages of these senders."""
+    """Attach a socket filter that drops the messages from these netlink ports."""
     load_port = (0x20, 0, 0, 12)  # A = the word at offset 12 of the header, read as big endian
     ports = [socket.htonl(port) for port in ports]
-    checks = [(0x15, len(ports) - n, 0, port) for n, port in enumerate(ports)]  # equal: jump to the last instruction
+    checks = [(0x15, len(ports) - n, 0, port) for n, port in enumerate(ports)]  # if equal, jump to the last instruction
     attach_filter(sock, [load_port, *checks, (0x06, 0, 0, 0xFFFFFFFF), (0x06, 0, 0, 0)])

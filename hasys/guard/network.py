@@ -1,7 +1,8 @@
-"""Lease datagrams over every network: one UDP socket per own address, so that a datagram takes the network it names.
+"""Send and receive lease datagrams on every network.
 
-While the store that grants answers over one network, keep-alives go over that one; when an answer is missing, over all
-(docs/decisions/0017). What a store sends goes over all.
+There is one UDP socket for each address of this node, so that a datagram travels on the intended network. While the
+granting store answers on one network, keep-alives use only that network. When an answer is missing, they use all
+networks (docs/decisions/0017). A store always sends on all networks.
 """
 
 from __future__ import annotations
@@ -15,15 +16,18 @@ from hasys.guard.protocol import StoreEndpoint
 from hasys.lease.wire import MAX_DATAGRAM_BYTES
 
 _IP_MTU, _IPV6_MTU = 14, 24
-"""Linux: of a connected socket, ip(7) and ipv6(7)."""
+"""The Linux options for the path MTU of a connected socket. See ip(7) and ipv6(7)."""
 _IPV4_UDP_HEADER_BYTES, _IPV6_UDP_HEADER_BYTES = 20 + 8, 40 + 8
 REBIND_SECONDS = 0.5
-"""Seconds between attempts to bind an address that is not there (interface down at start)."""
+"""The interval between attempts to bind a missing address, such as that of an interface that is down at startup."""
 
 
 class LeaseSockets:
-    """Sends to stores by name; hands every datagram that arrives to ``on_datagram``, with whether another machine sent
-    it; what that calls good makes its network the one to answer over. Never blocks, never raises."""
+    """Sends datagrams to stores by name, and passes each received datagram to ``on_datagram``.
+
+    The callback also learns whether another machine sent the datagram. If it returns True, the network of that datagram
+    becomes the preferred one. No method blocks or raises.
+    """
 
     def __init__(self, config: NodeConfig, loop: EventLoop, on_datagram: Callable[[bytes, bool], bool]) -> None:
         self._own_addresses = config.me.addresses
@@ -33,10 +37,10 @@ class LeaseSockets:
         self._sockets: dict[str, socket.socket] = {}
         self._rebind_at: dict[str, float] = {}
         self._preferred_address = ""
-        """Own address to which the last good datagram came."""
+        """The local address on which the last accepted datagram arrived."""
 
     def open(self, now: float) -> None:
-        """Bind what can be bound; call again with later times until every address is there."""
+        """Bind every address that is available. Call this again later until all addresses are bound."""
         for address in self._own_addresses:
             if address in self._sockets or now < self._rebind_at.get(address, 0.0):
                 continue
@@ -52,7 +56,10 @@ class LeaseSockets:
             self._loop.add_reader(sock.fileno(), lambda s=sock, a=address: self._on_readable(s, a))  # type: ignore[misc]
 
     def send(self, stores: Iterable[str], datagram: bytes, now: float, *, all_networks: bool = True) -> None:
-        """To each store one copy per network, or one in all: over the network that answered last, if that takes it."""
+        """Send the datagram to each store on every network.
+
+        Without ``all_networks``, send only on the preferred network, unless that send fails.
+        """
         if len(self._sockets) < len(self._own_addresses):
             self.open(now)
         for name in stores:
@@ -71,12 +78,12 @@ class LeaseSockets:
             if sock is not None:
                 sock.sendto(datagram, destination)
                 return True
-        except OSError:  # no route now; a refused port, reported for an earlier datagram
+        except OSError:  # no route, or a port-unreachable error for an earlier datagram
             pass
         return False
 
     def paths(self) -> list[tuple[str, int]]:
-        """Every store of another machine, and the place of its address, that an own address can reach."""
+        """Return the name and network index of each store on another machine that a bound address can reach."""
         return [
             (name, network)
             for name, store in self._stores.items()
@@ -86,12 +93,12 @@ class LeaseSockets:
         ]
 
     def send_on_path(self, store: str, network: int, datagram: bytes) -> None:
-        """On this way alone."""
+        """Send the datagram to one store on one network only."""
         endpoint = self._stores[store]
         self._send(self._own_addresses[network], (endpoint.addresses[network], endpoint.port), datagram)
 
     def max_payload(self, store: str, network: int) -> int:
-        """Bytes that fill one packet on this way, as the kernel knows it now; 0: there is none."""
+        """Return the payload size that fills one packet on this path at the current MTU, or 0 if there is no route."""
         address = self._stores[store].addresses[network]
         v6 = ":" in address
         try:
@@ -104,7 +111,7 @@ class LeaseSockets:
             return 0
 
     def set_stores(self, stores: Iterable[StoreEndpoint]) -> None:
-        """Send to these from now on."""
+        """Replace the stores that datagrams are sent to."""
         self._stores = {store.name: store for store in stores}
 
     def close(self) -> None:
@@ -114,10 +121,10 @@ class LeaseSockets:
         self._sockets.clear()
 
     def _on_readable(self, sock: socket.socket, local: str) -> None:
-        """One datagram; the loop calls again while there are more."""
+        """Read one datagram. The loop calls this again while there are more."""
         try:
             data, sender = sock.recvfrom(MAX_DATAGRAM_BYTES + 1)
         except OSError:
-            return  # nothing there, or an earlier datagram was refused by its receiver
+            return  # nothing to read, or an earlier datagram was rejected
         if self._on_datagram(data, sender[0] not in self._own_addresses):
             self._preferred_address = local

@@ -1,7 +1,8 @@
-"""libnftables in this process, through ctypes: one command buffer in, one transaction, text or an error out.
+"""A ctypes binding for libnftables, which runs a buffer of commands as one transaction and returns the output.
 
-For the structure of the table; elements go through :mod:`hasys.guard.elements`. A child process per change would cost
-milliseconds and could be starved. API: ``libnftables(3)``.
+It manages the structure of a table; set elements go through :mod:`hasys.guard.elements`. The library runs in this
+process because a child process for each change would take milliseconds and could be starved of CPU. The API is
+described in ``libnftables(3)``.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ import stat
 
 LIBRARY = "libnftables.so.1"
 STATELESS, HANDLES, TERSE = 1 << 2, 1 << 3, 1 << 11
-"""Output flags of nftables/libnftables.h: no timers and counters; the kernel's handles; no elements of sets."""
+"""Output flags from nftables/libnftables.h: omit timers and counters, show handles, and omit set elements."""
 
 
 class NftError(Exception):
-    """The transaction was refused as a whole; ``missing`` when because something that it names does not exist."""
+    """The whole transaction was rejected. ``missing`` is set if it named an object that does not exist."""
 
     def __init__(self, text: str, missing: bool = False) -> None:
         super().__init__(text)
@@ -25,11 +26,11 @@ class NftError(Exception):
 
 
 class NftUnavailable(Exception):
-    """No usable libnftables on this machine."""
+    """This machine has no usable libnftables."""
 
 
 class Nft:
-    """One libnftables context. Not thread-safe. Opens its netlink socket in the namespace of its creation."""
+    """A libnftables context, which is not thread-safe. Its netlink socket is in the namespace where it was created."""
 
     def __init__(self, library: str = LIBRARY) -> None:
         try:
@@ -54,10 +55,10 @@ class Nft:
         lib.nft_ctx_buffer_error(self._ctx)
         self.run("list tables netdev")  # the socket gets its port with the first request
         self.port = _netlink_port(_open_sockets() - before)
-        """Netlink port of this context: changes that it makes are told apart in events by it. 0: not known."""
+        """The netlink port that identifies this context's own changes in events, or 0 if it is unknown."""
 
     def run(self, commands: str, *, flags: int = 0) -> str:
-        """Run the commands as one transaction and return what they print. Raises :class:`NftError`."""
+        """Run the commands as one transaction and return their output. Raise :class:`NftError` on failure."""
         self._lib.nft_ctx_output_set_flags(self._ctx, flags)
         failed = self._lib.nft_run_cmd_from_buffer(self._ctx, commands.encode())
         output: bytes = self._lib.nft_ctx_get_output_buffer(self._ctx) or b""
@@ -73,7 +74,7 @@ class Nft:
 
 
 def _error_message(text: str) -> str:
-    """The message itself, without the quoted command and its underlining."""
+    """Return the error message without the quoted command and its underlining."""
     lines = [line for line in text.splitlines() if "Error: " in line]
     return lines[0][lines[0].index("Error: ") + len("Error: ") :].strip() if lines else text.strip()[:200]
 
@@ -86,11 +87,11 @@ def _is_socket(fd: int) -> bool:
     try:
         return stat.S_ISSOCK(os.fstat(fd).st_mode)
     except OSError:
-        return False  # the descriptor of the directory listing itself, closed by now
+        return False  # the descriptor of the directory listing, which is closed by now
 
 
 def _netlink_port(descriptors: set[int]) -> int:
-    """The port of the netlink socket among these; libnftables has no call that tells it."""
+    """Return the port of the netlink socket among these descriptors. libnftables has no call that returns it."""
     for fd in descriptors:
         with socket.socket(fileno=os.dup(fd)) as s:
             if s.family == socket.AF_NETLINK:

@@ -1,8 +1,8 @@
-"""Crash notes: what the guard writes down for the time after a reset: what was held, what it was giving up.
+"""The crash log, which records what the guard held and what it was fencing, for use after a reset.
 
-A reset leaves nothing below /run, and a frozen guard writes nothing any more. So the note is on the disk (synced) as
-soon as something is held, and changes with it; the guard of the next boot reads it and reports it. What waits to be
-reported is written there too. It is written by a thread: a disk that hangs never delays a fence.
+A reset erases /run, and a frozen guard cannot write anything. The log is therefore synced to disk as soon as a group is
+held, and is updated with every change. The guard of the next boot reads it and reports the reset. Undelivered reports
+are stored there too. A separate thread writes the file, so a hung disk never delays a fence.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from hasys.guard.plan import PersistentState
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 
 RETRY_SECONDS = 1.0
-"""Seconds until a note that could not be written is tried again."""
+"""The delay before a failed write of the crash log is retried."""
 _MAX_FILE_BYTES = 4 << 20
-_WDIOF_CARDRESET = 0x0020  # WDIOF_CARDRESET, linux/watchdog.h
+_WDIOF_CARDRESET = 0x0020  # from linux/watchdog.h
 
 
 def read(path: Path) -> Mapping[str, Any]:
-    """What an earlier guard wrote; nothing when there is nothing that can be read: it is a note, not a promise."""
+    """Return the crash log of an earlier guard, or nothing if it is unreadable. The log is only informational."""
     try:
         with path.open("rb") as file:
             content = json.loads(file.read(_MAX_FILE_BYTES))
@@ -40,12 +40,12 @@ def read(path: Path) -> Mapping[str, Any]:
 
 
 def was_reset_by_watchdog(device: Path) -> bool:
-    """Does the driver say that the watchdog caused this boot? Many cannot (softdog, for one)."""
+    """Return whether the driver reports that the watchdog caused this boot. Many drivers, such as softdog, cannot."""
     return bool(read_sysfs_value(device, "bootstatus") & _WDIOF_CARDRESET)
 
 
 class CrashLog:
-    """One per guard, in its thread. ``fence_jobs``: what is being given up, as it changes."""
+    """Maintains the crash log in the guard's thread. ``fence_jobs`` is the live list of running fences."""
 
     def __init__(
         self,
@@ -62,7 +62,11 @@ class CrashLog:
         self._written: Mapping[str, Any] = {}
 
     def recover(self, persistent: PersistentState) -> PersistentState:
-        """The book with what the last guard left to report. One of an earlier boot that held something was cut off."""
+        """Return the state with the undelivered reports of the previous guard added.
+
+        If that guard ran in an earlier boot and held a group, it was interrupted, so a report of the reset is added
+        too.
+        """
         if self._file is None:
             return persistent
         previous = self._file.previous
@@ -77,7 +81,7 @@ class CrashLog:
         return persistent.with_reports(reports)
 
     def update(self, persistent: PersistentState) -> None:
-        """Write down how things stand, if that has changed."""
+        """Write the current state to the crash log if it has changed."""
         self._persistent = persistent
         if self._file is None:
             return
@@ -101,7 +105,7 @@ class CrashLog:
             self._file.writer.submit({"time": self._wall_clock(), **content}, self._on_written)
 
     def fence_reports(self, job: FenceJob) -> list[FenceReport]:
-        """A fence has ended: what it took down, and the time of each step."""
+        """Return the reports for a completed fence, which say what it stopped and how long each step took."""
         if not any(g.permitted and g.entries for g in job.groups):
             return []
         steps = ", ".join(f"{name} {seconds * 1000:.1f} ms" for name, seconds in job.steps.items())
@@ -110,6 +114,7 @@ class CrashLog:
         return [self._make_report("GuardFenced", _group_epochs(job), f"{job.reason} ({steps}){hung}"), *stopped]
 
     def _reset_reports(self, previous: Mapping[str, Any], *, reset_by_watchdog: bool) -> Iterable[FenceReport]:
+        """Yield a report of the reset if the previous boot ended while the guard held or fenced a group."""
         held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
         armed = "" if watchdog == "none" else f"; its watchdog ({watchdog}) was armed"
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):

@@ -1,6 +1,7 @@
-"""Groups held by an operator's oath while there is no majority: what is kept on disk, said to the agent, reported.
+"""Manage quorum overrides, by which a group is held without a majority.
 
-The rules of the lease are in :mod:`hasys.lease.keeping`, the argument in docs/decisions/0005.
+This module persists each override, notifies the agent and creates the reports. The lease rules are in
+:mod:`hasys.lease.keeping`, and the safety argument is in docs/decisions/0005.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from hasys.model.errors import Refused
 
 
 class OverrideManager:
-    """One per guard, in its thread. ``push`` says something to the agent."""
+    """Manages the quorum overrides of one guard, in its thread. ``push`` sends an event to the agent."""
 
     def __init__(
         self,
@@ -30,15 +31,18 @@ class OverrideManager:
         self._state, self._holder, self._push, self._wall_clock = state, holder, push, wall_clock
 
     def recover(self) -> None:
-        """End what an earlier guard promised and the kernel carries no more."""
+        """End the overrides of the previous guard that the kernel no longer carries."""
         for group, override in self._state.persistent.overrides.items():
             if group not in self._holder.overrides() and group not in self._holder.holdings():
                 persistent = self.mark_ended(self._state.persistent, group, "the guard was away for too long")
                 self._state.save_or_raise(persistent.with_released(group, override.epoch))
 
     def start(self, group: str, epoch: int, cause: str, now: float, *, by_policy: bool) -> int:
-        """Hold the group from now on; returns the epoch. ``by_policy``: no operator asked. Raises ``Refused``,
-        ``Stale``; nothing has changed then."""
+        """Start to hold the group, and return the epoch.
+
+        ``by_policy`` says that the two-node policy requested this instead of an operator. If this raises ``Refused`` or
+        ``StaleEpoch``, nothing has changed.
+        """
         persistent, holder = self._state.persistent, self._holder
         stored = persistent.plans.get(group)
         epoch = max(epoch, persistent.min_epochs.get(group, 0) + 1, stored.plan.epoch + 1 if stored else 0)
@@ -53,7 +57,7 @@ class OverrideManager:
         return epoch
 
     def end(self, group: str, cause: str, *, agent_connected: bool) -> list[Effect]:
-        """Let the agent stop the group in order; without an agent it is fenced. Raises ``Refused``."""
+        """Ask the agent to stop the group gracefully, or fence it if there is no agent. May raise ``Refused``."""
         persistent = self._state.persistent
         override = persistent.overrides.get(group)
         if override is None:
@@ -65,7 +69,7 @@ class OverrideManager:
         return []
 
     def mark_bounded(self, group: str) -> PersistentState:
-        """The book with the fact that a leader answered: the oath renews itself no longer."""
+        """Return the state in which the group's override no longer renews itself, because a leader has answered."""
         persistent = self._state.persistent
         override = persistent.overrides.get(group)
         return (
@@ -73,7 +77,7 @@ class OverrideManager:
         )
 
     def mark_ended(self, persistent: PersistentState, group: str, cause: str) -> PersistentState:
-        """The book without the group's oath; the agent is told."""
+        """Return the state without the group's override, and notify the agent."""
         override = persistent.overrides.get(group)
         if override is None:
             return persistent
@@ -81,14 +85,14 @@ class OverrideManager:
         return persistent.with_override(group, None, cause, self._wall_clock())
 
     def mark_released(self, persistent: PersistentState, group: str, epoch: int, cause: str) -> PersistentState:
-        """The book with the group given up at this epoch and below; an oath of it is over."""
+        """Return the state with the group released at this epoch and below, ending any override up to that epoch."""
         override = persistent.overrides.get(group)
         if override is not None and override.epoch <= epoch:
             persistent = self.mark_ended(persistent, group, cause)
         return persistent.with_released(group, epoch)
 
     def to_json(self) -> list[Mapping[str, Any]]:
-        """For the agent's hello."""
+        """Return the overrides for the reply to the agent's hello."""
         return [_override_to_json(group, override) for group, override in self._state.persistent.overrides.items()]
 
     def _notify_agent(self, group: str, override: StoredOverride) -> None:

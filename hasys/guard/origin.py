@@ -1,6 +1,6 @@
-"""Distinguishes the gate's table from one that an administrator restored from a saved ruleset.
+"""Distinguish the address filter's table from one that an administrator restored from a saved ruleset.
 
-``nft list ruleset`` saves the gate together with the time that its leases had left, so a restored table claims leases
+``nft list ruleset`` saves the table together with the time that its leases had left, so a restored table claims leases
 that ended long ago. The kernel gives each new table a handle that it never reuses. The guard records that handle and
 the boot ID in the only rule of an unused chain. After a restore the record names another table, or, if the file was
 loaded on top of the existing table, the chain has two rules.
@@ -19,8 +19,8 @@ _RECORD = re.compile(r'comment "(hasys origin [^"]*)"')
 def is_restored(listing: str) -> bool:
     """Return whether a table, listed with handles, was loaded from a saved ruleset.
 
-    A table without a record is not: either an earlier release created it, whose saved rules nft cannot load, or a guard
-    died before it wrote the record, and then the table holds no lease.
+    A table without a record does not count as restored. Either an earlier release created it, whose saved rules nft
+    cannot load, or a guard died before it wrote the record, in which case the table holds no lease.
     """
     records = _RECORD.findall(listing)
     return bool(records) and records != [_record_for(listing)]

@@ -1,4 +1,4 @@
-"""What a guard is made of: kernel, disk, network and time. Tests put fakes in."""
+"""The guard's dependencies on the kernel, the disk, the network and the clock. Tests replace them with fakes."""
 
 from __future__ import annotations
 
@@ -23,31 +23,31 @@ from hasys.netlink import RouteNetlink
 
 @dataclass(frozen=True, slots=True)
 class CrashLogFile:
-    """Where the guard writes down what it holds, for the time after a reset, and what was found there."""
+    """The writer of the crash log, and the content that the log had when this guard started."""
 
     writer: FileWriter
     boot: str
-    """Of the machine that runs now."""
+    """The ID of the machine's current boot."""
     previous: Mapping[str, Any]
     reset_by_watchdog: bool = False
-    """The watchdog says that it caused this boot."""
+    """Whether the watchdog reports that it caused this boot."""
 
 
 @dataclass
 class GuardDependencies:
-    """What a guard is made of; tests put fakes in."""
+    """Everything that a guard needs from its environment."""
 
     cluster: str
     node: str
     key: bytes
     version: str
     agent_grace: float
-    """Seconds that the lease is kept without an agent."""
+    """The seconds for which groups stay held without an agent."""
     clock: Callable[[], float]
     loop: EventLoop
     holder: LeaseHolder
     address_filter: AddressFilter | None
-    """None: this machine cannot gate addresses; ``filter_error`` says why."""
+    """None if this machine cannot filter addresses. ``filter_error`` then says why."""
     filter_error: str
     machine: LinuxMachine
     links: RouteNetlink
@@ -55,23 +55,23 @@ class GuardDependencies:
     sockets: LeaseSockets
     watchdog: WatchdogManager
     push: Callable[[Mapping[str, Any]], None]
-    """Say something to the agent, if it is there."""
+    """Sends an event to the agent if it is connected."""
     farm_filter: FarmFilter | None = None
-    """None: this machine cannot share an address."""
+    """None if this machine cannot serve a farm's address."""
     token_writer: FileWriter | None = None
-    """Two nodes without a third voter: where tokens outlive the machine's power."""
+    """Writes the ownership tokens to disk so that they survive a power failure (two nodes without a third voter)."""
     prober: AddressProber | None = None
-    """Two nodes without a third voter: finds a clone of this machine."""
+    """Detects a clone of this machine (two nodes without a third voter)."""
     peer_addresses: Mapping[str, str] = field(default_factory=dict)
-    """Own address -> the peer's address in the same network."""
+    """Maps each address of this node to the peer's address in the same network."""
     crash_log_file: CrashLogFile | None = None
     arbiter: ArbiterWorker | None = None
-    """Policy arbiter."""
+    """The worker for the arbiter disk (``arbiter`` policy only)."""
     reset_machine: Callable[[], None] | None = None
-    """Ends this machine and returns at once; None: nothing does (hasys.guard.lastresort)."""
+    """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.lastresort`)."""
     save_filtered: Callable[[frozenset[Address]], None] = lambda addresses: None
-    """For the first guard after a start of the machine: what must be gated before the network comes up."""
+    """Saves the addresses that the first guard after a reboot must filter before the network comes up."""
     save_lease_end: Callable[[float], None] = lambda until: None
-    """For the next guard of this boot: until when this one had a lease."""
+    """Saves the end of the lease for the next guard of this boot."""
     node_problem: Callable[[], str] = lambda: ""
-    """What else is wrong with this node and does not concern the guard: it says so in keep-alives."""
+    """Returns any problem of this node that does not affect the guard. Keep-alives report it."""

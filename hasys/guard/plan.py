@@ -1,7 +1,8 @@
-"""What the guard must be able to undo, on disk before it happens: plans, floors, the gated addresses, the agent.
+"""The guard's persistent state: plans, minimum epochs, filtered addresses and the identity of the agent.
 
-One small file under the run directory, replaced as a whole (written beside, synced, renamed). It lives as long as the
-machine runs: after a reboot nothing of it is true any more, and it is gone with ``/run``.
+Everything that the guard must be able to undo is saved before it happens. The state is one small file in the run
+directory, which is replaced atomically (write, sync, rename). It is valid only while the machine runs: nothing in it
+holds after a reboot, and it disappears with ``/run``.
 """
 
 from __future__ import annotations
@@ -23,19 +24,19 @@ from hasys.lease.held import QuorumOverride, with_min_epoch
 from hasys.model.level import BASE_LEVEL
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
-"""Bytes. More than every plan of every group at its limit would need in practice; a larger file is damaged."""
+"""A larger file counts as corrupt. In practice, even a plan of maximum size for every group needs less."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredPlan:
-    """A plan, and what earlier plans of the group named that may still be there."""
+    """A plan, together with the entries of the group's earlier plans that may still exist."""
 
     plan: Plan
     leftovers: tuple[PlanEntry, ...] = ()
     permitted: bool = False
-    """Whether the agent was ever told that effects may start: then it may be at it this very moment."""
+    """Whether the agent was ever told that it may start, in which case it may be acting at this moment."""
     untouched: bool = False
-    """No effect was permitted since the group was last given up here: what uses its disks is not the group."""
+    """Whether nothing was permitted since the group was last given up here, so any user of its disks is unrelated."""
 
     @property
     def entries(self) -> tuple[PlanEntry, ...]:
@@ -54,7 +55,7 @@ class StoredPlan:
 
     @property
     def fuse_paths(self) -> tuple[str, ...]:
-        """Where processes of the group serve file systems."""
+        """The paths at which processes of the group serve FUSE file systems."""
         return tuple(e.path for e in self.entries if isinstance(e, FuseEntry))
 
     @property
@@ -64,7 +65,7 @@ class StoredPlan:
 
 @dataclass(frozen=True, slots=True)
 class AgentProcess:
-    """The process that acts for groups; ``start_time`` tells it from a later process with the same number."""
+    """The process that acts for groups. ``start_time`` distinguishes it from a later process with the same PID."""
 
     pid: int
     start_time: int
@@ -73,40 +74,43 @@ class AgentProcess:
 
 @dataclass(frozen=True, slots=True)
 class StoredOverride(QuorumOverride):
-    """A group that is held by an operator's oath: docs/decisions/0005."""
+    """The persistent record of a quorum override (docs/decisions/0005)."""
 
     leaving: bool = False
-    """The operator gave it up again: it stops in order."""
+    """Whether the operator has ended the override, so that the group is stopping gracefully."""
     by_policy: bool = False
-    """Of two nodes: no operator swore, this node went on by itself (hasys.guard.alone)."""
+    """Whether the two-node policy started the override instead of an operator (:mod:`hasys.guard.alone`)."""
     since: float = 0.0
-    """Wall clock, for display: when it began."""
+    """The wall-clock time at which the override started, for display."""
     reason: str = ""
 
 
 @dataclass(frozen=True)
 class PersistentState:
-    """Everything that outlives the guard's process."""
+    """All the state that outlives the guard process."""
 
     plans: Mapping[str, StoredPlan] = field(default_factory=dict)
     min_epochs: Mapping[str, int] = field(default_factory=dict)
-    """By group: at this epoch and below this node never acts again."""
+    """The epoch of each group at and below which this node never acts again."""
     candidate_addresses: frozenset[Address] = frozenset()
     agent: AgentProcess | None = None
     overrides: Mapping[str, StoredOverride] = field(default_factory=dict)
     reports: tuple[Report, ...] = ()
-    """What the store does not know yet."""
+    """The reports that the store has not received yet."""
     tokens: Mapping[str, int] = field(default_factory=dict)
-    """By group the epoch by which this node holds it, or held it last (hasys.lease.rights)."""
+    """The epoch at which this node holds each group, or held it last (:mod:`hasys.lease.rights`)."""
     up_to_date: bool = False
-    """Two nodes: a leader was heard since this machine started."""
+    """Whether a leader has answered since this machine booted (two-node clusters only)."""
     level: int = BASE_LEVEL
-    """What every store understands, as the agent last said; it only grows."""
+    """The cluster level that every store supports, as the agent last reported it. It never decreases."""
 
     def with_override(
         self, group: str, override: StoredOverride | None, cause: str = "", time: float = 0.0
     ) -> PersistentState:
-        """The group's oath as it is now; None: it ended. Its beginning and its end are reported with ``cause``."""
+        """Return the state with the group's override replaced, or removed if ``override`` is None.
+
+        The start and the end of an override each add a report with ``cause``.
+        """
         old = self.overrides.get(group)
         overrides = {g: other for g, other in self.overrides.items() if g != group}
         if override is not None:
@@ -129,13 +133,14 @@ class PersistentState:
         return replace(state, reports=journal.append(self.reports, report))
 
     def with_reports(self, reports: tuple[Report, ...]) -> PersistentState:
-        """These wait to be told to the store."""
+        """Return the state with these undelivered reports."""
         return self if reports == self.reports else replace(self, reports=reports)
 
     def with_plan(self, plan: Plan, removed: Iterable[PlanEntry] = ()) -> PersistentState:
-        """The plan in place of the group's earlier one; entries that it drops stay until they are ``removed``.
+        """Return the state with ``plan`` in place of the group's previous plan.
 
-        Raises :class:`StaleEpoch`.
+        Entries that the new plan drops remain as leftovers unless they are in ``removed``. Raise :class:`StaleEpoch` if
+        the plan is out of date.
         """
         min_epoch = self.min_epochs.get(plan.group, -1)
         if plan.epoch <= min_epoch:
@@ -154,23 +159,26 @@ class PersistentState:
         return replace(self, plans={**self.plans, plan.group: stored})
 
     def with_permitted(self, group: str) -> PersistentState:
-        """Remember that effects of the plan may have started."""
+        """Return the state in which the group's plan is marked as possibly started."""
         stored = replace(self.plans[group], permitted=True, untouched=False)
         return replace(self, plans={**self.plans, group: stored})
 
     def with_released(self, group: str, epoch: int) -> PersistentState:
-        """The group given up at ``epoch`` and below."""
+        """Return the state in which the group is released at ``epoch`` and below."""
         plans = {g: s for g, s in self.plans.items() if g != group or s.plan.epoch > epoch}
         return replace(self, plans=plans, min_epochs=with_min_epoch(self.min_epochs, group, epoch))
 
     @cached_property
     def held(self) -> frozenset[str]:
-        """Groups of which something may be here."""
+        """The groups of which something may exist on this node."""
         return frozenset(group for group, stored in self.plans.items() if stored.permitted)
 
     @cached_property
     def lingering(self) -> tuple[tuple[str, int], ...]:
-        """(Group, epoch) of which more than addresses may be here: the kernel takes only those away in time."""
+        """The group and epoch of everything held that has more than addresses.
+
+        The kernel enforces the expiry of the lease only for addresses.
+        """
         return tuple(
             (group, stored.plan.epoch)
             for group, stored in self.plans.items()
@@ -179,29 +187,32 @@ class PersistentState:
 
     @property
     def filtered_addresses(self) -> frozenset[Address]:
-        """Every address that must be behind the gate."""
+        """Every address that must be filtered."""
         return self.candidate_addresses.union(*(s.addresses for s in self.plans.values()))
 
 
 def _leftovers(entries: Iterable[PlanEntry], plan: Plan, removed: Iterable[PlanEntry]) -> tuple[PlanEntry, ...]:
-    """Those that the plan does not cover, and that may be there. A mount is covered when it is noted more exactly."""
+    """Return the entries that the plan does not cover and that may still exist.
+
+    A mount is also covered by an entry that describes the same mount in more detail.
+    """
     settled = {*plan.entries, *removed}
     mounts = [e for e in plan.entries if isinstance(e, MountEntry)]
     return tuple(e for e in entries if e not in settled and not any(m.covers(e) for m in mounts))
 
 
 class StateFileCorrupt(Exception):
-    """The file cannot be read: what was planned is not known."""
+    """The state file is unreadable, so the earlier plans are unknown."""
 
 
 class StateFile:
-    """The book on disk. ``save`` returns when it is durable; raises ``OSError``."""
+    """The file that holds the persistent state. ``save`` returns once the state is durable, or raises ``OSError``."""
 
     def __init__(self, run_dir: Path) -> None:
         self._path = run_dir / "plan.json"
 
     def exists(self) -> bool:
-        """Whether a book was ever kept, since the machine started."""
+        """Return whether any state has been saved since the machine booted."""
         return self._path.exists()
 
     def load(self) -> PersistentState:
@@ -217,7 +228,7 @@ class StateFile:
             raise StateFileCorrupt(f"{self._path}: {type(e).__name__}: {e}") from None
 
     def save(self, state: PersistentState) -> None:
-        """Replace the file as a whole; its folder is made anew when somebody removed it."""
+        """Replace the file atomically, recreating its directory if that was removed."""
         if not self._path.parent.exists():
             ensure_private_directory(self._path.parent)
         replace_file(self._path, fields.encode(_to_json(state), limit=MAX_FILE_BYTES))

@@ -1,4 +1,4 @@
-"""Address probes by ARP and neighbour solicitation. Implements :class:`hasys.guard.duplicates.AddressProber`."""
+"""Address probes by ARP and neighbor solicitation, implementing :class:`hasys.guard.duplicates.AddressProber`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from hasys.netlink import Link, RouteNetlink
 
 
 class KernelAddressProber:
-    """Probes without a sender address (IPv4), so that no neighbour's cache changes."""
+    """Sends address probes. IPv4 probes have no sender address, so they do not change any neighbor's cache."""
 
     def __init__(self, route: RouteNetlink) -> None:
         self._route = route
         self._sockets: dict[tuple[str, bool], tuple[int, NeighborListener]] = {}
-        """(Interface, IPv6) -> its index and socket. They stay open: closing a packet socket blocks for some 15 ms."""
+        """The interface index and the listener for each pair of interface name and IPv6 flag.
+
+        The sockets stay open because closing a packet socket blocks for about 15 ms.
+        """
 
     def interfaces_of(self, addresses: Collection[str]) -> Mapping[str, str]:
         try:

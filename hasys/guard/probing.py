@@ -1,4 +1,4 @@
-"""Asks the stores of other machines whether they hear this guard, over each network, with small and large packets."""
+"""Probe whether the stores on other machines are reachable, on each network, with small and large packets."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ from hasys.lease.probing import NetworkPath, ProbeReply, ProbeRequest, encode
 from hasys.model import level
 
 INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS = 0.5, 0.1
-"""Seconds between two rounds; while the leader does not answer keep-alives."""
+"""The interval between two rounds of probes: normally, and while the leader does not answer keep-alives."""
 LOSS_THRESHOLD = 2
-"""Questions without an answer after which a way counts as lost."""
+"""The number of unanswered probes after which a path counts as lost."""
 
 
 class StoreProber:
-    """One per guard. Small and large questions take turns; in a hurry there are only small ones."""
+    """Sends the store probes of one guard. Small and large probes alternate, but urgent rounds use only small ones."""
 
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._deps, self._state = deps, state
         self._numbers = itertools.count(1)
         self._unanswered: Counter[NetworkPath] = Counter()
-        """Questions since the last answer."""
+        """The number of probes sent on each path since its last reply."""
         self._large = self._urgent = False
         self._timer: Timer | None = None
 
     def on_keepalive_sent(self) -> None:
-        """Ask at once when the leader has just ceased to answer keep-alives."""
+        """Probe immediately if the leader has just stopped answering keep-alives."""
         urgent, was_urgent = self._deps.holder.schedule.was_broadcast, self._urgent
         self._urgent = urgent
         if urgent and not was_urgent and self._timer is not None:
@@ -37,7 +37,7 @@ class StoreProber:
             self.start()
 
     def start(self) -> None:
-        """Ask from now on; nothing before every store understands it."""
+        """Run a round of probes and schedule the next. Nothing is sent until every store supports probes."""
         urgent = self._deps.holder.schedule.was_broadcast
         if self._state.persistent.level >= level.PROBES:
             self._large = not self._large and not urgent
@@ -47,7 +47,7 @@ class StoreProber:
         )
 
     def on_reply(self, reply: ProbeReply) -> None:
-        """A store sent a question back. Large ones that were lost beside small ones say nothing of large packets."""
+        """Record a store's reply. Large probes that were lost along with small ones say nothing about packet size."""
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
 

@@ -1,7 +1,10 @@
-"""What agent and guard say to each other: one JSON object per line over ``runDir/guard.sock``. No socket, no clock.
+"""The protocol between the agent and the guard: one JSON object per line on ``runDir/guard.sock``.
 
-Both sides use this file, so a line that one writes the other reads. Lines are bounded before they are parsed; anything
-that is not exactly a request of this file is refused with one clear line and changes nothing.
+Both sides use this module, so each can read what the other writes. It does no I/O. The length of a line is checked
+before it is parsed. Anything that is not exactly one of these requests is refused with a one-line error and has no
+effect.
+
+The lowercased name of a request class is its ``op`` on the wire, and its field names are the JSON keys.
 """
 
 from __future__ import annotations
@@ -19,39 +22,41 @@ from hasys.model.level import BASE_LEVEL
 from hasys.model.networks import FaultLevel, InterfaceFault
 
 MAX_REPLY_BYTES = 4 * 1024 * 1024
-"""Longest answer: status and hello list every group."""
+"""The maximum length of a reply. The replies to status and hello list every group."""
 MAX_STORES = 100
-"""Most stores; a cluster has no more members."""
+"""The maximum number of stores, which no cluster exceeds."""
 DEFAULT_UNMOUNT_SECONDS = 5.0
-"""Seconds; the schema's default of ``unmount_timeout``."""
+"""The schema's default for ``unmount_timeout``."""
 
 PERMITTED, PENDING = "permitted", "pending"
-"""Plan states: the current grant names this group, epoch and version; or not (yet)."""
+"""The states of a plan: the current grant either names its group, epoch and version, or does not do so yet."""
 ADOPTED_CAUSE = "the leader took it over"
-"""How the end of an oath begins, in a report, when the group went on."""
+"""The beginning of the cause in the report of an ended quorum override, if the group kept running."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """First request of the agent: its process and its cgroup, which a fence kills first."""
+    """The agent's first request, which identifies its process and its cgroup. A fence kills that cgroup first."""
 
     pid: int
     cgroup: str
     networks: tuple[InterfaceFault, ...] | None = None
-    """As in :class:`Networks`, if the agent knows it already."""
+    """The same as in :class:`Networks`, if the agent already knows it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """The full set of addresses of every group that this node is a candidate for; all are gated, Standby included, and
-    so stays what a plan names. Done when the kernel has them."""
+    """Set the addresses to filter: those of every group for which this node is a candidate, even as a Standby.
+
+    The addresses in plans stay filtered as well. The guard replies once the kernel has the addresses.
+    """
 
     addresses: tuple[Address, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class StoreEndpoint:
-    """A store and where it takes keep-alives: one address per network, in the order of the networks."""
+    """A store and where it receives keep-alives. It has one address per network, in the order of the networks."""
 
     name: str
     addresses: tuple[str, ...]
@@ -60,29 +65,29 @@ class StoreEndpoint:
 
 @dataclass(frozen=True, slots=True)
 class Stores:
-    """The stores of the cluster as of now, in place of those of node.yaml. Never none."""
+    """Set the current stores of the cluster, which replace those in node.yaml. The list is never empty."""
 
     stores: tuple[StoreEndpoint, ...]
     level: int = BASE_LEVEL
-    """What all of them understand (:mod:`hasys.model.level`)."""
+    """The cluster level that all stores support (:mod:`hasys.model.level`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What the agent is about to do for a group at an epoch; stored durably before the reply."""
+    """What the agent is about to do for a group at an epoch. The guard persists the plan before it replies."""
 
     group: str
     epoch: int
     version: int
-    """``GroupStatus.resources_version`` that the plan was made from."""
+    """The ``GroupStatus.resources_version`` from which the plan was built."""
     entries: tuple[PlanEntry, ...]
     patience: float = DEFAULT_UNMOUNT_SECONDS
-    """Seconds after the lease within which its disks must be let go: others count on it."""
+    """The seconds after the end of the lease within which the disks must be released. Other nodes rely on this."""
 
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """May effects of this group and epoch start now?"""
+    """Ask whether the group may start an action at this epoch now."""
 
     group: str
     epoch: int
@@ -90,7 +95,10 @@ class Permit:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Everything of the group at this epoch and below was undone: verify, never act for it again, tell the stores."""
+    """Report that everything of the group at this epoch and below has been undone.
+
+    The guard verifies this, never acts for these epochs again, and notifies the stores.
+    """
 
     group: str
     epoch: int
@@ -98,35 +106,38 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Everything the guard knows, for people."""
+    """Request the guard's complete state, for display to users."""
 
 
 @dataclass(frozen=True, slots=True)
 class Networks:
-    """Every interface that is not well, for the keep-alives; replaces what was said before."""
+    """Report all unhealthy interfaces for the keep-alives, replacing the previous report."""
 
     networks: tuple[InterfaceFault, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Alive:
-    """The agent's event loop turns: said whenever the guard pushes a ping, and not answered."""
+    """The agent's answer to a ping, which shows that its event loop is running. The guard does not reply."""
 
 
 @dataclass(frozen=True, slots=True)
 class Swear:
-    """Root only: there is no majority, hold this group by an operator's oath (docs/decisions/0005)."""
+    """Start a quorum override, which holds the group without a majority (docs/decisions/0005).
+
+    Only root may send it.
+    """
 
     group: str
     epoch: int
-    """Above every epoch that the asker knows; the guard takes a higher one if it knows more."""
+    """An epoch above all that the caller knows. The guard uses a higher one if it knows of higher epochs."""
     cause: str
-    """Who asked, and why: for the history."""
+    """Who requested the override and why, for the history."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forswear:
-    """Root only: stop holding this group by an oath."""
+    """End the quorum override of a group. Only root may send it."""
 
     group: str
     cause: str
@@ -134,39 +145,43 @@ class Forswear:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """The store knows of every report up to this serial number."""
+    """Acknowledge that the store has received every quorum override report up to this serial number."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """The store knows of every note up to this serial number."""
+    """Acknowledge that the store has received every fence report up to this serial number."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
 class StandbyGroup:
-    """A group that this node would run in its Active's place."""
+    """A group that this node would run in place of its Active."""
 
     epoch: int
-    """Above all that the agent knows."""
+    """An epoch above all that the agent knows."""
     outlives: float = 0.0
-    """Seconds for which something of it may go on there after its lease: an unmount, a watchdog that has not bitten."""
+    """The seconds for which the group may outlive its lease on the peer, because of an unmount or a pending
+    watchdog.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Standby:
-    """Two nodes: what this node stands by for. Whether it may ever run it, the policy says."""
+    """List the groups for which this node is the Standby in a two-node cluster. The policy decides on takeovers."""
 
     groups: Mapping[str, StandbyGroup]
 
 
 @dataclass(frozen=True, slots=True)
 class GoesAlone:
-    """Of two nodes with copies of a group's data: whether this one goes on without the other one's copy. The answer
-    says whether the other one can know it; nothing is confirmed before."""
+    """Set whether this node continues without the peer's replica of a group's data (two-node clusters only).
+
+    The reply says whether the peer can know this yet. No write may be acknowledged before it can.
+    """
 
     group: str
     alone: bool
@@ -174,11 +189,11 @@ class GoesAlone:
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """Of a seat of a farm: whether its application serves clients. Not ready: all its buckets are closed at once."""
+    """Report whether the application of a farm instance serves clients. If not, all its buckets close immediately."""
 
     group: str
     epoch: int
-    """Of the seat's plan."""
+    """The epoch of the instance's plan."""
     ready: bool
 
 
@@ -189,7 +204,7 @@ Request: TypeAlias = (
 
 
 def parse_request(line: bytes) -> tuple[int, Request]:
-    """The request's id and content. Raises :class:`BadMessage` and nothing else, whatever the bytes are."""
+    """Return the ID and the content of a request. Raise only :class:`BadMessage`, whatever the input is."""
     raw = parse_object(line)
     id = raw.get("id")
     if not is_number(id):
@@ -201,7 +216,7 @@ def parse_request(line: bytes) -> tuple[int, Request]:
 
 
 def request_to_json(request: Request) -> dict[str, Any]:
-    """The fields of a request, without its id."""
+    """Return the JSON fields of a request, without its ID."""
     if isinstance(request, Plan):
         return {"op": "plan", **plan_to_json(request)}
     values = asdict(request)
@@ -217,7 +232,7 @@ def request_to_json(request: Request) -> dict[str, Any]:
 
 
 def plan_to_json(plan: Plan) -> dict[str, Any]:
-    """The same spelling on the socket and on disk."""
+    """Return a plan as JSON, in the format used both on the socket and on disk."""
     return {
         "group": plan.group,
         "epoch": plan.epoch,
@@ -228,13 +243,12 @@ def plan_to_json(plan: Plan) -> dict[str, Any]:
 
 
 def plan_from_json(raw: Mapping[str, Any]) -> Plan:
-    """Raises :class:`BadMessage` naming the field."""
+    """Parse a plan. Raise :class:`BadMessage`, naming the invalid field."""
     entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(fields.get_objects(raw, "entries")))
     if len(set(entries)) != len(entries):
         raise BadMessage("entries: the same entry twice")
-    unmount_timeout = (
-        fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
-    )  # older ones say none
+    # older versions omit it
+    unmount_timeout = fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
     epoch, version = fields.get_number(raw, "epoch"), fields.get_number(raw, "version")
     return Plan(fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout)
 
@@ -318,4 +332,4 @@ _FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
     "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores, "level": fields.get_number,
     "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
 }  # fmt: skip
-"""How each field of a request is read. One with a default may be missing: an older agent does not say it."""
+"""The parser for each request field. A field with a default may be missing, because an older agent omits it."""

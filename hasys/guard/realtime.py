@@ -1,6 +1,7 @@
-"""Make this process hard to delay: locked memory, real-time priority, no garbage collection.
+"""Protect this process from delays with locked memory, real-time priority and no automatic garbage collection.
 
-Each step is allowed to fail; what failed is shown in status: a guard that can be delayed may have to give up a lease.
+Each step may fail. Failures are shown in the status, because a guard that can be delayed may have to give up a lease.
+The docstring of each step is its failure message.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from pathlib import Path
 from hasys import memory
 
 PRIORITY = 40
-"""Of SCHED_FIFO (1..99): above ordinary work, below the kernel's own threads (50)."""
+"""The SCHED_FIFO priority (1 to 99): above ordinary processes and below the kernel's own threads (50)."""
 
 
 def harden() -> list[str]:
-    """Do all of it; returns one line for each thing that was not allowed. Call once, when everything is imported."""
+    """Apply every protection, and return a message for each one that failed. Call this once, after all imports."""
     failures = []
     for step in (_lock_memory, _set_priority, _disable_oom_kill):
         try:

@@ -1,21 +1,26 @@
-"""The text of the gate's nftables table, and what is read back of it. Pure.
+"""Generate the nftables table of the address filter, and parse listings of it. This module does no I/O.
 
-Family *netdev*: its ingress hook sees a frame before anything of the host does (DNAT, connection tracking, ARP), its
-egress hook after everything, packet sockets included. An inet or arp table leaks both ways.
+The table is of the *netdev* family. Its ingress hook sees a frame before any other part of the host does (DNAT,
+connection tracking, ARP), and its egress hook sees a frame last, including frames from packet sockets. An inet or arp
+table would leak in both directions.
 
-An address is *gated* when it is in ``gated4``/``gated6``, and *live* while it is an element of ``live4``/``live6`` that
-has not timed out. Gated and not live = muted. An address of a farm is never live, but may have one of the two
-permissions that this means: ``served4``/``served6`` for IP on every node that serves a part of its clients,
-``announced4``/``announced6`` for ARP and neighbour messages on the one that answers for it. Only frames that ``live``
-does not let pass are looked up there. Three sorts of interface:
+An address is *filtered* if it is in ``gated4`` or ``gated6``. It is *live* while it is an unexpired element of
+``live4`` or ``live6``. An address that is filtered and not live is *blocked*. The address of a farm is never live, but
+it may have one of the two permissions that being live implies. ``served4`` and ``served6`` allow IP traffic on every
+node that serves some of the clients. ``announced4`` and ``announced6`` allow ARP and neighbor discovery on the one node
+that answers for the address. These sets are consulted only for frames that ``live`` does not allow.
 
-- *named* by an address: nothing for a muted address comes in, nothing from it goes out, though it be translated;
-- *other*: the kernel answers for its addresses on any interface, so the same, but only for traffic of this host itself:
-  its containers may reach the address where it is served;
-- ``lo``: clients on this node.
+There are three kinds of interface:
 
-A frame that only *mentions* a muted address as its peer passes: clients of a Standby reach the Active.
-IPv6 addresses are 128 bit numbers in the sets, because nftables 1.0.6 cannot match the target of a neighbour
+- On an interface that *carries* an address, nothing for a blocked address comes in and nothing from it goes out, even
+  if it is translated.
+- On any *other* interface, the same applies because the kernel answers for its addresses on every interface, but only
+  to the host's own traffic. Its containers may still reach the address on the node that serves it.
+- ``lo`` covers the clients on this node.
+
+A frame that has a blocked address only as its *peer* passes, so clients on a Standby can reach the Active.
+
+The sets store IPv6 addresses as 128-bit numbers, because nftables 1.0.6 cannot match the target of a neighbor
 solicitation against a set of addresses.
 """
 
@@ -30,7 +35,7 @@ from enum import StrEnum
 
 
 class Permission(StrEnum):
-    """What an address may do; its sets are named after it."""
+    """What an address may do. The value is the prefix of the names of its sets."""
 
     ALL = "live"
     SERVE = "served"
@@ -43,7 +48,7 @@ _UNANNOUNCED4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
 _UNANNOUNCED6 = "{0} @gated6 {0} != @live6 {0} != @announced6"
 _SADDR6, _DADDR6, _TARGET6 = "@nh,64,128", "@nh,192,128", "@th,64,128"
 _NEIGHBOR_DISCOVERY = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
-"""Neighbour discovery runs over IP, so a node that only announces an address must receive and send these messages."""
+"""Neighbor discovery runs over IP, so a node that only announces an address must receive and send these messages."""
 
 _IPV6_CHAINS = {
     "neighbours_in": (f"{_DADDR6} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
@@ -60,8 +65,7 @@ the raw offset as ``ip6 daddr``, refuse that line when it loads a saved ruleset,
 
 _CARRIER_IN = (
     _BLOCKED4.format("ip daddr") + " drop",
-    _UNANNOUNCED4.format("arp daddr ip")
-    + " arp saddr ip != @gated4 drop",  # an announcement of the Active asks for itself
+    _UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # let the Active's gratuitous ARP through
     "meta protocol ip6 jump ipv6_named_in",
     "icmpv6 type nd-neighbor-solicit jump ipv6_target",
 )
@@ -94,12 +98,15 @@ _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 
 
 def table_name(instance: str) -> str:
-    """``demo-n1`` -> ``hasys_demo_n1``: instance names have no underscore, so no two give the same."""
+    """Return the table name for an instance, such as ``hasys_demo_n1`` for ``demo-n1``.
+
+    Instance names contain no underscores, so the result is unique.
+    """
     return "hasys_" + instance.replace("-", "_")
 
 
 def format_element(address: str) -> str:
-    """How a set spells the address."""
+    """Return the address as it is written in a set."""
     ip = ipaddress.ip_address(address)
     return str(ip) if ip.version == 4 else f"0x{int(ip):032x}"
 
@@ -117,7 +124,7 @@ def filtered_set(address: str) -> str:
 
 
 def base_commands(table: str) -> str:
-    """The table with its sets and the chain on lo; harmless when they are there already."""
+    """Return the idempotent commands that create the table, its sets and the chain on ``lo``."""
     t = f"netdev {table}"
     return "\n".join((
         f"add table {t}",
@@ -132,7 +139,7 @@ def base_commands(table: str) -> str:
 
 
 def interface_chains(table: str, interface: str, *, carries_addresses: bool) -> str:
-    """Both chains of an interface, their rules replaced in the same transaction."""
+    """Return the commands that create both chains of an interface and replace their rules in one transaction."""
     name = chain_suffix(interface)
     ingress, egress = (_CARRIER_IN, _CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
     return "\n".join((
@@ -142,42 +149,48 @@ def interface_chains(table: str, interface: str, *, carries_addresses: bool) -> 
 
 
 def remove_chains(table: str, suffix: str) -> list[str]:
-    """Take the chains of an interface away, one by one: the kernel may have removed some with the interface."""
+    """Return one command for each chain of an interface that deletes the chain.
+
+    Run them separately, because the kernel may have removed some chains together with the interface.
+    """
     return [f"delete chain netdev {table} {d}_{suffix}" for d in ("in", "out")]
 
 
 def chain_suffix(interface: str) -> str:
-    """An nftables identifier for any interface name."""
+    """Return a valid nftables identifier for any interface name."""
     return "i" + re.sub(r"[^A-Za-z0-9]", lambda m: f"_{ord(m[0]):x}_", interface)
 
 
 def chain_suffixes(listing: str) -> set[str]:
-    """The interfaces, as suffixes, that a listing of the table has an ingress chain for."""
+    """Return the suffix of each interface that has an ingress chain in a listing of the table."""
     return set(re.findall(r"^\s*chain in_(\S+) \{", listing, re.MULTILINE))
 
 
 def filter_commands(table: str, addresses: Iterable[str]) -> list[str]:
-    """Put addresses behind the gate."""
+    """Return the commands that add these addresses to the filtered sets."""
     return [f"add element netdev {table} {filtered_set(a)} {{ {format_element(a)} }}" for a in addresses]
 
 
 @functools.lru_cache(maxsize=4096)
 def address_key(address: str) -> bytes:
-    """The address as the kernel stores it in a set."""
+    """Return the address in the binary form in which the kernel stores it in a set."""
     return ipaddress.ip_address(address).packed
 
 
 def group_mark(group: str) -> int:
-    """The element of the set ``held`` that stands for a group: present while the kernel carries its lease."""
+    """Return the group's element in the set ``held``, which exists while the kernel carries the group's lease."""
     return zlib.crc32(group.encode()) or 1
 
 
 FUSE_MARK = 0
-"""The element of the set ``held`` that no group has: see :mod:`hasys.guard.gate`."""
+"""The element of the set ``held`` that is reserved for the fuse. See :mod:`hasys.guard.gate`."""
 
 
 def parse_elements(listing: str) -> dict[str, int | None]:
-    """What a listed set holds: address, or a group's mark in hex -> milliseconds until it expires, None = never."""
+    """Return the milliseconds until each element of a listed set expires, or None if it never does.
+
+    The keys are addresses, or group marks in hexadecimal.
+    """
     start = listing.find("elements = {")
     result: dict[str, int | None] = {}
     for text, expires in _ELEMENT.findall(listing[start:] if start >= 0 else ""):
@@ -191,7 +204,7 @@ def _parse_milliseconds(text: str) -> int:
 
 
 def _base_chain(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
-    # Before everything else on the way in, after everything else on the way out.
+    # Run before every other chain on ingress, and after every other chain on egress.
     priority = -500 if hook == "ingress" else 500
     t = f"netdev {table} {name}"
     head = f'add chain {t} {{ type filter hook {hook} device "{interface}" priority {priority}; policy accept; }}'

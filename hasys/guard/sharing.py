@@ -1,6 +1,6 @@
-"""Opens and closes the buckets of this node's seats, and closes them again after somebody else changed the filter.
+"""Open and close the buckets of this node's farm instances, and repair the farm filter after external changes.
 
-What cannot be closed is returned to be fenced: then its whole address falls silent.
+If buckets cannot be closed, a ``Revoke`` is returned so that the instance is fenced, which blocks its whole address.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from hasys.model.farms import farm_of, instance_name, is_instance
 
 
 class BucketController:
-    """One per guard, in its thread; without farms it does nothing."""
+    """Controls the farm filter in the guard's thread. It does nothing if the node has no farms."""
 
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._filter, self._instances, self._deps, self._state = deps.farm_filter, deps.holder.instances, deps, state
         self._overridden_farms: set[str] = set()
-        """Farms that are here already, and that nobody else serves by an operator's word."""
+        """The farms that this node already holds and that, as an operator has confirmed, no other node serves."""
         self._installed: dict[str, frozenset[FarmEntry]] = {}
         self._initialized = False
-        """False: what an earlier guard left may be there."""
+        """False while rules from the previous guard may still be installed."""
 
     def install(self) -> None:
-        """Share what plans ask for now. Raises ``Refused``."""
+        """Install the farm rules that the current plans require. May raise ``Refused``."""
         desired = {
             group: shared
             for group, stored in self._state.persistent.plans.items()
@@ -44,7 +44,7 @@ class BucketController:
         try:
             self._filter.install(desired)
             new = desired.keys() - self._installed.keys()
-            for group in filter(is_instance, new):  # an earlier guard may have left it open
+            for group in filter(is_instance, new):  # the previous guard may have left buckets open
                 held = self._deps.holder.holdings().get(group)
                 is_running = held is not None and (held.right is Right.TOKEN or held.until > self._deps.clock())
                 restored = (
@@ -62,11 +62,14 @@ class BucketController:
         self._installed, self._initialized = desired, True
 
     def manages(self, group: str) -> bool:
-        """Whether this group is a seat, whose buckets are opened and closed here."""
+        """Return whether the group is a farm instance whose buckets this controller opens and closes."""
         return group in self._installed and is_instance(group)
 
     def set_ready(self, group: str, epoch: int, *, ready: bool) -> list[SetBuckets]:
-        """The application works, or no longer: the leader hears it at once. Raises ``Stale``, ``Refused``."""
+        """Record whether the application is ready, and notify the leader of a change immediately.
+
+        May raise ``StaleEpoch`` or ``Refused``.
+        """
         holder = self._deps.holder
         holder.epochs.check(group, epoch)
         if not self.manages(group):
@@ -79,8 +82,10 @@ class BucketController:
         return closing
 
     def start_override(self, farm: str, now: float) -> int:
-        """An operator swears that no other node serves a farm that this one has; the epoch at which it has it. 0: that
-        needs an oath as for any group."""
+        """Record an operator's confirmation that no other node serves a farm that this node holds.
+
+        Return the epoch at which this node holds the farm, or 0 if the farm needs an ordinary quorum override.
+        """
         holder = self._deps.holder
         held = holder.holdings().get(farm)
         if held is None or holder.lease_status(now)[0] or not self.manages(instance_name(farm, self._deps.node)):
@@ -89,7 +94,7 @@ class BucketController:
         return held.epoch
 
     def take_whole_farms(self, now: float, policy_allows: Callable[[str, float], bool]) -> list[SetBuckets]:
-        """All clients of the farms that no other node serves: an operator swore it, or the policy says so."""
+        """Open all buckets of the farms that no other node serves, according to an operator or to the policy."""
         holder = self._deps.holder
         if not self._installed or holder.lease_status(now)[0]:
             self._overridden_farms.clear()
@@ -109,16 +114,16 @@ class BucketController:
         return [effect for group in instances for effect in self._instances.take_all(group)]
 
     def prepare(self, group: str) -> list[Revoke]:
-        """Its addresses are about to speak: nothing of an earlier time may be open."""
+        """Close any buckets left open from earlier, before the group's addresses are unblocked."""
         return self._set_or_repair(group, *self._instances.allowed_buckets(group))
 
     def apply(self, effect: SetBuckets) -> list[Revoke]:
-        """As the keeper asked, but never more than may be open by now."""
+        """Open the buckets that the lease holder requested, limited to those that may still be open now."""
         owned, exclusive = self._instances.allowed_buckets(effect.group)
         return self._set_or_repair(effect.group, effect.owned & owned, effect.exclusive & exclusive)
 
     def close(self, groups: Iterable[str]) -> bool:
-        """All buckets of these groups, which are given up. True when some were open."""
+        """Close all buckets of these groups, which are being given up. Return True if any were open."""
         opened = [group for group in groups if self._instances.open_buckets().get(group)]
         for group in opened:
             self._instances.give_up(group)
@@ -126,13 +131,13 @@ class BucketController:
         return bool(opened)
 
     def on_blocked(self, groups: Iterable[str]) -> None:
-        """The gate has silenced these groups: whatever the filter lets pass, nobody hears it."""
+        """Record that the address filter has blocked these groups, so their open buckets no longer have any effect."""
         for group in groups:
             self._instances.give_up(group)
             self._instances.record_open(group, 0, 0)
 
     def check(self) -> list[Revoke]:
-        """Somebody else changed the rules, or may have; and which buckets may still have connections here."""
+        """Repair the rules if another process changed them, and refresh which buckets still have connections here."""
         if self._filter is None or not self._installed:
             return []
         try:
@@ -155,7 +160,7 @@ class BucketController:
         return []
 
     def _repair_and_retry(self, group: str, owned: int, exclusive: int, error: FilterError) -> list[Revoke]:
-        """The filter failed, perhaps because somebody had removed it."""
+        """Repair the filter and retry after a failure, which may mean that another process removed the rules."""
         assert self._filter is not None
         try:
             if not self._filter.repair():
@@ -166,7 +171,7 @@ class BucketController:
         return self._reopen(skip=group)
 
     def _reopen(self, skip: str = "") -> list[Revoke]:
-        """After a repair, which closed everything."""
+        """Reopen the allowed buckets after a repair, which closes all of them."""
         lost = []
         for group in filter(self.manages, self._installed):
             try:

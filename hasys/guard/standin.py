@@ -1,7 +1,8 @@
-"""Stands in for a guard that is being replaced: if none is back in time, what its lease no longer covers ends here.
+"""Cover for a guard while it restarts, and fence the node's groups if no guard returns before their leases expire.
 
-The kernel mutes addresses by itself; a program it lets run. So ``hasys renew`` has this beside each restart of a guard,
-loaded and urgent before the old one goes. It acts only while it has the guard's own lock: never beside a guard.
+The kernel blocks addresses by itself, but it lets programs keep running. ``hasys renew`` therefore runs this process
+alongside each restart of a guard, fully loaded and at real-time priority before the old guard exits. It acts only while
+it holds the guard's lock, so it never acts at the same time as a guard.
 """
 
 from __future__ import annotations
@@ -25,21 +26,24 @@ from hasys.guard.ruleset import table_name
 from hasys.netlink import RouteNetlink
 
 READY, BACK = "ready", "back"
-"""What this process says when it stands, and what it is told when a guard is back."""
+"""The line that this process prints when it is ready, and the line that it receives when a guard is back."""
 LEAD_BUDGETS = 2
-"""Fence budgets before the end of a lease at which it acts: one is for a guard that comes at the last moment."""
+"""How many fence budgets before the end of a lease this process acts. One is for a guard that returns very late."""
 MAX_INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS = 0.5, 0.01
-"""Seconds between two looks, at most; and while a lease is about to end under a living guard."""
+"""The longest interval between two checks, and the interval while a lease is about to expire under a live guard."""
 ORPHAN_SECONDS = 60.0
-"""Seconds for which it goes on when whoever started it has died."""
+"""How long this process continues after the process that started it has died."""
 FENCE_TIMEOUT_SECONDS = 5.0
-"""Seconds for a fence: what is left then, such as a disk that hangs, is the next guard's."""
+"""The time limit for a fence. Anything that remains, such as a hung disk, is left to the next guard."""
 _DISTANT_PAST = float("-inf")
 
 
 class RestartWatchdog:
-    """``load``: what the guard has planned; ``lease_ends``: until when the kernel carries each of these groups; ``lock``: the
-    guard's, true while it is ours."""
+    """Fences groups whose lease is about to expire while no guard is running.
+
+    ``load`` returns the guard's persistent state, and ``lease_ends`` returns the time until which the kernel carries
+    each of its groups. ``lock`` tries to take the guard's lock and yields whether it succeeded.
+    """
 
     def __init__(
         self,
@@ -56,12 +60,12 @@ class RestartWatchdog:
         self._fenced: set[tuple[str, int]] = set()
 
     def check(self) -> float:
-        """Fence what is about to lose its right, if no guard is there; returns seconds until the next look."""
+        """Fence the groups if a lease is about to expire and no guard runs. Return the seconds until the next check."""
         remaining = self._time_left()
         if remaining > 0:
             return min(remaining, MAX_INTERVAL_SECONDS)
         with self._lock() as locked:
-            if locked and self._time_left() <= 0:  # a guard may have come and gone
+            if locked and self._time_left() <= 0:  # a guard may have run in the meantime
                 self._fence()
         return URGENT_INTERVAL_SECONDS
 
@@ -69,7 +73,7 @@ class RestartWatchdog:
         return [group for group in persistent.held if (group, persistent.plans[group].plan.epoch) not in self._fenced]
 
     def _time_left(self) -> float:
-        """Seconds until it must act."""
+        """Return the seconds until this process must act."""
         persistent = self._load()
         lease_ends, now = self._lease_ends(persistent), self._clock()
         return min(
@@ -78,7 +82,7 @@ class RestartWatchdog:
         )
 
     def _fence(self) -> None:
-        """All of the node: its groups lose their right by the same silence."""
+        """Fence all groups of the node, because the same missing guard ends all of their leases."""
         persistent, started = self._load(), self._clock()
         groups = tuple(persistent.plans[group] for group in self._unfenced_groups(persistent))
         job = FenceJob(groups, persistent.agent, "no guard is back", started, _leave_to_kernel, self._machine)
@@ -88,11 +92,11 @@ class RestartWatchdog:
 
 
 def _leave_to_kernel(groups: Iterable[str]) -> None:
-    """The kernel does, at the end of the lease."""
+    """Do nothing, because the kernel blocks the addresses when the lease expires."""
 
 
 def run(config: NodeConfig) -> None:
-    """Say that it stands, and go on until standard input says that a guard is back."""
+    """Print that this process is ready, and keep checking until standard input reports that a guard is back."""
     watchdog = _create_watchdog(config)
     _check(watchdog)
     realtime.harden()
@@ -108,13 +112,13 @@ def run(config: NodeConfig) -> None:
 def _check(watchdog: RestartWatchdog) -> float:
     try:
         return watchdog.check()
-    except (StateFileCorrupt, FilterError, OSError):  # the next guard gives up everything then
+    except (StateFileCorrupt, FilterError, OSError):  # the next guard then gives up everything
         return MAX_INTERVAL_SECONDS
 
 
 def _create_watchdog(config: NodeConfig) -> RestartWatchdog:
     state_file, address_filter = StateFile(config.run_dir), None
-    with suppress(NftUnavailable, NftError, OSError):  # the next guard gives up everything then
+    with suppress(NftUnavailable, NftError, OSError):  # the next guard then gives up everything
         table = table_name(config.instance)
         address_filter = AddressFilter(Nft(), NftElements(table), table, time.monotonic)
 

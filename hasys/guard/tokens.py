@@ -1,8 +1,11 @@
-"""Tokens of two nodes without a third voter: kept in the book while the machine runs, on the disk beyond its power.
+"""Store the ownership tokens of a two-node cluster without a third voter.
 
-The rules are in :mod:`hasys.lease.rights`, the argument in docs/decisions/0007. A disk may hang: it is written by a
-thread, and the guard goes on. A token is in the book before what it permits, and off the disk before the guard says
-that it is gone; so what lies on the disk is never more than what the book knows.
+The tokens are in the persistent state while the machine runs, and in a file on disk that survives a power failure. The
+disk may hang, so a separate thread writes the file while the guard continues. A token is added to the persistent state
+before anything that it permits, and is removed from the disk before the guard reports it as gone. The file therefore
+never has a token that the persistent state lacks.
+
+The rules are in :mod:`hasys.lease.rights`, and the safety argument is in docs/decisions/0007.
 """
 
 from __future__ import annotations
@@ -21,12 +24,15 @@ from hasys.lease.keeping import LeaseHolder
 from hasys.model.errors import Refused
 
 RETRY_SECONDS = 1.0
-"""Seconds between attempts to write what could not be written."""
+"""The delay before a failed write is retried."""
 
 
 def load(path: Path) -> dict[str, int]:
-    """What was kept, by group its epoch. Raises :class:`Refused` when it cannot be read: then nobody can say whether
-    this node may start alone."""
+    """Return the epoch of each saved token, by group.
+
+    Raise :class:`Refused` if the file is unreadable, because it is then unknown what this node may start without its
+    peer.
+    """
     try:
         tokens = dict(json.loads(path.read_bytes()).items())
         if not all(is_number(epoch) for epoch in tokens.values()):
@@ -41,7 +47,10 @@ def load(path: Path) -> dict[str, int]:
 
 
 class TokenStore:
-    """One per guard, in its thread. ``on_removed`` is called when a token is: every store should hear it at once."""
+    """Persists the ownership tokens of one guard, in its thread.
+
+    ``on_removed`` is called after a token has been removed, so that every store can be notified immediately.
+    """
 
     def __init__(
         self,
@@ -55,14 +64,17 @@ class TokenStore:
         self._desired = dict(holder.tokens())
 
     def start(self) -> None:
-        """What an earlier guard kept in one place, it may not have kept in the other."""
+        """Write the tokens to both places, because the previous guard may have saved a token in only one of them."""
         persistent = self._state.persistent
         if dict(persistent.tokens) != self._desired:
             self._state.save_or_raise(replace(persistent, tokens=dict(self._desired)))
         self._write(lambda: None)
 
     def add(self, effect: TokenAcquired) -> bool:
-        """In the book; False when that cannot be stored."""
+        """Add the token to the persistent state and start to write it to disk.
+
+        Return False if the state cannot be saved.
+        """
         persistent = self._state.persistent
         self._desired[effect.group] = effect.epoch
         if not self._state.save(replace(persistent, tokens={**persistent.tokens, effect.group: effect.epoch})):
@@ -71,7 +83,7 @@ class TokenStore:
         return True
 
     def remove(self, effect: TokenDropped) -> None:
-        """Off the disk, then out of the book, then said."""
+        """Remove the token from the disk, then from the persistent state, and then report it as gone."""
         if self._desired.get(effect.group) == effect.epoch:
             del self._desired[effect.group]
         self._write(lambda: self._finish_removal(effect))

@@ -1,7 +1,8 @@
-"""Let go of a disk, as a program that the agent starts: ``python -m hasys.guard.unmount [--kill] DEVICE POINT``.
+"""A program that the agent runs to release a disk: ``python -m hasys.guard.unmount [--kill] DEVICE POINT``.
 
-In a process of its own, because a disk that hangs holds it up, and in the agent's cgroup, so that it does not outlive a
-fenced agent. The guard does the same by a fork, and may go further: :mod:`hasys.disks.letting_go`.
+It is a separate process because a hung disk blocks it. It runs in the agent's cgroup, so that it does not outlive a
+fenced agent. The guard does the same work in a forked process and may escalate further; see
+:mod:`hasys.disks.letting_go`.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from hasys.disks.letting_go import KILL, UNMOUNT_ONLY, ReleaseResult
 from hasys.disks.users import HolderCriteria, HolderProcess
 
 KILL_WAIT_SECONDS = 1.0
-"""Seconds in which who was killed should have closed it."""
+"""The time within which killed processes should have closed the device."""
 
 
 def main() -> int:
-    """Exit status 0: the kernel has let go of it; 1: not, and what is in the way is printed in one line."""
+    """Release the disk. Return 0 on success, or print one line about what blocks the release and return 1."""
     parser = argparse.ArgumentParser(prog="hasys.guard.unmount", description="Unmount a disk wherever it is mounted.")
     parser.add_argument("device")
     parser.add_argument("point")
@@ -41,8 +42,11 @@ def main() -> int:
 
 
 def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
-    """Who has the device itself open: that is no claim, and DRBD does not step back for it. What has other disks open
-    too looks after all of them, as multipathd does, and is not killed."""
+    """Return a description of the processes that still have the device itself open, after killing them if asked.
+
+    An open device is not an exclusive claim, but it keeps DRBD from demoting the volume. A process that also has other
+    disks open manages all of them, as multipathd does, and is not killed.
+    """
     criteria, protected = HolderCriteria(raw_devices=frozenset({disk.current_number})), users.protected_pids()
     deadline = time.monotonic() + (KILL_WAIT_SECONDS if kill else 0.0)
     while holders := [process for process in users.find_holders(criteria) if process.pid not in protected]:
@@ -58,7 +62,7 @@ def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
 
 
 def _holds_other_disks(process: HolderProcess, number: str) -> bool:
-    with suppress(OSError):  # it ended meanwhile
+    with suppress(OSError):  # the process has exited
         return any(file.raw_device not in ("", number) for file in users.open_files(process.pid))
     return False
 

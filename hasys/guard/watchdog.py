@@ -1,13 +1,16 @@
-"""The watchdog of the machine: resets it when the guard no longer pets it. Optional; node.yaml says how (``watchdog``).
+"""Drive the machine's watchdog, which resets the machine when the guard stops petting it.
 
-While anything is held it is petted right after a fresh grant and at no other time: what outlives a lost node is then
-over its timeout after the last grant, which is what a leader waits for (``hasys.store.assigned``). While nothing is
-held it is petted by a timer: a node without a majority is no reason for a reset. It is never petted while a fence is
-not finished, nor by a guard that wakes too late: then the machine is reset, and that is what it is for.
+The watchdog is optional and is configured by ``watchdog`` in node.yaml. While any group is held, the guard pets it
+right after a fresh grant and at no other time. Anything that runs on a lost node therefore ends within the watchdog
+timeout after the last grant, which is what the leader waits for (``hasys.store.assigned``). While nothing is held, a
+timer pets it, because the lack of a majority is no reason for a reset. The guard never pets it during an unfinished
+fence or after waking too late. The machine is then reset, which is the purpose of the watchdog.
 
-The kernel pets it too, when its last descriptor is closed and when its timeout is set. So whoever started the guard
-keeps the descriptor open for the next one (``hasys.notify``), which takes it up as it is: docs/decisions/0021.
-Interface: Documentation/watchdog/watchdog-api.rst, drivers/watchdog/watchdog_dev.c.
+The kernel also pets the watchdog when its last descriptor is closed and when its timeout is set. The process that
+started the guard therefore keeps the descriptor open for the next guard (``hasys.notify``), which adopts it unchanged
+(docs/decisions/0021).
+
+The kernel interface is described in Documentation/watchdog/watchdog-api.rst and drivers/watchdog/watchdog_dev.c.
 """
 
 from __future__ import annotations
@@ -26,45 +29,54 @@ from hasys.guard.loop import EventLoop
 from hasys.procfs import read_value
 
 IDLE_PET_SECONDS = 0.5
-"""Seconds between pets while nothing is held."""
+"""The interval between pets while nothing is held."""
 ARM_RETRY_SECONDS = 10.0
-"""Seconds between attempts to arm one that could not be armed."""
+"""The interval between attempts to arm a watchdog that could not be armed."""
 MODPROBE_TIMEOUT_SECONDS = 10.0
-"""Seconds that its driver may take to load."""
+"""The time limit for loading the driver."""
 _GETSUPPORT, _SETTIMEOUT, _GETTIMEOUT = 0x80285700, 0xC0045706, 0x80045707
 _MAGICCLOSE = 0x0100
 _INFO = struct.Struct("II32s")
 
 
 class WatchdogDevice:
-    """``/dev/watchdog``: armed from its opening on, and when this process dies too. Calls may raise ``OSError``."""
+    """An open ``/dev/watchdog``. It is armed from the moment it is opened, and stays armed if this process dies.
+
+    Every method may raise ``OSError``.
+    """
 
     def __init__(self, settings: WatchdogConfig, inherited_fd: int | None = None, *, held: bool = False) -> None:
-        """``inherited_fd``: the descriptor of an earlier guard. While something is ``held`` its timeout stays what it is."""
+        """Open the device, or adopt ``inherited_fd`` from the previous guard.
+
+        While a group is ``held``, an adopted watchdog keeps its timeout.
+        """
         if inherited_fd is not None and os.fstat(inherited_fd).st_rdev != os.stat(settings.device).st_rdev:
-            _disarm(inherited_fd)  # node.yaml names another one by now
+            _disarm(inherited_fd)  # node.yaml now names another device
             inherited_fd = None
         self._fd = os.open(settings.device, os.O_WRONLY | os.O_CLOEXEC) if inherited_fd is None else inherited_fd
         try:
             self.timeout = self._negotiate_timeout(None if inherited_fd is not None and held else settings.timeout)
-            """Seconds, as the driver granted it."""
+            """The timeout in seconds that the driver granted."""
             options, _, name = _INFO.unpack(fcntl.ioctl(self._fd, _GETSUPPORT, bytes(_INFO.size)))
             self.stoppable = read_sysfs_value(settings.device, "nowayout") != 1
-            """An orderly end can disarm it."""
+            """Whether a graceful shutdown can disarm the watchdog."""
             ipmi = name.rstrip(b"\0") == b"IPMI"
             if self.stoppable and not options & _MAGICCLOSE and not ipmi:
                 reason = "its driver switches it off when the guard dies (no magic close): load it with nowayout=1"
                 raise OSError(errno.EOPNOTSUPP, reason)
             if ipmi and inherited_fd is None:
-                self.pet()  # it starts with the first pet; and it has the magic close, though it does not say so
+                self.pet()  # IPMI starts at the first pet, and has magic close without advertising it
         except OSError:
             self.disarm()
             raise
 
     def _negotiate_timeout(self, desired: int | None) -> float:
-        """Seconds. Setting them pets as well, and not every driver can, nor grants what it is asked for."""
+        """Set the timeout if it differs from ``desired``, and return the effective timeout in seconds.
+
+        Setting the timeout also pets the watchdog. Some drivers cannot set it, and some grant a different value.
+        """
         current = 0
-        with suppress(OSError):  # it does not know its timeout before one is set
+        with suppress(OSError):  # some drivers have no timeout until one is set
             current = self._ioctl(_GETTIMEOUT, 0)
         if desired is None or current == desired:
             return float(current)
@@ -83,23 +95,25 @@ class WatchdogDevice:
         return self._fd
 
     def pet(self) -> None:
-        os.write(self._fd, b"\0")  # understood by every driver, unlike the request for it
+        os.write(self._fd, b"\0")  # every driver supports a write, unlike the ioctl
 
     def close(self) -> None:
-        """Let go of it: one that still works stays armed."""
+        """Close the device. A watchdog that still works stays armed."""
         os.close(self._fd)
 
     def disarm(self) -> None:
-        """Orderly end. One that is not stoppable goes on, and resets the machine unless somebody else pets it."""
+        """Disarm and close the device. One that is not stoppable resets the machine unless another process pets it."""
         _disarm(self._fd)
 
 
 def load_driver(settings: WatchdogConfig) -> None:
-    """Load the kernel module that node.yaml names, when there is no device. Before anything is held: it takes time.
+    """Load the kernel module that node.yaml names, if the device does not exist.
 
-    By its name: distributions keep these modules from being loaded by what lists modules for the boot."""
+    This takes time, so call it before any group is held. The module is loaded by name because distributions blacklist
+    watchdog modules for the lists of modules that are loaded at boot.
+    """
     if settings.mode != "off" and settings.driver and not settings.device.exists():
-        with suppress(OSError, subprocess.TimeoutExpired):  # then the device is missing, which is told
+        with suppress(OSError, subprocess.TimeoutExpired):  # the missing device is reported later
             subprocess.run(
                 ["modprobe", settings.driver], stdin=subprocess.DEVNULL, timeout=MODPROBE_TIMEOUT_SECONDS, check=False
             )
@@ -107,21 +121,24 @@ def load_driver(settings: WatchdogConfig) -> None:
 
 def _disarm(descriptor: int) -> None:
     try:
-        os.write(descriptor, b"V")  # the magic close: without it, closing leaves the watchdog running
+        os.write(descriptor, b"V")  # magic close; without it, the watchdog keeps running
     finally:
         os.close(descriptor)
 
 
 def read_sysfs_value(device: Path, attribute: str) -> int:
-    """What its driver says under /sys; 0: nothing."""
+    """Return a number that the driver exposes under /sys, or 0 if it has none."""
     name = device.name if device.name != "watchdog" else "watchdog0"
     value = read_value(f"/sys/class/watchdog/{name}/{attribute}")
     return int(value) if value.isdecimal() else 0
 
 
 class WatchdogManager:
-    """Arms the watchdog, pets it, and says how it stands. ``is_holding`` tells whether anything of a group may be here,
-    ``is_fencing`` whether something is being given up."""
+    """Arms and pets the watchdog, and reports its state.
+
+    ``is_holding`` returns whether anything of a group may exist on this node, and ``is_fencing`` whether a fence is
+    running.
+    """
 
     def __init__(
         self,
@@ -131,13 +148,13 @@ class WatchdogManager:
         open: Callable[..., WatchdogDevice] = WatchdogDevice,
         inherited_fd: int | None = None,
     ) -> None:
-        """``max_lag``: half a lease, in seconds. ``inherited_fd``: the open descriptor of an earlier guard."""
+        """``max_lag`` is half a lease, in seconds. ``inherited_fd`` is the open descriptor of the previous guard."""
         self.is_holding: Callable[[], bool] = lambda: False
         self.is_fencing: Callable[[], bool] = lambda: False
         self.on_lost: Callable[[str], None] = lambda reason: None
-        """It is required and not there: nothing may be held."""
+        """Called when the watchdog is required but unavailable, so that nothing may be held."""
         self.skipped_pets = 0
-        """Pets left out because the guard woke too late."""
+        """The number of pets that were skipped because the guard woke too late."""
         self._settings, self._loop, self._max_lag, self._open, self._inherited_fd = (
             settings,
             loop,
@@ -147,34 +164,34 @@ class WatchdogManager:
         )
         self._device: WatchdogDevice | None = None
         self.error = ""
-        """Why it is not armed though node.yaml asks for it."""
+        """Why the watchdog is not armed although node.yaml requests it."""
 
     @property
     def descriptor(self) -> int | None:
-        """To be kept open when this process dies; None: it is not armed."""
+        """The descriptor to keep open if this process dies, or None if the watchdog is not armed."""
         return None if self._device is None else self._device.fileno()
 
     @property
     def name(self) -> str:
-        """For status and for the leader: ``watchdog 10s`` when it is armed, else ``none``."""
+        """The state for the status and the leader, such as ``watchdog 10s``, or ``none`` if it is not armed."""
         if self._device is None:
             return "none"
         return f"{self._settings.device.name} {self._device.timeout:g}s"
 
     @property
     def timeout(self) -> float:
-        """Seconds; 0: not armed."""
+        """The timeout in seconds, or 0 if the watchdog is not armed."""
         return 0.0 if self._device is None else self._device.timeout
 
     @property
     def refusal(self) -> str:
-        """Why nothing may be held here; empty: it may."""
+        """Why no group may be held on this node, or "" if groups may be held."""
         if self._settings.mode != "required" or not self.error:
             return ""
         return f"watchdog required: {self.error}"
 
     def start(self) -> None:
-        """Arm it, or take it up from an earlier guard, and go on from there."""
+        """Arm the watchdog or adopt it from the previous guard, and start the timer."""
         if self._settings.mode != "off":
             self._tick()
         elif self._inherited_fd is not None:
@@ -182,12 +199,12 @@ class WatchdogManager:
                 self._open(self._settings, self._inherited_fd).disarm()
 
     def on_grant(self) -> None:
-        """A fresh grant covers all that is held."""
+        """Pet the watchdog after a fresh grant that covers every held group."""
         if not self.is_fencing():
             self._pet()
 
     def stop(self) -> str:
-        """Orderly end of the guard: disarm it if nothing is held. Returns what to say about it; "" for nothing."""
+        """Disarm the watchdog at a graceful shutdown if nothing is held. Return a message to log, or ""."""
         device, self._device = self._device, None
         if device is None:
             return ""
@@ -239,7 +256,7 @@ class WatchdogManager:
         except OSError as e:
             device, self._device = self._device, None
             with suppress(OSError):
-                device.close()  # else it would be busy for ever
+                device.close()  # otherwise the device would stay busy forever
             self._mark_unavailable(f"{self._settings.device}: {e.strerror or e}")
 
     def _mark_unavailable(self, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""Work that may hang, as a disk may: done in a thread of its own, one piece after the other, answered in the loop's."""
+"""Run work that may hang, such as disk I/O, sequentially in its own thread, with results delivered in the loop."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from hasys.model.errors import Refused
 RequestT = TypeVar("RequestT")
 ResultT = TypeVar("ResultT")
 _STACK_BYTES = 256 * 1024
-"""Bytes: memory is locked, and the thread needs little."""
+"""The stack size of the thread. It is small because memory is locked and the thread needs little."""
 
 
 class WorkerThread(Generic[RequestT, ResultT]):
-    """``work`` returns what went wrong; what it raises ends the process."""
+    """Runs ``work`` for each request. ``work`` must return its errors, because nothing catches an exception from it."""
 
     def __init__(self, name: str, loop: EventLoop, work: Callable[[RequestT], ResultT]) -> None:
         self._work = work
@@ -36,7 +36,7 @@ class WorkerThread(Generic[RequestT, ResultT]):
         threading.stack_size(size)
 
     def submit(self, request: RequestT, on_done: Callable[[ResultT], None]) -> None:
-        """Have it done; ``on_done`` is called from the loop."""
+        """Queue a request. The event loop calls ``on_done`` with the result."""
         self._callbacks.append(on_done)
         self._requests.put(request)
 
@@ -51,26 +51,29 @@ class WorkerThread(Generic[RequestT, ResultT]):
 
 
 def save(path: Path, content: Mapping[str, Any]) -> None:
-    """Replace the file as a whole; durable when it returns. Raises ``OSError``, ``Refused`` for a folder of others."""
+    """Replace the file atomically and durably.
+
+    Raise ``OSError``, or ``Refused`` if other users control its directory.
+    """
     ensure_private_directory(path.parent)
     replace_file(path, json.dumps(content).encode())
 
 
 FileWriter: TypeAlias = WorkerThread[Mapping[str, Any], OSError | None]
-"""Of a file on a disk that may hang: answers with what went wrong."""
+"""A worker that writes a file on a disk that may hang. Its result is the error, or None on success."""
 
 
 def start_file_writer(
     path: Path, loop: EventLoop, save: Callable[[Path, Mapping[str, Any]], None] = save
 ) -> FileWriter:
-    """Replaces one file again and again; answers with what went wrong."""
+    """Start a worker that replaces one file with each submitted content."""
 
     def work(content: Mapping[str, Any]) -> OSError | None:
         try:
             save(path, content)
         except OSError as e:
             return e
-        except Refused as e:  # the folder is not ours any more
+        except Refused as e:  # the directory is no longer private
             return OSError(0, str(e))
         return None
 

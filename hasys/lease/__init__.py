@@ -1,1 +1,4 @@
-"""Leases: who may act for a group, and until when. Pure; docs/decisions/0001 and 0002."""
+"""The lease protocol, which decides which node may act for a group and until when.
+
+This package does no I/O and reads no clock. The design is in docs/decisions/0001 and docs/decisions/0002.
+"""

@@ -1,4 +1,7 @@
-"""When a guard asks for its next grant, and whom: the rhythm of keep-alives. Pure; the caller passes the time."""
+"""Decide when a guard sends its next keep-alive and to which stores.
+
+This module does no I/O. The caller passes the time.
+"""
 
 from __future__ import annotations
 
@@ -9,38 +12,44 @@ from hasys.lease.wire import Grant, LeaderHint
 
 _MAX_NONCES = 256
 _MAX_EXPEDITED = 4
-"""Keep-alives that may be sent out of turn within one interval."""
+"""The maximum number of keep-alives that :meth:`KeepAliveSchedule.expedite` brings forward in one interval."""
 _NEVER = float("inf")
 
 
 class KeepAliveSchedule:
-    """One per keeper. ``nonce`` gives 64 unguessable bits, ``interval`` is in seconds."""
+    """The keep-alive schedule of one lease holder.
+
+    ``nonce`` returns 64 unpredictable bits, and ``interval`` is in seconds.
+    """
 
     def __init__(self, stores: Sequence[str], interval: float, nonce: Callable[[], int]) -> None:
         self.stores = tuple(stores)
-        """Who may grant; replaced when the members change. What was granted stays as it is."""
+        """The stores that may issue grants. A membership change replaces them without affecting existing grants."""
         self.leader = ""
-        """The store that granted last; empty before the first grant."""
+        """The store that sent the last grant, or "" before the first grant."""
         self.broadcast_next = self.was_broadcast = True
         """Whether the next keep-alive goes to every store, and whether the last one did."""
         self.sent: OrderedDict[int, tuple[float, int]] = OrderedDict()
-        """Nonce -> (time before sending, sequence number)."""
+        """Maps each nonce to the time just before its keep-alive was sent and to the sequence number."""
         self.next_at = -_NEVER
         self.broadcast_at = _NEVER
         """The first keep-alive after this time goes to every store."""
         self._interval, self._nonce = interval, nonce
         self._seq = 0
         self._burst = (-_NEVER, 0)
-        """Out-of-turn keep-alives: (start of the interval they are counted in, how many)."""
+        """The start of the current counting interval, and the number of expedited keep-alives in that interval."""
         self._unanswered = True
-        """No answer since the last keep-alive."""
+        """Whether the last keep-alive is still unanswered."""
 
     def is_due(self, now: float) -> bool:
         return now >= self.next_at
 
     def advance(self, now: float) -> tuple[int, int, tuple[str, ...]]:
-        """Sequence number, nonce and stores of the next one. To the store that granted last; to all of them while an
-        answer is missing. The next is due after half a period; an answer makes that a whole one."""
+        """Return the sequence number, nonce and target stores of the next keep-alive, and schedule the one after it.
+
+        A keep-alive goes to the store that granted last, or to all stores while an answer is missing. The following
+        keep-alive is due after half an interval; an answer extends that to a full interval.
+        """
         if now >= self.broadcast_at:
             self.broadcast_next, self.broadcast_at = True, _NEVER
         self.was_broadcast = self._unanswered or self.broadcast_next or self.leader not in self.stores
@@ -54,25 +63,28 @@ class KeepAliveSchedule:
         return self._seq, nonce, self.stores if self.was_broadcast else (self.leader,)
 
     def on_grant(self, grant: Grant, now: float) -> None:
-        """By a grant that counts. While a group waits the next one stays early: that grant's push may be lost."""
+        """Update the schedule for an accepted grant.
+
+        While a group is withheld, the next keep-alive stays early, because the pushed grant for that group may be lost.
+        """
         self.leader = grant.leader
         if grant.keepalive > 0:
             self._interval = grant.keepalive
         if grant.seq == self._seq:
             self._unanswered = False
-            if (grant.probe or not grant.withheld) and self.next_at > now:  # else something is to be told sooner
+            if (grant.probe or not grant.withheld) and self.next_at > now:  # keep an expedited one
                 self.next_at = self.sent[grant.nonce][0] + self._interval
             if grant.probe:
                 self.expedite(now)
 
     def on_hint(self, hint: LeaderHint, now: float) -> None:
-        """A store said that it does not lead: ask everybody, at once."""
+        """Broadcast a keep-alive immediately, because the addressed store replied that it is not the leader."""
         if self.sent and hint.nonce == next(reversed(self.sent)) and not self.was_broadcast:
             self.broadcast_next = True
             self.expedite(now)
 
     def expedite(self, now: float) -> None:
-        """Send the next keep-alive now, unless that was asked for too often."""
+        """Make the next keep-alive due now, subject to a rate limit."""
         start, count = self._burst
         if now - start >= self._interval:
             start, count = now, 0
@@ -81,10 +93,13 @@ class KeepAliveSchedule:
             self.next_at = now
 
     def send_now(self, now: float) -> None:
-        """Something was given up: the leader is to hear it now, however much it was told before, for others wait."""
+        """Make the next keep-alive due now, bypassing the rate limit.
+
+        Use this after giving something up, because other nodes are waiting for the leader to learn of it.
+        """
         self.next_at = now
 
     def broadcast_now(self, now: float) -> None:
-        """The same, to every store."""
+        """Make the next keep-alive due now and address it to every store, bypassing the rate limit."""
         self.broadcast_next = True
         self.send_now(now)

@@ -1,4 +1,7 @@
-"""What the leader's applied state says about groups, as far as grants depend on it. Never authority by itself."""
+"""The part of the leader's applied state on which grants depend.
+
+An assignment alone never permits a node to act. Only a grant does.
+"""
 
 from __future__ import annotations
 
@@ -10,35 +13,45 @@ from hasys.model.records import Assignment
 
 @dataclass(frozen=True, slots=True)
 class GroupAssignment(Assignment):
-    """Who should run a group, and what may be left of it elsewhere. The previous holder may stop in order until it
-    released or ``revoked`` is committed: only then does the END of its grant free the group; without it nothing but its
-    guard's confirmed release does (docs/decisions/0002)."""
+    """The node that should run a group, and what may be left of the group on other nodes.
+
+    The previous holder may stop gracefully until it releases the group or ``revoked`` is committed. The expiry of its
+    grant frees the group only after ``revoked`` is committed. Until then, only a release confirmed by its guard does
+    (docs/decisions/0002).
+    """
 
     version: int = 0
-    """``resources_version``: the last change of the group's or its resources' spec."""
+    """The ``resources_version``, which identifies the last change to the spec of the group or its resources."""
     overrun: float = 0.0
-    """Seconds from ``t_q`` during which things of this group may outlive a grant on any lost node: the time that a
-    guard has for an unmount; 0 when the group holds addresses alone."""
+    """The seconds from ``t_q`` during which the group's resources may outlive a grant on any lost node.
+
+    This is the time that a guard has for an unmount. It is 0 if the group has only addresses.
+    """
     node_overruns: Mapping[str, float] = field(default_factory=dict)
-    """The same for one node when the group holds more than addresses: its watchdog + 0.5 s, or the wait for a fence."""
+    """The overrun of individual nodes, if the group has more than addresses.
+
+    Each value is the node's watchdog timeout plus 0.5 s, or the time to wait for a fence.
+    """
     candidates: frozenset[str] = frozenset()
-    """Nodes of which an operator's oath for the group is taken over (docs/decisions/0005)."""
+    """The nodes whose quorum override for this group the leader adopts (docs/decisions/0005)."""
 
     farm: str = ""
-    """Of a seat: the farm that it belongs to."""
+    """The farm that the group belongs to, if the group is a farm instance."""
     share: int = 0
-    """Of a seat: the buckets that it should serve (:mod:`hasys.model.buckets`)."""
+    """The buckets that the group should serve, if it is a farm instance (:mod:`hasys.model.buckets`)."""
 
     def overrun_on(self, node: str) -> float:
-        """Seconds from ``t_q`` during which something of the group may outlive a grant on this node."""
+        """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on ``node``."""
         return max(self.overrun, self.node_overruns.get(node, 0.0))
 
 
 @dataclass(frozen=True, slots=True)
 class Assignments:
-    """One version of everything that grants depend on. Build a new object for each change, and only then: the granter
-    recognises an unchanged one by identity."""
+    """One version of all the state on which grants depend.
+
+    Build a new object for every change and only for a change, because the grantor detects changes by object identity.
+    """
 
     groups: Mapping[str, GroupAssignment]
     fenced: Mapping[str, str] = field(default_factory=dict)
-    """Node -> boot id of the guard of which the operator swore that its machine is off."""
+    """Maps each node that an operator has confirmed to be powered off to the boot ID of its guard."""

@@ -1,21 +1,24 @@
-"""A lock per group on a disk that two nodes share: one writer per block, numbered claims, a bounded life. Pure.
+"""A time-limited lock for each group, kept on a disk that two nodes share. This module does no I/O.
 
-Each node writes its own block and reads the other's; nothing else lies on the disk, and nothing is ever written there
-by two. A block lists the node's claims, each with a ballot, a number above all that the node had seen; of two claims
-for a group the higher ballot counts, of equal ones the later name. The rules (the argument: docs/decisions/0012):
+Each node writes its own block and reads the peer's block. The disk holds nothing else, and no block has two writers. A
+block lists the node's claims. Each claim has a ballot, which is a number above every ballot that the node had seen. Of
+two claims for a group, the higher ballot wins, and a tie goes to the node name that sorts last. The rules follow;
+docs/decisions/0012 has the safety argument.
 
-1.  A claim is owned when it has been on the disk for ``over(life)`` of every node, and a read that began then shows no
-    claim that counts more. It is owned at once when that read shows no claim of the other at all, and nothing but its
-    lock could let the other act: then it does not.
-2.  What is owned may be acted on until ``life`` after the *beginning* of the last read that showed no claim that counts
-    more, with the own claim on the disk since before it began.
-3.  Who sees a claim that counts more has lost the group, at once.
+1.  A claim is owned once it has been on the disk for ``over(lifetime)`` of every node, and a read that began after that
+   shows no winning claim of the peer. It is owned immediately if the read shows no claim of the peer at all and the
+   peer could act only by its lock, because the peer is then not acting.
+2.  A node may act on an owned claim until ``lifetime`` after the *start* of the last read that showed no winning claim
+   of the peer. The node's own claim must have been on the disk before that read started.
+3.  A node that sees a winning claim of the peer loses the group immediately.
 
-So nobody acts on a claim below another one for longer than ``life`` after that other one reached the disk, and the
-other one waits longer than that. It needs what one block device gives: a read that begins after a write has ended
-shows that write or a later one. Sources: Lamport, "A New Solution of Dijkstra's Concurrent Programming Problem" (one
-writer per register); Gafni and Lamport, "Disk Paxos" (ballots in a block per process); Chockler and Malkhi,
-"Light-Weight Leases for Storage-Centric Coordination" (the delay).
+A node therefore never acts on a losing claim for longer than ``lifetime`` after the winning claim reached the disk, and
+the winner waits longer than that. The protocol needs only what a single block device guarantees: a read that starts
+after a write has completed returns that write or a later one.
+
+Sources: Lamport, "A New Solution of Dijkstra's Concurrent Programming Problem" (one writer per register); Gafni and
+Lamport, "Disk Paxos" (ballots in one block per process); Chockler and Malkhi, "Light-Weight Leases for Storage-Centric
+Coordination" (the delay).
 """
 
 from __future__ import annotations
@@ -30,81 +33,84 @@ _DISTANT_PAST = float("-inf")
 
 @dataclass(frozen=True, slots=True)
 class LockClaim:
-    """One group in a block."""
+    """A node's claim on the lock of one group."""
 
     ballot: int
     owned: bool = False
-    """Rule 1 was fulfilled once; it stays so while the claim lies on the disk."""
+    """Whether rule 1 has been satisfied. It stays true for as long as the claim is on the disk."""
     standalone: bool = False
-    """Copies of data: the node goes on without the other one's, which lacks what is confirmed from now on."""
+    """Whether the node continues without the peer's replica, which lacks every write acknowledged from now on."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimBlock:
-    """What one node says on the disk."""
+    """The block that one node writes to the disk."""
 
     node: str
     seq: int
-    """Grows with each write."""
+    """The sequence number, which increases with each write."""
     max_ballot: int
-    """The highest ballot that this node used or saw."""
+    """The highest ballot that the node has used or seen."""
     lifetime: float
-    """Seconds: how long this node acts on what it read."""
+    """The seconds for which the node acts on what it has read."""
     claims: Mapping[str, LockClaim] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class DiskRound:
-    """One round on the disk: own block written, then both read."""
+    """The result of one round on the disk, in which a node writes its own block and then reads both blocks."""
 
     written: ClaimBlock | None
-    """None: only read."""
+    """The block that was written, or None if the round only read."""
     read_started: float
-    """Own clock, after the write had ended and before the reads began."""
+    """The time on the local clock after the write had completed and before the reads started."""
     own: ClaimBlock | None
     peer: ClaimBlock | None
 
 
 class ClaimTable:
-    """The claims of one node. ``lifetime`` in seconds of its own clock."""
+    """The lock claims of one node. ``lifetime`` is in seconds on the local clock."""
 
     def __init__(self, node: str, lifetime: float) -> None:
         self.node, self.lifetime = node, lifetime
         self.loaded = False
-        """The disk was read: before that nothing is known, not even what this node claimed itself."""
+        """Whether the disk has been read. Until then, even this node's own earlier claims are unknown."""
         self.peer: ClaimBlock | None = None
         self.peer_changed_at = _DISTANT_PAST
-        """Own clock: when the other's block was last seen to differ."""
+        """The time on the local clock at which a change in the peer's block was last observed."""
         self._seq = self._max_ballot = 0
         self._claims: dict[str, LockClaim] = {}
         self._standalone: set[str] = set()
         self._standalone_published: set[str] = set()
-        """Of these the disk says that this node goes on alone, and the other one had not claimed them by then."""
+        """The groups that the disk shows as standalone on this node, and that the peer had not claimed by then."""
         self._on_disk_since: dict[str, float] = {}
         self._extra_waits: dict[str, float | None] = {}
         self._valid_until: dict[str, float] = {}
 
     @property
     def claims(self) -> Mapping[str, LockClaim]:
-        """What this node claims now, on the disk or about to be."""
+        """The current claims of this node, including those that have yet to be written."""
         return self._claims
 
     def valid_until(self, group: str) -> float:
-        """Own clock: how long this node may act for the group by its lock."""
+        """Return the time on the local clock until which the group's lock lets this node act."""
         return self._valid_until.get(group, _DISTANT_PAST)
 
     def is_owned(self, group: str) -> bool:
-        """The group was won here, and not lost since."""
+        """Return whether this node has won the group's lock and has not lost it since."""
         claim = self._claims.get(group)
         return claim is not None and claim.owned
 
     def is_claimed_by_peer(self, group: str) -> bool:
-        """The other's block, as last read, names the group."""
+        """Return whether the peer's block, as last read, has a claim for the group."""
         return self.peer is not None and group in self.peer.claims
 
     def set_standalone(self, group: str, standalone: bool) -> bool:
-        """Say with the next block whether this node goes on without the other one's copy; True: it was said, and the
-        other one takes nothing over."""
+        """Record in the next block whether this node continues without the peer's replica of the group.
+
+        Return True once the standalone flag is on the disk, so that the peer cannot take the group over. Clearing the
+        flag always returns True.
+        """
         if standalone:
             self._standalone.add(group)
         else:
@@ -113,26 +119,31 @@ class ClaimTable:
         return group in self._standalone_published or not standalone
 
     def is_peer_standalone(self, group: str) -> bool:
-        """The other node went on without this one's copy."""
+        """Return whether the peer has continued without this node's replica of the group."""
         return self.is_claimed_by_peer(group) and self.peer is not None and self.peer.claims[group].standalone
 
     def claim(self, group: str, extra_wait: float | None = None) -> None:
-        """Begin to claim, above everything seen. ``extra_wait``: seconds for which something of the other node may go on
-        after its lock is over, or for which it may act by other rights; None: it has none."""
+        """Start to claim the group, with a ballot above every ballot seen so far.
+
+        ``extra_wait`` is the number of seconds for which the peer's resources may outlive its lock, or for which the
+        peer may act by another right. None means that the peer has no other right.
+        """
         self._max_ballot += 1
         self._claims[group] = LockClaim(self._max_ballot)
         self._extra_waits[group] = extra_wait
         self._on_disk_since.pop(group, None)
 
     def drop(self, group: str) -> None:
-        """This node does not act for the group, and will not before it claimed it anew."""
+        """Withdraw the claim. This node does not act for the group, and will not until it has claimed the group
+        again.
+        """
         for mapping in (self._claims, self._on_disk_since, self._extra_waits, self._valid_until):
             mapping.pop(group, None)
         self._standalone.discard(group)
         self._standalone_published.discard(group)
 
     def next_block(self) -> ClaimBlock | None:
-        """The block for the next round; None before the first one was read."""
+        """Return the block to write in the next round, or None if the disk has not been read yet."""
         if not self.loaded:
             return None
         self._seq += 1
@@ -140,7 +151,7 @@ class ClaimTable:
         return ClaimBlock(self.node, self._seq, self._max_ballot, self.lifetime, claims)
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[str]:
-        """Take one round; returns the groups that are lost."""
+        """Process the result of one round, and return the groups whose lock was lost."""
         if disk_round.peer is not None and (self.peer is None or disk_round.peer.seq != self.peer.seq):
             self.peer, self.peer_changed_at = disk_round.peer, now
         self._max_ballot = max(
@@ -148,9 +159,7 @@ class ClaimTable:
         )
         if disk_round.written is None:
             return self._load(disk_round)
-        if (
-            disk_round.own != disk_round.written
-        ):  # somebody wiped the disk: what it gave ends in its time, and is claimed anew
+        if disk_round.own != disk_round.written:  # the disk was wiped: let the locks expire, then claim again
             self.loaded, standalone = False, self._standalone.copy()
             for group in list(self._claims):
                 self.drop(group)
@@ -162,7 +171,7 @@ class ClaimTable:
         return lost
 
     def _load(self, disk_round: DiskRound) -> list[str]:
-        """An earlier guard's claims: owned ones are owned still, the others begin anew."""
+        """Load the claims of the previous guard. Owned claims stay owned, and the others must be made again."""
         self.loaded = True
         if disk_round.own is not None:
             self._seq = max(self._seq, disk_round.own.seq)
@@ -171,10 +180,10 @@ class ClaimTable:
         return []
 
     def _evaluate_claim(self, group: str, claim: LockClaim, disk_round: DiskRound) -> bool:
-        """Rules 1 to 3 for a claim that was in the block just written. False: it is lost."""
+        """Apply rules 1 to 3 to a claim in the block that was just written. Return False if the claim is lost."""
         current = self._claims.get(group)
         if current is None or current.ballot != claim.ballot:
-            return True  # dropped or claimed anew meanwhile: this round says nothing about it
+            return True  # dropped or replaced since the write, so this round does not apply
         peer_claim = disk_round.peer.claims.get(group) if disk_round.peer is not None else None
         if (
             peer_claim is not None
@@ -183,7 +192,7 @@ class ClaimTable:
         ):
             return False
         if peer_claim is not None and peer_claim.standalone and not claim.owned:
-            return False  # it may have confirmed what this node lacks
+            return False  # the peer may have acknowledged writes that this node lacks
         since = self._on_disk_since.setdefault(group, disk_round.read_started)
         lifetime, extra_wait = (
             max(self.lifetime, disk_round.peer.lifetime if disk_round.peer is not None else 0.0),

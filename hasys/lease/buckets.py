@@ -1,18 +1,22 @@
-"""Which buckets of a farm each of its nodes may open: the leader's side. Pure; the caller passes the time.
+"""The leader's record of which buckets of a farm each node may open.
 
-A farm's address is on all its nodes, and a bucket of its clients is open on one at a time. Each node has the farm by a
-grant of its own, as a Mirror's one node has its group, and its kernel silences the whole address when that ends. The
-grant also names buckets, and replaces what the node had open: its guard closes first, then extends, then opens.
+A farm's address is on all of its nodes, and each bucket of clients is open on only one node at a time. Each node holds
+the farm by a grant of its own, just as the single node of a Mirror holds its group, and its kernel blocks the whole
+address when that grant expires. The grant also names buckets, which replace those that the node had open. The guard
+first closes buckets, then extends the lease, and then opens buckets.
 
-A node's share is named less all that another node may have open, which is
+A grant names the node's share minus every bucket that another node may have open. Another node may have open:
 
-1.  what that node's newest keep-alive of this term says, and what every grant names that was sent after the one which
-    that keep-alive confirms, until the last of them is over;
-2.  anything, as long as a grant of an earlier leader may run and the node was not heard in this term: then only what
-    the asking node has open itself is named, for nobody else can have that.
+1.  The buckets that its newest keep-alive of this term reports, plus those of every grant sent after the grant which
+   that keep-alive confirms. This holds until the last of these grants has expired.
+2.  Any bucket, if the node has not reported in this term and a grant of an earlier leader may still be valid. A grant
+   then names only the buckets that the requesting node already has open, because no other node can have those.
 
-A keep-alive never outweighs a grant to another node: it may be old (docs/decisions/0002 has the histories of Mirrors).
-Where only words free a group (two nodes, :mod:`hasys.lease.rights`), no time ends either of these.
+A keep-alive never outweighs a grant to another node, because the keep-alive may be old (docs/decisions/0002 shows such
+histories for Mirrors). Where only a guard's report frees a group (two nodes, see :mod:`hasys.lease.rights`), neither
+condition ends with time.
+
+This module does no I/O. The caller passes the time.
 """
 
 from __future__ import annotations
@@ -28,25 +32,29 @@ _NEVER = float("inf")
 
 @dataclass(slots=True)
 class _NodeBuckets:
-    """What one node may have open."""
+    """The buckets that one node may have open."""
 
     boot: str = ""
-    """Of its guard, which closes everything when it starts."""
+    """The boot ID of the node's guard. A guard closes every bucket when it starts."""
     reported: int = 0
-    """Open by its newest word in this term."""
+    """The open buckets, according to the node's newest report in this term."""
     draining: int = 0
-    """Given away by its newest word, while clients may still have connections there."""
+    """The buckets that the node has given away but that may still have client connections there."""
     has_reported: bool = False
     unconfirmed: deque[tuple[int, int]] = field(default_factory=deque)
-    """Number and buckets of each grant that it did not confirm yet."""
+    """The sequence number and buckets of each grant that the node has not confirmed yet."""
     last_granted: int = -1
-    """By the last grant; -1: there was none in this term."""
+    """The buckets in the last grant, or -1 if the node has had no grant in this term."""
     expires_at: float = -_NEVER
-    """When the last grant is over, on the leader's clock."""
+    """The time on the leader's clock at which the last grant expires."""
     alive: bool = True
-    """Its address may speak: False once that grant was seen to be over."""
+    """Whether the node's address may still pass traffic. False once the last grant is known to have expired."""
     counted: tuple[int, int, bool] = (0, 0, False)
-    """What is in the tallies for it: may be open, was given away, and whether nobody knows for it was not heard."""
+    """The node's current contribution to the totals.
+
+    It consists of the buckets that may be open, the draining buckets, and whether these are unknown because the node
+    has not reported.
+    """
 
     @property
     def possibly_open(self) -> int:
@@ -57,23 +65,26 @@ class _NodeBuckets:
 
 
 class BucketTracker:
-    """Of one farm, as one leader knows them in one term. Sums over all nodes are kept, not made: a hundred nodes that
-    speak at once must not cost a hundred times a hundred."""
+    """The bucket state of one farm, as one leader knows it in one term.
+
+    Totals over all nodes are maintained incrementally, so that a burst of keep-alives from a hundred nodes does not
+    take quadratic time.
+    """
 
     def __init__(self, earlier_expiry: float, *, frees_on_expiry: bool = True) -> None:
-        """``earlier_expiry``: when every grant of every earlier leader is over."""
+        """``earlier_expiry`` is the time at which all grants of all earlier leaders have expired."""
         self._earlier_expiry, self.frees_on_expiry = earlier_expiry, frees_on_expiry
         self._nodes: dict[str, _NodeBuckets] = {}
         self._open, self._draining = BucketCounter(), BucketCounter()
         self._unreported = self._unreported_alive = 0
-        """Nodes that were not heard in this term, and those of them whose address may not be silent yet."""
+        """The number of nodes that have not reported in this term, and how many of those may still pass traffic."""
         self._next_expiry = -_NEVER
-        """No grant ends before."""
+        """No grant expires before this time."""
         self._shares: Mapping[str, int] = {}
         self._owners: dict[int, str] = {}
-        """Bucket -> the node that should have it."""
+        """Maps each bucket to the node that should serve it."""
         self.misplaced: set[str] = set()
-        """Nodes that may have open what should be elsewhere."""
+        """The nodes that may have a bucket open that belongs to another node."""
 
     @property
     def earlier_expiry(self) -> float:
@@ -85,7 +96,7 @@ class BucketTracker:
             self._earlier_expiry, self._next_expiry = time, -_NEVER
 
     def set_shares(self, shares: Mapping[str, int]) -> None:
-        """Node -> what it should have, from now on."""
+        """Set the buckets that each node should serve from now on."""
         if shares == self._shares:
             return
         self._shares = dict(shares)
@@ -93,14 +104,14 @@ class BucketTracker:
         self.misplaced = {name for name, node in self._nodes.items() if self._is_misplaced(name, node)}
 
     def owners(self, buckets: int) -> set[str]:
-        """The nodes that should have one of these."""
+        """Return the nodes that should serve at least one of these buckets."""
         if buckets == ALL_BUCKETS:
             return set(self._shares)
         return {self._owners[bucket] for bucket in iter_buckets(buckets) if bucket in self._owners}
 
-    # ------------------------------------------------------------------ words of guards
+    # ------------------------------------------------------------------ Reports from guards
     def add_nodes(self, nodes: Iterable[str]) -> None:
-        """All nodes that an earlier leader may have given buckets."""
+        """Register the nodes to which an earlier leader may have granted buckets."""
         for name in nodes:
             if name not in self._nodes:
                 self._nodes[name] = _NodeBuckets()
@@ -109,8 +120,10 @@ class BucketTracker:
                 self._next_expiry = -_NEVER
 
     def on_keepalive(self, node: str, boot: str, confirmed: int, opened: int, draining: int = 0) -> int:
-        """A keep-alive that confirms grant number ``confirmed`` of this term; none comes here out of order. Returns the
-        buckets that others may get by it."""
+        """Record a keep-alive that confirms the grant with sequence number ``confirmed`` in this term.
+
+        Keep-alives must be passed in order. Return the buckets that have become available to other nodes.
+        """
         self.add_nodes([node])
         record = self._nodes[node]
         before, is_first = record.possibly_open, not record.has_reported
@@ -124,7 +137,7 @@ class BucketTracker:
         return ALL_BUCKETS if is_first and not self._unreported else before & ~record.possibly_open
 
     def on_fenced(self, node: str, boots: Collection[str]) -> None:
-        """An operator swore that the machine is off on which these boots of the guard ran."""
+        """Record an operator's confirmation that the machine on which these guard boots ran is powered off."""
         record = self._nodes.get(node)
         if record is not None and record.boot in ("", *boots):
             record.reported, record.draining = 0, 0
@@ -136,9 +149,9 @@ class BucketTracker:
         node.has_reported = True
         self._update_totals(name)
 
-    # ------------------------------------------------------------------ grants
+    # ------------------------------------------------------------------ Grants
     def grantable(self, node: str, share: int, now: float) -> int:
-        """What a grant to this node may name now, of all that it should have."""
+        """Return the part of ``share`` that a grant to this node may name now."""
         self._expire(now)
         record = self._nodes.get(node)
         buckets = share & ~self._open.in_other_sets(record.counted[0] if record is not None else 0)
@@ -148,7 +161,7 @@ class BucketTracker:
         return buckets
 
     def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
-        """The buckets to name in a grant that is over at ``expires_at``, of all that the node should have."""
+        """Record a grant that expires at ``expires_at``, and return the part of ``share`` that it names."""
         self.add_nodes([node])
         record = self._nodes[node]
         record.last_granted = self.grantable(node, share, now)
@@ -162,37 +175,45 @@ class BucketTracker:
         return record.last_granted
 
     def exclusive(self, node: str, buckets: int, now: float) -> int:
-        """Those of them of which no other living node has connections."""
+        """Return those of ``buckets`` in which no other live node has connections."""
         self._expire(now)
         _, draining, unknown = self._nodes[node].counted if node in self._nodes else (0, 0, False)
         return 0 if self._unreported_alive > unknown else buckets & ~self._draining.in_other_sets(draining)
 
     def has_changed(self, node: str, share: int, now: float) -> bool:
-        """Whether a grant would name other buckets than the last one."""
+        """Return whether a new grant would name different buckets than the last one did."""
         record = self._nodes.get(node)
         return record is None or record.last_granted != self.grantable(node, share, now)
 
     def next_free_at(self, node: str, share: int, now: float) -> float:
-        """Not later than when more of the share can be named without any word of a guard; inf: never, or it is all
-        named."""
+        """Return the earliest time at which more of ``share`` may become grantable without a report from a guard.
+
+        Return infinity if that never happens, or if all of ``share`` is grantable already.
+        """
         missing = share & ~self.grantable(node, share, now)
         return self._next_expiry if missing and self.frees_on_expiry else _NEVER
 
-    # ------------------------------------------------------------------ what others may know
+    # ------------------------------------------------------------------ Queries
     def open_on(self, node: str, now: float) -> int:
-        """What the node may have open, for status and placement: a change is complete when this is its share."""
+        """Return the buckets that the node may have open, for status and placement.
+
+        A redistribution is complete when the result equals the node's share.
+        """
         self._expire(now)
         return self._nodes[node].counted[0] if node in self._nodes else 0
 
     @property
     def is_idle(self) -> bool:
-        """Nobody can have anything of it, whatever the time."""
+        """Whether no node can have any bucket open, regardless of the time."""
         return all(record.has_reported and not record.possibly_open for record in self._nodes.values())
 
-    # ------------------------------------------------------------------ inside: sums over all nodes
+    # ------------------------------------------------------------------ Totals over all nodes
     def _expire(self, now: float) -> None:
-        """Take out whose grant is over. Grants are extended all the time, so the first end that was seen comes before
-        any that counts, and this is done about once in the time of a lease."""
+        """Remove the nodes whose grants have expired from the totals.
+
+        Grants are extended continuously, so the cached earliest expiry comes before any real one, and the scan runs
+        about once per lease period.
+        """
         if now < self._next_expiry:
             return
         for name, node in self._nodes.items():
@@ -220,7 +241,7 @@ class BucketTracker:
         return bool(node.counted[0] & ~self._shares.get(name, 0))
 
     def _expiry(self, node: _NodeBuckets) -> float:
-        """When its address is silent, if nothing is granted to it any more."""
+        """Return the time at which the node's address is blocked if the node receives no further grant."""
         return max(node.expires_at, self.earlier_expiry) if self.frees_on_expiry else _NEVER
 
     def _is_expired(self, node: _NodeBuckets, now: float) -> bool:

@@ -1,4 +1,4 @@
-"""What a keeper asks its guard to do, in the order given; and why it may refuse."""
+"""The effects that a lease holder asks its guard to carry out, in order, and the error for a stale epoch."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from hasys.model.errors import Refused
 
 
 class StaleEpoch(Refused):
-    """The epoch was released, or a newer one is known: this can never be allowed any more."""
+    """The epoch was released or a newer one is known, so the request can never be allowed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """The plan of this epoch and version may act: un-mute its addresses until ``until``, allow its processes."""
+    """The plan with this epoch and version may act: unblock its addresses until ``until`` and allow its processes."""
 
     group: str
     epoch: int
@@ -24,14 +24,17 @@ class Permit:
 
 @dataclass(frozen=True, slots=True)
 class Extend:
-    """Each of these groups, permitted before, may go on until its own time. Refresh, never create."""
+    """Each of these already permitted groups may continue until the given time.
+
+    This effect only refreshes existing permissions and never creates one.
+    """
 
     until: Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)
 class Revoke:
-    """Give the group up now: fence it, make its floor durable, then call ``Keeper.released``."""
+    """Give the group up now: fence it, persist its minimum epoch, and then call ``LeaseHolder.on_released``."""
 
     group: str
     epoch: int
@@ -40,21 +43,24 @@ class Revoke:
 
 @dataclass(frozen=True, slots=True)
 class LeaseChanged:
-    """The node's lease began or ended (a lease exists also when it names no group)."""
+    """The node's lease became valid or expired. A node can have a lease that names no group."""
 
     valid: bool
 
 
 @dataclass(frozen=True, slots=True)
 class GrantIgnored:
-    """The grant was not used, and why: ``unknown nonce``, ``older``, ``not mine``. Only to be counted."""
+    """The grant was not used. ``reason`` is ``unknown nonce``, ``older`` or ``not mine``, and is only counted."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class OverrideBounded:
-    """A leader's grant arrived: the oath renews itself no longer. Make that durable before the next keep-alive."""
+    """A leader's grant arrived, so the quorum override no longer renews itself.
+
+    Persist this before the next keep-alive is sent.
+    """
 
     group: str
     epoch: int
@@ -62,8 +68,11 @@ class OverrideBounded:
 
 @dataclass(frozen=True, slots=True)
 class TokenAcquired:
-    """This node has the token now: before the effects that follow, make that outlive this guard; soon the power too,
-    else a power cut ends in waiting for the peer."""
+    """This node now has the group's ownership token.
+
+    Before carrying out the effects that follow, store the token so that it survives a restart of the guard. Write it to
+    disk soon afterwards, or the node has to wait for its peer after a power failure.
+    """
 
     group: str
     epoch: int
@@ -71,8 +80,10 @@ class TokenAcquired:
 
 @dataclass(frozen=True, slots=True)
 class TokenDropped:
-    """A leader knows of no business of ours with the group. Forget the token durably, then call ``Keeper.token_gone``:
-    only then is it said to be gone."""
+    """A leader reports that this node has no role in the group, so the ownership token must go.
+
+    Delete the token durably and then call ``LeaseHolder.on_token_removed``. Only then is it reported as gone.
+    """
 
     group: str
     epoch: int
@@ -80,13 +91,15 @@ class TokenDropped:
 
 @dataclass(frozen=True, slots=True)
 class SetBuckets:
-    """Of a seat of a farm: open these buckets of its clients, and close all others. It comes before an ``Extend`` with
-    what stays open, and after it with what is new."""
+    """Open the ``owned`` buckets of a farm instance and close all others.
+
+    This effect comes before an ``Extend`` with the buckets that stay open, and after it with the new buckets included.
+    """
 
     group: str
     owned: int
     exclusive: int
-    """No other living node has connections of these."""
+    """The buckets in which no other live node has connections."""
 
 
 Effect = (

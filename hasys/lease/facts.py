@@ -1,4 +1,4 @@
-"""What a leading store knows of the guards, as placement and status need it."""
+"""What the leading store knows about the guards, in the form that placement and status need."""
 
 from __future__ import annotations
 
@@ -10,78 +10,95 @@ from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 
 @dataclass(frozen=True, slots=True)
 class LeadershipProof:
-    """Evidence that this member may answer keep-alives now (docs/architecture, "Why two nodes never hold a group").
+    """Proof that this member may answer keep-alives now (docs/architecture, "Why two nodes never hold a group").
 
-    It exists only on a leader that has committed and applied an entry of its own term.
+    Only a leader that has committed and applied an entry of its own term has such a proof.
     """
 
     term: int
     applied: int
-    """Index of the last applied entry: the version of the assignments that a grant speaks of."""
+    """The index of the last applied entry, which is the version of the assignments that a grant refers to."""
     t_q: float
-    """Own monotonic clock: send time of the latest heartbeat round that a majority (self included) has acknowledged."""
+    """The send time of the latest heartbeat round that a majority, including this member, has acknowledged.
+
+    The time is on the local monotonic clock.
+    """
     silent_since: float
-    """Own monotonic clock: no round of an earlier leader was acknowledged after this by the voters that elected us:
-    the latest of (receipt of vote - its ``silence``), our own vote included. Earlier grants are over at
-    ``silent_since + over(ttl_max)``."""
+    """The time after which the voters that elected this leader acknowledged no round of an earlier leader.
+
+    It is the maximum of (receipt of the vote - the vote's ``silence``) over all votes, including this member's own, on
+    the local monotonic clock. Grants of earlier leaders have expired at ``silent_since + over(ttl_max)``.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
-    """One node's guard, seen by this leader. Times are seconds of the leader's monotonic clock."""
+    """One node's guard, as this leader sees it. Times are in seconds on the leader's monotonic clock."""
 
     since_contact: float
-    """Since its last keep-alive; for a node never heard: since the last moment when an earlier leader may have."""
+    """The time since the last keep-alive.
+
+    If none has arrived, it counts from the last moment at which an earlier leader may have received one.
+    """
     last_seen: float | None = None
-    """None: this process never heard it."""
+    """The time of the last keep-alive, or None if this process has never received one."""
     boot: str = ""
-    """Of the guard that this leader hears, or heard last."""
+    """The boot ID of the guard that reports, or last reported, to this leader."""
     last_seen_boot: str = ""
-    """Of the guard that this store heard last, whoever led; empty: of none since it was started."""
+    """The boot ID in the last keep-alive that this store received under any leader, or "" if none since its start."""
     confirmed_at: float | None = None
-    """When it last proved that it hears us: the arrival, as it told, of the newest grant it received."""
+    """When the guard last proved that it receives grants: the arrival time that it reported for its newest grant."""
     confirming: bool = False
-    """It did so within ``leader_fallback``; otherwise it gets probes only."""
+    """Whether the guard confirmed a grant within ``leader_fallback``. If not, it receives only probes."""
     lease_valid: bool = False
-    """The grant last given to it has not ended."""
+    """Whether the node's last grant is still valid."""
     lease_epoch: int = 0
-    """Term of the leader that gave it; 0: never by this leader."""
+    """The term of the leader that issued the grant, or 0 if this leader has issued none."""
     remaining: float = 0.0
-    """Seconds until it ends."""
+    """The seconds until the grant expires."""
     held: Mapping[str, int] = field(default_factory=dict)
-    """Group -> epoch that its last keep-alive said it holds."""
+    """The epoch of each group that the last keep-alive reported as held."""
     released: Mapping[str, int] = field(default_factory=dict)
-    """Group -> epoch up to which this boot never acts again; a group assigned to it so needs a new epoch."""
+    """The epoch up to which this boot never acts for each group again. A new assignment needs a higher epoch."""
     adopted_overrides: Mapping[str, int] = field(default_factory=dict)
-    """Group -> epoch of an operator's oath by which it holds the group, kept alive by this leader, or replaced by an
-    assignment that the guard has not confirmed yet."""
+    """The epoch of each quorum override that this leader has adopted.
+
+    The leader either keeps the override alive or has replaced it with an assignment that the guard has not confirmed
+    yet.
+    """
     unbounded_overrides: Mapping[str, int] = field(default_factory=dict)
-    """Group -> epoch of an operator's oath that it said renews itself, and which no leader limits yet."""
+    """The epoch of each quorum override that is reported as self-renewing and that no leader limits yet."""
     lingering: frozenset[str] = frozenset()
-    """Groups of which it said last that something runs or is mounted there."""
+    """The groups that, according to the last report, still have something running or mounted on the node."""
     cannot_self_fence: bool = False
-    """Nothing ends it when it can neither hear a leader nor let go of a disk."""
+    """Whether nothing resets the machine when it can neither reach a leader nor release a disk."""
     serving: frozenset[str] = frozenset()
-    """Seats of farms whose application serves clients there, as its guard said last."""
+    """The farm instances whose application serves clients on the node, according to the last report."""
     draining: frozenset[str] = frozenset()
-    """Seats of farms of which some clients are connected there though they would go elsewhere now, by its last word."""
+    """The farm instances that still have connections in buckets they gave away, according to the last report."""
     open_buckets: Mapping[str, int] = field(default_factory=dict)
-    """Seat of a farm -> buckets that may be open there. A change of shares is complete when none is outside of them."""
+    """The buckets that each farm instance may have open on the node.
+
+    A redistribution is complete when no instance has a bucket open outside its share.
+    """
     health: GuardHealth = UNKNOWN_HEALTH
     networks_changed_at: float | None = None
-    """When what it says of its networks last changed; None: it never spoke."""
+    """When the guard's report about its networks last changed, or None if it has never reported."""
 
 
 def find_adopted_overrides(grant: Grant, overrides: Mapping[str, tuple[int, bool]]) -> dict[str, int]:
-    """Oaths that the grant keeps, and those that it replaces by an epoch above them, until the guard names them no
-    more: what it says meanwhile was sent before that grant came, and its oath may have to be kept once more."""
+    """Return the epochs of the quorum overrides that the grant continues or replaces with a higher epoch.
+
+    A replaced override is included until the guard stops reporting it. Such a report was sent before the grant arrived,
+    so the leader may have to continue the override once more.
+    """
     replaced = {g: overrides[g][0] for g, epoch, _ in grant.groups if g in overrides and overrides[g][0] < epoch}
     named = {group for group, *_ in grant.groups}
     return {**replaced, **{group: epoch for group, epoch in grant.continued if group not in named}}
 
 
 def ready_instances(keepalive: KeepAlive | None) -> frozenset[str]:
-    """Seats of farms whose application works."""
+    """Return the farm instances whose application is ready."""
     return (
         frozenset(instance for instance, _, _, ready in keepalive.instances if ready)
         if keepalive is not None
@@ -90,7 +107,7 @@ def ready_instances(keepalive: KeepAlive | None) -> frozenset[str]:
 
 
 def draining_instances(keepalive: KeepAlive | None) -> frozenset[str]:
-    """Seats of farms that gave buckets away while clients were connected."""
+    """Return the farm instances that gave buckets away while clients were connected."""
     return (
         frozenset(instance for instance, _, draining, _ in keepalive.instances if draining)
         if keepalive is not None
@@ -99,7 +116,7 @@ def draining_instances(keepalive: KeepAlive | None) -> frozenset[str]:
 
 
 def has_relevant_change(previous: KeepAlive | None, current: KeepAlive) -> bool:
-    """Something changed that placement or status would want to know at once."""
+    """Return whether the keep-alives differ in anything that placement or status must learn immediately."""
     if (
         previous is None
         or previous.boot != current.boot

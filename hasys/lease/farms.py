@@ -1,6 +1,7 @@
-"""The leader's side of all farms in one term: what each grant says of buckets, and when another one is due. Pure.
+"""The leader's side of all farms in one term: the buckets in each grant, and when a new grant is due.
 
-A guard that speaks of a seat gets its buckets with each grant; nobody else does, so an older one never hears of them.
+Only a guard that reports a farm instance receives buckets in its grants, so a guard of an older version never sees
+them. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -16,8 +17,12 @@ _NEVER = float("inf")
 
 
 class FarmGrantor:
-    """Of one granter. ``earlier_expiry`` says when every grant of every earlier leader is over, ``fenced_boots`` which boots of a
-    node's guard ended with its machine; ``frees_on_expiry``: whether the end of a grant frees what it named."""
+    """Computes the buckets for the grants of one grantor.
+
+    ``earlier_expiry`` returns the time at which all grants of all earlier leaders have expired. ``fenced_boots``
+    returns the boots of a node's guard that ended with their machine. ``frees_on_expiry`` says whether the expiry of a
+    grant frees the buckets that it named.
+    """
 
     tracker_class = BucketTracker
 
@@ -31,23 +36,23 @@ class FarmGrantor:
         self._earlier_expiry, self._fenced_boots, self._frees_on_expiry = earlier_expiry, fenced_boots, frees_on_expiry
         self._instances: Mapping[str, GroupAssignment] = {}
         self._shares: dict[str, dict[str, int]] = {}
-        """Farm -> node -> the buckets that it should have."""
+        """The buckets that each node should serve, by farm and then by node."""
         self._fenced: Collection[str] = ()
         self._trackers: dict[str, BucketTracker] = {}
         self._share_seq = 0
         self._freed: set[str] = set()
 
     def __bool__(self) -> bool:
-        """Whether there is anything to know."""
+        """Return whether any farm is configured or tracked."""
         return bool(self._instances or self._trackers)
 
     def reset(self) -> None:
-        """A new term begins."""
+        """Discard the tracked state at the start of a new term."""
         self._trackers.clear()
         self._freed.clear()
 
     def set_assignments(self, assignments: Assignments) -> None:
-        """A new version of the assignments."""
+        """Switch to a new version of the assignments."""
         self._instances = {group: assignment for group, assignment in assignments.groups.items() if assignment.farm}
         self._fenced = assignments.fenced.keys()
         self._shares = {assignment.farm: {} for assignment in self._instances.values()}
@@ -60,8 +65,11 @@ class FarmGrantor:
         self._apply_fences()
 
     def on_keepalive(self, keepalive: KeepAlive, nodes: Iterable[str]) -> bool:
-        """A keep-alive that counts in this term; ``nodes``: all that have guards. True when placement may have waited
-        for it: a farm's last change is complete, or the node has nothing of it any more."""
+        """Record a keep-alive that is valid in this term. ``nodes`` lists all nodes that run a guard.
+
+        Return True if placement may be waiting for this report: either the last redistribution of a farm is complete,
+        or the node has no bucket of the farm open any more.
+        """
         reported = {farm_of(instance): (opened, draining) for instance, opened, draining, _ in keepalive.instances}
         for farm in (reported.keys() | self._shares.keys()) - self._trackers.keys():
             self._trackers[farm] = tracker = self.tracker_class(0.0, frees_on_expiry=self._frees_on_expiry)
@@ -77,12 +85,12 @@ class FarmGrantor:
         return done
 
     def take_freed(self) -> set[str]:
-        """Nodes that may get more buckets by what others said since the last call."""
+        """Return the nodes that may get more buckets because of reports received since the last call."""
         freed, self._freed = self._freed, set()
         return freed
 
     def grant(self, keepalive: KeepAlive, now: float, expires_at: float) -> tuple[int, tuple[BucketShare, ...]]:
-        """Number and buckets for a grant that is over at ``expires_at``."""
+        """Return the share sequence number and the buckets for a grant that expires at ``expires_at``."""
         self._share_seq += 1
         shares = []
         for instance, share, tracker in self._reported_instances(keepalive):
@@ -92,18 +100,18 @@ class FarmGrantor:
         return self._share_seq, tuple(shares)
 
     def is_due(self, last: KeepAlive, now: float) -> bool:
-        """Whether a grant to this guard would name other buckets than its last one."""
+        """Return whether a new grant to this guard would name different buckets than its last one did."""
         return any(tracker.has_changed(last.node, share, now) for _, share, tracker in self._reported_instances(last))
 
     def next_due(self, last: KeepAlive, now: float) -> float:
-        """When one will, without any news."""
+        """Return the earliest time at which a new grant may become due without any further report."""
         return min(
             (tracker.next_free_at(last.node, share, now) for _, share, tracker in self._reported_instances(last)),
             default=_NEVER,
         )
 
     def open_buckets(self, now: float) -> dict[str, dict[str, int]]:
-        """Node -> seat -> buckets that may be open there."""
+        """Return the buckets that may be open, by node and then by farm instance."""
         result: dict[str, dict[str, int]] = {}
         for instance, assignment in self._instances.items():
             if (tracker := self._tracker(assignment.farm)) is not None:
@@ -111,7 +119,10 @@ class FarmGrantor:
         return result
 
     def _reported_instances(self, keepalive: KeepAlive) -> Iterator[tuple[str, int, BucketTracker]]:
-        """Each seat that a guard spoke of, with what it should have: nothing while its application does not work."""
+        """Yield each farm instance in the keep-alive with its share and its farm's tracker.
+
+        The share is empty while the instance's application is not ready.
+        """
         for instance, _, _, ready in keepalive.instances:
             assignment, tracker = self._instances.get(instance), self._tracker(farm_of(instance))
             if tracker is not None:

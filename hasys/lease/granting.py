@@ -1,32 +1,35 @@
-"""The leader's side of grants: which groups a node may act for, and until when. Pure; the caller passes the time.
+"""The leader's side of the lease protocol: which groups a node may act for, and until when.
 
-Why it is safe: docs/architecture, "Why two nodes never hold a group", and docs/decisions/0002. tests/sim/grants drives
-this very code.
+This module does no I/O; the caller passes the time. The safety argument is in docs/architecture ("Why two nodes never
+hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants runs this same code.
 
-The times in the rules: ``t_q`` is when the heartbeat round was sent that proves a grant; after ``silent_since`` the
-voters of this leader answered no earlier one (both: :class:`~hasys.lease.facts.LeadershipProof`); ``over(ttl)`` is how long
-this clock must count until a TTL is over on every other.
+The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
+the voters of this leader answered no earlier leader (both are in :class:`~hasys.lease.facts.LeadershipProof`).
+``over(ttl)`` is how long the local clock must run until a TTL has elapsed on every other clock.
 
-The rules for naming (group, epoch) E in a grant to a node. :meth:`Grantor._verdict` looks first at what only news can
-change, then at what time changes:
+A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
+checks the conditions that only an event can change, and then those that change with time.
 
-1.  The applied state assigns the group to the node at E; or the node is the previous holder at E, not revoked, and
-    the keep-alive being answered says that it holds E (it may stop in order).
-2.  Nobody else can hold the group by a grant of THIS leader: each other grant that named it has ended, counted
-    ``over(ttl)`` from its ``t_q``, or the guard that got it confirmed the release. While the previous holder is not
-    revoked only its release counts, not the end of its grant.
-3.  Nobody else can hold it by a grant of an EARLIER leader: they are over at ``silent_since + over(ttl_max)``; or the
-    node itself reports (group, E) held. Releases prove nothing about what earlier leaders granted to others. What may
-    outlive its grant (a program, a mount) is counted on each node that had the group by the record, until it is out.
-4.  No other node holds the group by an operator's oath (docs/decisions/0005) that renews itself. What this store heard
-    of oaths before it led counts too: an oath is renewed only after it was told to every store.
-5.  No other node that is heard says that something of the group still runs or is mounted there: a living guard is
-    believed, and time does not count. One that fell silent after it said so is waited for as long as what it named may
-    outlive its last word, whatever the boot of its guard and whichever leader it spoke to.
+1.  The applied state assigns the group to the node at E. Alternatively, the node is the previous holder at E, is not
+   revoked, and reports E as held in the keep-alive being answered, which lets it stop gracefully.
+2.  No other node can hold the group by a grant of *this* leader. Every other grant that named the group has either
+   expired, counted ``over(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
+   holder is not revoked, only its release counts and the expiry of its grant does not.
+3.  No other node can hold the group by a grant of an *earlier* leader. Either those grants have expired, at
+   ``silent_since + over(ttl_max)``, or the node itself reports the group as held at E. A release proves nothing about
+   what earlier leaders granted to other nodes. Resources that can outlive a grant, such as programs and mounts, are
+   waited for on every recorded former holder until that node is known to be clear of them.
+4.  No other node holds the group by a self-renewing quorum override (docs/decisions/0005). Overrides that this store
+   learned of before it became the leader count too, because a guard renews an override only after it has reported the
+   override to every store.
+5.  No other reachable node reports that something of the group is still running or mounted there. The leader believes a
+   live guard regardless of the time. If a guard becomes unreachable after such a report, the leader waits for as long
+   as the resources may outlive that report, whichever boot of the guard sent it and whichever leader received it.
 
-A report of (group, E) held, from the node that E belongs to, also settles rule 2: the leader that first named E made
-sure that every lower epoch was over. A keep-alive counts for any of this only when it confirms a grant of this leader's
-own term, which proves that it was sent after the election; any other may be old, and is answered by a probe.
+If the node to which E belongs reports the group as held at E, rule 2 is satisfied as well, because the leader that
+first named E ensured that every lower epoch had ended. A keep-alive counts for these rules only if it confirms a grant
+of this leader's own term, which proves that it was sent after the election. Any other keep-alive may be old and is
+answered with a probe.
 """
 
 from __future__ import annotations
@@ -45,13 +48,17 @@ from hasys.lease.wire import DatagramRefused, Grant, GroupEpoch, KeepAlive
 from hasys.model.timing import Timing, with_drift
 
 MAX_HANDOVERS = 4_096
-"""Hand-overs kept for the history until somebody reads them."""
+"""The maximum number of unread handovers that are retained for the history."""
 _NEVER = float("inf")
 
 
 @dataclass(frozen=True, slots=True)
 class GrantVerdict:
-    """Whether a group may be named now; if not, when that may change without any news (inf: only by news)."""
+    """Whether a grant may name a group now.
+
+    If not, ``retry_at`` is the time at which that may change without an event, or infinity if only an event can change
+    it.
+    """
 
     grantable: bool
     retry_at: float = 0.0
@@ -62,8 +69,11 @@ WAIT_FOR_EVENT = GrantVerdict(False, _NEVER)
 
 
 class Grantor(PossibleHolders):
-    """Makes the grants of one store. ``members`` are the nodes that run guards; ``seed_ttl``: by which guards
-    that never heard a leader renew an oath."""
+    """Issues the grants of one store.
+
+    ``members`` are the nodes that run a guard. ``seed_ttl`` is the TTL with which a guard that has never reached a
+    leader renews a quorum override.
+    """
 
     def __init__(
         self,
@@ -79,7 +89,7 @@ class Grantor(PossibleHolders):
         self.cluster, self.leader, self.policy = cluster, leader, policy
         super().__init__(members, timing, ttl_max, policy, seed_ttl)
         self._highest_epochs: dict[str, int] = {}
-        """Group -> highest epoch that this leader named, or saw held."""
+        """The highest epoch of each group that this leader has granted or seen reported as held."""
         self._latest_expiry = self._old_ttl_expiry = -_NEVER
         self._groups_by_node: dict[str, list[tuple[str, GroupAssignment]]] = {}
         self._facts_changed = False
@@ -87,12 +97,14 @@ class Grantor(PossibleHolders):
             lambda: self._earlier_expiry(0.0), self._fenced_boots, frees_on_expiry=self.freed_by is FreedBy.EXPIRY
         )
         self.handovers: deque[tuple[str, str, int, float]] = deque(maxlen=MAX_HANDOVERS)
-        """Group, node, epoch and when (leader's clock) this leader first let the node have the group, for the history;
-        whoever reads them takes them out."""
+        """The group, node, epoch and time (leader's clock) of each first grant of an epoch by this leader.
 
-    # ------------------------------------------------------------------ leadership and timings
+        The entries feed the history. The reader removes them.
+        """
+
+    # ------------------------------------------------------------------ Leadership and timing
     def start_term(self, proof: LeadershipProof) -> None:
-        """Begin to grant in a new term, knowing nothing of earlier grants but ``silent_since``."""
+        """Start to grant in a new term. All that is known about earlier grants is ``silent_since``."""
         self._proof = proof
         self._grant_records.clear()
         self._highest_epochs.clear()
@@ -103,31 +115,35 @@ class Grantor(PossibleHolders):
         self._facts_changed = True
 
     def step_down(self) -> None:
-        """Stop granting. What was granted runs out by itself; the next leader waits for it."""
+        """Stop granting. Existing grants expire by themselves, and the next leader waits for that."""
         self._proof = None
         for guard in self._guards.values():
             guard.reset_term()
 
     def set_timing(self, timing: Timing, ttl_max: float) -> None:
-        """Use other timings; ``ttl_max`` is the larger TTL for as long as grants of either may run."""
+        """Switch to another timing. ``ttl_max`` is the larger TTL for as long as grants of either timing may be
+        valid.
+        """
         if timing.ttl != self.timing.ttl:
             self._old_ttl_expiry = max(self._old_ttl_expiry, self._latest_expiry)
         self.timing, self.ttl_max = timing, max(ttl_max, timing.ttl)
         self.liveness_timing = timing.relaxed_for(self.ttl_max)
 
     def is_timing_settled(self, now: float) -> bool:
-        """No grant made with another TTL than the present one can still run, of this leader or an earlier one: the
-        second write after a change of timings may lower ``ttl_max``."""
+        """Return whether every grant with a different TTL, from this leader or an earlier one, has expired.
+
+        The second write of a timing change may then lower ``ttl_max``.
+        """
         return self._proof is not None and now >= max(self._earlier_expiry(0.0), self._old_ttl_expiry)
 
-    # ------------------------------------------------------------------ keep-alives in, grants out
+    # ------------------------------------------------------------------ Keep-alives and grants
     def on_keepalive(
         self, keepalive: KeepAlive, now: float, proof: LeadershipProof | None, assignments: Assignments
     ) -> Grant | None:
-        """Note a verified keep-alive and answer it; None without authority.
+        """Record a verified keep-alive and return the answer, or None without a leadership proof.
 
-        Raises :class:`DatagramRefused` for an unknown node (``unknown-node``) and for one that is not newer than all
-        before it of its boot (``replayed``): copies and late ones change nothing.
+        Raise :class:`DatagramRefused` for an unknown node (``unknown-node``) and for a keep-alive that is not newer
+        than all earlier ones of its boot (``replayed``). Duplicated and delayed keep-alives therefore change nothing.
         """
         guard = self._guards.get(keepalive.node)
         if guard is None:
@@ -136,7 +152,7 @@ class Grantor(PossibleHolders):
             self.policy != MAJORITY,
             policy_wire_name(self.policy),
         ):
-            raise DatagramRefused("other-policy", keepalive.node)  # both must follow the same rules
+            raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
         is_leader = self._update_leadership(proof)
         guard.accept(keepalive, now)
         self._update_claimants(keepalive.node, guard)
@@ -159,8 +175,10 @@ class Grantor(PossibleHolders):
     def due_grants(
         self, now: float, proof: LeadershipProof | None, assignments: Assignments, nodes: Collection[str] | None = None
     ) -> list[Grant]:
-        """Grants to push: for guards whose last grant would now name other groups, or revoke some. ``nodes``: only
-        those of these."""
+        """Return the grants to push to guards whose last grant would now name additional groups or revoke some.
+
+        If ``nodes`` is given, only those nodes are considered.
+        """
         if not self._update_leadership(proof):
             return []
         self._index_assignments(assignments)
@@ -181,8 +199,10 @@ class Grantor(PossibleHolders):
         return pushes
 
     def next_due(self, now: float, assignments: Assignments, node: str = "") -> float | None:
-        """When something withheld (from this node; empty: from any) may be named without any news, on the leader's
-        clock; None: not before news."""
+        """Return the time on the leader's clock at which something withheld may become grantable without an event.
+
+        Consider only ``node``, or all nodes if it is empty. Return None if only an event can make anything grantable.
+        """
         if self._proof is None:
             return None
         self._index_assignments(assignments)
@@ -198,9 +218,9 @@ class Grantor(PossibleHolders):
                 earliest = min(earliest, self._farms.next_due(guard.last, now))
         return None if earliest == _NEVER else earliest
 
-    # ------------------------------------------------------------------ what others may know
+    # ------------------------------------------------------------------ Queries
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
-        """Per node; meaningful on a leader."""
+        """Return the facts about each node. They are meaningful only on the leader."""
         since = self._proof.silent_since if self._proof else now
         opened = self._farms.open_buckets(now) if self._farms and self._proof is not None else {}
         return {
@@ -209,20 +229,24 @@ class Grantor(PossibleHolders):
         }
 
     def watchdog_timeouts(self) -> dict[str, float]:
-        """Seconds of each node's armed one, as its guard said last."""
+        """Return the timeout in seconds of each node's armed watchdog, as its guard last reported it."""
         return {name: g.last.health.watchdog_timeout if g.last else 0.0 for name, g in self._guards.items()}
 
     def take_facts_changed(self) -> bool:
-        """Did facts change materially since the last call: a new or returned guard, its holdings, its health?"""
+        """Return whether the facts have changed materially since the last call.
+
+        A new or returning guard counts as a change, and so does a change in a guard's groups or health.
+        """
         changed, self._facts_changed = self._facts_changed, False
         return changed
 
     def take_freed(self) -> set[str]:
-        """Nodes that may get more clients of a farm, for others gave them up since the last call."""
+        """Return the nodes that may get more buckets of a farm because other nodes closed them since the last call."""
         return self._farms.take_freed()
 
-    # ------------------------------------------------------------------ inside: what guards say
+    # ------------------------------------------------------------------ Leadership and guard liveness
     def _update_leadership(self, proof: LeadershipProof | None) -> bool:
+        """Start or end a term according to ``proof``, and return whether this store is the leader."""
         if proof is None:
             if self._proof is not None:
                 self.step_down()
@@ -238,14 +262,17 @@ class Grantor(PossibleHolders):
     def _is_reachable(self, guard: GuardRecord, now: float) -> bool:
         return guard.last_seen is not None and now - guard.last_seen < self.liveness_timing.ttl
 
-    # ------------------------------------------------------------------ inside: grants
+    # ------------------------------------------------------------------ Building grants
     def _answer(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> Grant | None:
-        """A grant with all that may be named, or a probe for a guard that hears nothing; noted before it leaves."""
+        """Return a grant that names every grantable group, or a probe if the guard is not confirming grants.
+
+        The grant is recorded before it is sent.
+        """
         if not self._is_confirming(guard, now):
             return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
         named, withheld = self._classify_groups(guard, keepalive, now)
         grant = self._issue_grant(keepalive, named, withheld, now, probe=False)
-        if grant is None and self.freed_by is FreedBy.FRESH_REPORT:  # the other guard is silent, but a leader is there
+        if grant is None and self.freed_by is FreedBy.FRESH_REPORT:  # peer unreachable: still show that a leader exists
             return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
         return grant
 
@@ -257,6 +284,7 @@ class Grantor(PossibleHolders):
         now: float,
         probe: bool = True,
     ) -> Grant | None:
+        """Build and record a grant or a probe. Return None if its proof is already a full TTL old."""
         proof = self._proof
         assert proof is not None
         age = max(0.0, now - self._proof_time(keepalive, probe=probe))
@@ -285,8 +313,11 @@ class Grantor(PossibleHolders):
         return grant
 
     def _proof_time(self, keepalive: KeepAlive, *, probe: bool) -> float:
-        """When what a grant to this guard rests on was true (leader's clock): the majority's answer, and where they
-        count the fresh words of the other guards."""
+        """Return the time on the leader's clock at which the basis of a grant to this guard was last known to hold.
+
+        The basis is the acknowledgement of the majority and, if the policy requires them, fresh reports from the other
+        guards.
+        """
         assert self._proof is not None
         if probe or self.freed_by is not FreedBy.FRESH_REPORT:
             return self._proof.t_q
@@ -315,7 +346,7 @@ class Grantor(PossibleHolders):
                 self._groups_by_node.setdefault(node, []).append((group, assignment))
 
     def _assigned_to(self, node: str) -> list[GroupEpoch]:
-        """All that a probe leaves alone: whatever this node may still hold by an earlier grant."""
+        """Return the groups that the node may still hold by an earlier grant. A probe does not revoke these."""
         return [
             (group, a.epoch if a.node == node else a.previous_epoch)
             for group, a in self._groups_by_node.get(node, ())
@@ -325,7 +356,7 @@ class Grantor(PossibleHolders):
     def _classify_groups(
         self, guard: GuardRecord, keepalive: KeepAlive, now: float
     ) -> tuple[list[tuple[str, int, int]], list[GroupEpoch]]:
-        """The groups to name for this node, and those that are its own but withheld."""
+        """Return the groups to name for this node, and the groups that are assigned to it but withheld."""
         named: list[tuple[str, int, int]] = []
         withheld: list[GroupEpoch] = []
         for group, assignment in self._groups_by_node.get(keepalive.node, ()):
@@ -337,7 +368,9 @@ class Grantor(PossibleHolders):
         return named, withheld
 
     def _adopted_overrides(self, keepalive: KeepAlive, named: Set[str], now: float) -> list[GroupEpoch]:
-        """Oaths of the sender that this leader takes over: nobody else runs the group, or is about to."""
+        """Return the sender's quorum overrides that this leader adopts, as no other node runs or is starting the
+        group.
+        """
         return [
             (group, epoch)
             for group, epoch, _ in keepalive.overrides
@@ -355,7 +388,7 @@ class Grantor(PossibleHolders):
         ]
 
     def _carried_epochs(self, keepalive: KeepAlive, named: list[tuple[str, int, int]]) -> list[GroupEpoch]:
-        """What the sender still holds at the earlier epoch that its new one goes on from."""
+        """Return the groups that the sender still holds at the earlier epoch from which their new epoch continues."""
         held = dict(keepalive.held)
         carried = {group: self._assignments.groups[group].carried for group, *_ in named}
         return [(group, epoch) for group, epoch in carried.items() if epoch and held.get(group) == epoch]
@@ -363,7 +396,7 @@ class Grantor(PossibleHolders):
     def _verdict(
         self, guard: GuardRecord, keepalive: KeepAlive, group: str, assignment: GroupAssignment, now: float
     ) -> GrantVerdict:
-        """The rules of the module's text, for a group that names this node as holder or previous holder."""
+        """Apply the rules in the module docstring to a group of which this node is the holder or previous holder."""
         node = keepalive.node
         epoch = assignment.epoch if assignment.node == node else assignment.previous_epoch
         if max(guard.min_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:
@@ -395,5 +428,5 @@ class Grantor(PossibleHolders):
         return GRANTABLE if now >= grantable_at else GrantVerdict(False, grantable_at)
 
     def _may_continue(self, node: str, group: str) -> bool:
-        """Whether what is held there is named again."""
+        """Return whether a group that the node already holds may be granted to it again."""
         return self.freed_by is not FreedBy.FRESH_REPORT or self._is_absent_elsewhere(node, group)

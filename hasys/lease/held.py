@@ -1,4 +1,4 @@
-"""What a keeper knows: groups that it holds, epochs at which it may act, tokens of two nodes, the node's lease."""
+"""The state of a lease holder: held groups, usable epochs, ownership tokens and the node's lease."""
 
 from __future__ import annotations
 
@@ -10,15 +10,18 @@ from hasys.lease.rights import Right
 
 _DISTANT_PAST = float("-inf")
 _MAX_MIN_EPOCHS = 512
-"""Groups whose released epochs are remembered, the newest. Of others it is forgotten that they were given up here: one
-that is still assigned to this very node at that epoch may be started here again."""
+"""The number of groups, newest first, whose released epoch is remembered.
+
+The node forgets that it gave up older groups. It may therefore start such a group again if the group is still assigned
+to it at the same epoch.
+"""
 _MIN_EPOCHS_BYTES = 24_000
-"""Bytes of a keep-alive that released epochs may take: what is held needs its place too."""
+"""The space in a keep-alive that released epochs may use. The remainder is needed for the held groups."""
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedGroup:
-    """The agent's plan for a group, as far as the lease depends on it."""
+    """The part of the agent's plan for a group on which the lease depends."""
 
     epoch: int
     version: int
@@ -26,44 +29,47 @@ class PlannedGroup:
 
 @dataclass(frozen=True, slots=True)
 class QuorumOverride:
-    """A right at an epoch that this node gave itself, above all that it knows; it belongs to no assignment."""
+    """A right that this node gave itself, at an epoch above all that it knows. It belongs to no assignment."""
 
     epoch: int
     not_before: float
-    """Own clock: not permitted before, for grants of earlier leaders run out first."""
+    """The time on the local clock before which nothing is permitted, so that earlier leaders' grants expire first."""
     self_renewing: bool = True
-    """No leader answered since: it renews itself. False: it lives by the leader's grants."""
+    """True until a leader answers. From then on, the override depends on the leader's grants."""
 
 
 @dataclass(frozen=True, slots=True)
 class HeldGroup:
-    """A group that this node may act for, or will as soon as its plan is there."""
+    """A group that this node may act for, either now or as soon as its plan arrives."""
 
     epoch: int
     version: int
     until: float
-    """Own clock; the kernel mutes at this time."""
+    """The time on the local clock at which the kernel blocks the group's addresses."""
     permitted_version: int | None = None
-    """Version of the plan that was permitted; None: pending."""
+    """The version of the plan that was permitted, or None while the permit is pending."""
     right: Right = Right.GRANT
     override: QuorumOverride | None = None
-    """Of an oath or a takeover."""
+    """Set if the group is held by a quorum override or a takeover."""
 
 
 @dataclass(frozen=True, slots=True)
 class HolderState:
-    """What must survive a restart of the guard, but not of the machine."""
+    """The state that must survive a restart of the guard, but not a reboot of the machine."""
 
     min_epochs: Mapping[str, int]
     plans: Mapping[str, PlannedGroup]
     overrides: Mapping[str, QuorumOverride] = field(default_factory=dict)
-    """A plan of a group with an oath stands for the oath's epoch."""
+    """The quorum override of each group. The plan of such a group has the epoch of the override."""
 
 
 def restore_held_groups(
     state: HolderState, remaining: Mapping[str, float], tokens: Mapping[str, int], taken_over: Collection[str]
 ) -> dict[str, HeldGroup]:
-    """What an earlier guard left. An oath that the kernel carries no more has ended: anything may have happened."""
+    """Rebuild the held groups from the state that the previous guard left.
+
+    A quorum override that the kernel no longer carries has ended, because anything may have happened in the meantime.
+    """
     held = {}
     for group, plan in state.plans.items():
         override = state.overrides.get(group) if group in remaining else None
@@ -77,26 +83,32 @@ def restore_held_groups(
 
 
 def with_min_epoch(min_epochs: Mapping[str, int], group: str, epoch: int) -> dict[str, int]:
-    """The floors with one more, the newest last; bounded, because groups come and go for years."""
+    """Return the minimum epochs with this group's entry raised to ``epoch`` and placed last.
+
+    The result is bounded, because groups are created and deleted over many years.
+    """
     others = [(g, e) for g, e in min_epochs.items() if g != group]
     return dict([*others[-(_MAX_MIN_EPOCHS - 1) :], (group, max(epoch, min_epochs.get(group, -1)))])
 
 
 class EpochTracker:
-    """Of one node."""
+    """Tracks the epochs at which one node may still act for each group.
+
+    The minimum epoch of a group is exclusive: the node has released that epoch and acts only at higher ones.
+    """
 
     def __init__(self, node: str, min_epochs: Mapping[str, int], plans: Mapping[str, PlannedGroup]) -> None:
         self._node = node
         self.min_epochs, self.plans = dict(min_epochs), dict(plans)
         self.fencing: dict[str, int] = {}
-        """Group -> epoch that was given up, and is not released yet."""
+        """The epoch of each group that has been given up but not yet released."""
 
     def highest_closed(self, group: str) -> int:
-        """At this epoch and below nothing begins here any more."""
+        """Return the epoch at and below which nothing of the group may start on this node."""
         return max(self.min_epochs.get(group, -1), self.fencing.get(group, -1))
 
     def check(self, group: str, epoch: int) -> None:
-        """Raises :class:`StaleEpoch`."""
+        """Raise :class:`StaleEpoch` if the epoch was released, is being fenced, or is older than the plan."""
         if epoch <= self.min_epochs.get(group, -1):
             raise StaleEpoch(f"group {group}: epoch {epoch} was released on {self._node}, wait for a newer one")
         if epoch <= self.fencing.get(group, -1):
@@ -106,11 +118,11 @@ class EpochTracker:
             raise StaleEpoch(f"group {group}: epoch {epoch} is older than the plan's {plan.epoch}")
 
     def give_up(self, group: str, epoch: int) -> None:
-        """The group is to be fenced at this epoch and below."""
+        """Record that the group must be fenced at this epoch and below."""
         self.fencing[group] = max(epoch, self.fencing.get(group, -1))
 
     def on_released(self, group: str, epoch: int) -> None:
-        """Nothing of the group acts here any more at this epoch and below."""
+        """Record that nothing of the group is active on this node at this epoch or below."""
         if epoch > self.min_epochs.get(group, -1):
             self.min_epochs = with_min_epoch(self.min_epochs, group, epoch)
         if self.fencing.get(group, epoch + 1) <= epoch:
@@ -120,10 +132,10 @@ class EpochTracker:
             del self.plans[group]
 
     def reportable(self) -> tuple[tuple[str, int], ...]:
-        """The newest floors that fit into a keep-alive."""
+        """Return the newest minimum epochs that fit into a keep-alive."""
         space, entries = _MIN_EPOCHS_BYTES, []
         for group, epoch in reversed(self.min_epochs.items()):
-            space -= len(group) + 24  # quotes, brackets, commas, and an epoch as long as they get
+            space -= len(group) + 24  # quotes, brackets, commas and the longest possible epoch
             if space < 0:
                 break
             entries.append((group, epoch))
@@ -131,28 +143,31 @@ class EpochTracker:
 
 
 class OwnershipTokens:
-    """Which groups this node had last, by their epochs; beyond the machine's power (docs/decisions/0007)."""
+    """The groups that this node ran last, with their epochs. Tokens survive a power failure (docs/decisions/0007)."""
 
     def __init__(self, owned: Mapping[str, int]) -> None:
         self.owned = dict(owned)
-        """What must be on the disk."""
+        """The tokens that must be on disk."""
         self.dropping: dict[str, int] = {}
-        """On their way off the disk."""
+        """The tokens that are being removed from disk."""
 
     def acquire(self, group: str, epoch: int) -> list[Effect]:
-        """From its first effect on this node is the one that had the group last."""
+        """Acquire the token. From its first effect on, this node is the last one to have run the group."""
         if self.owned.get(group) == epoch:
             return []
         self.owned[group] = epoch
         return [TokenAcquired(group, epoch)]
 
     def drop(self, group: str) -> Effect:
-        """A leader took it back."""
+        """Start to remove a token that a leader has taken back."""
         self.dropping[group] = self.owned[group]
         return TokenDropped(group, self.owned[group])
 
     def on_removed(self, group: str, epoch: int) -> bool:
-        """It is off the disk. True when this node has no other by now."""
+        """Record that the token is no longer on disk.
+
+        Return True unless the node has acquired a newer one meanwhile.
+        """
         if self.dropping.get(group) == epoch:
             del self.dropping[group]
         if self.owned.get(group) != epoch:
@@ -162,21 +177,21 @@ class OwnershipTokens:
 
 
 class NodeLease:
-    """The node's own, which may name no group. Times are of its own clock."""
+    """The lease of the node itself, which may name no group. Times are on the local clock."""
 
     def __init__(self) -> None:
         self.until = _DISTANT_PAST
         self.epoch = 0
-        """Term of the leader that gave it."""
+        """The term of the leader that granted the lease."""
         self._reported_valid = False
 
     @property
     def next_change_at(self) -> float:
-        """When that is to be said; inf: it was."""
+        """The time at which the expiry of the lease must be reported, or infinity if it has been reported already."""
         return self.until if self._reported_valid else -_DISTANT_PAST
 
     def poll(self, now: float) -> list[Effect]:
-        """Whether it began or ended."""
+        """Return a ``LeaseChanged`` effect if the lease became valid or expired since the last call."""
         valid = self.until > now
         if valid == self._reported_valid:
             return []

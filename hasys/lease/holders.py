@@ -1,7 +1,7 @@
-"""Who may still hold a group: what this leader granted, what earlier ones did, what guards said. Pure.
+"""Determine which nodes may still hold a group, from this leader's grants, earlier grants and guard reports.
 
-Rules 2 to 5 of :mod:`hasys.lease.granting`. Whether time frees a group, or the other guard's own word alone, says the
-table of :mod:`hasys.lease.rights`.
+This module implements rules 2 to 5 of :mod:`hasys.lease.granting` and does no I/O. The table in
+:mod:`hasys.lease.rights` says whether the expiry of a grant frees a group or only a report from the other guard does.
 """
 
 from __future__ import annotations
@@ -18,53 +18,53 @@ from hasys.model.timing import Timing, with_drift
 
 _NEVER = float("inf")
 _MAX_BOOTS = 8
-"""Boots of one node whose sequence numbers are remembered."""
+"""The number of boots per node whose sequence numbers are remembered."""
 _MAX_SENT_GRANTS = 64
-"""Grants per guard whose time of sending is remembered."""
+"""The number of grants per guard whose send time is remembered."""
 
 
 @dataclass(slots=True)
 class GuardRecord:
-    """What a store was told by the guard of one node, whether it leads or not."""
+    """What one node's guard has reported to this store, whether or not the store is the leader."""
 
     slot: int
-    """Its number among the guards, for :mod:`hasys.lease.rhythm`."""
+    """The index of the guard among all guards, for :mod:`hasys.lease.rhythm`."""
     seqs: OrderedDict[str, int] = field(default_factory=OrderedDict)
-    """Boot -> newest sequence number, whatever the term: refuses copies and late ones."""
+    """The newest sequence number of each boot in any term, used to reject duplicated and delayed keep-alives."""
     min_epochs: dict[str, dict[str, int]] = field(default_factory=dict)
-    """Boot -> group -> released epoch, said in this term."""
+    """The released epochs that were reported in this term, by boot and then by group."""
     retired: set[str] = field(default_factory=set)
-    """Boots that another one replaced in this term."""
+    """The boots that a newer boot replaced in this term."""
     last: KeepAlive | None = None
-    """The newest that confirms a grant of this term."""
+    """The newest keep-alive that confirms a grant of this term."""
     last_seen: float | None = None
     held: Mapping[str, int] = field(default_factory=dict)
     confirmed_at: float | None = None
     networks_changed_at: float | None = None
-    """When its word about its networks last changed."""
+    """When the guard's report about its networks last changed."""
     overrides: Mapping[str, tuple[int, bool]] = field(default_factory=dict)
-    """Group -> (epoch, whether it renews itself) of an operator's oath, as last said to this store, leading or not."""
+    """The epoch of each group's quorum override and whether it renews itself, as last reported in any term."""
     lingering: Mapping[str, bool] = field(default_factory=dict)
-    """Groups of which something may still be there, as last said to this store -> whether they are being given up."""
+    """The groups last reported as possibly still running or mounted, each with whether it is being given up."""
     cannot_self_fence: bool = False
     reported_at: float = -_NEVER
-    """When it last said anything."""
+    """When any keep-alive from the guard last arrived."""
     reported_boot: str = ""
     bounded_overrides: dict[str, tuple[str, int]] = field(default_factory=dict)
-    """Group -> (boot, epoch) of an oath that was heard in this term to renew itself no longer."""
+    """The boot and epoch of each quorum override that was reported in this term as no longer self-renewing."""
     grant: Grant | None = None
-    """The last one made for it in this term."""
+    """The last grant issued to the guard in this term."""
     granted_t_q: float = 0.0
     sent: OrderedDict[tuple[str, int], float] = field(default_factory=OrderedDict)
-    """(Boot, sequence number of a keep-alive) -> leader's clock when a grant that echoes it was made first."""
+    """Maps a keep-alive's boot and sequence number to the time (leader's clock) of the first grant that echoed it."""
     report_sent_after: float = -_NEVER
-    """Leader's clock: its newest word in this term was said after this."""
+    """A time on the leader's clock after which the guard's newest report in this term is known to have been sent."""
 
     def min_epoch(self, boot: str, group: str) -> int:
         return self.min_epochs.get(boot, {}).get(group, -1)
 
     def reset_term(self) -> None:
-        """What was said to an earlier leader, or before this one, may be old."""
+        """Discard the reports of the previous term, because they may be out of date."""
         self.min_epochs.clear()
         self.retired.clear()
         self.last, self.held, self.grant = None, {}, None
@@ -73,7 +73,10 @@ class GuardRecord:
         self.report_sent_after = -_NEVER
 
     def accept(self, keepalive: KeepAlive, now: float) -> None:
-        """Note what counts whoever leads. Raises :class:`DatagramRefused` for one that is not newer than all before."""
+        """Record the parts of a keep-alive that apply regardless of which store is the leader.
+
+        Raise :class:`DatagramRefused` if the keep-alive is not newer than all earlier ones.
+        """
         boot = keepalive.boot
         if keepalive.seq <= self.seqs.get(boot, -1) or boot in self.retired:
             raise DatagramRefused("replayed")
@@ -87,7 +90,7 @@ class GuardRecord:
             self.seqs.popitem(last=False)
 
     def record_confirmed(self, keepalive: KeepAlive, now: float) -> None:
-        """Note what counts for the leader whose grant it confirms."""
+        """Record the parts of a keep-alive that apply only to the leader whose grant it confirms."""
         boot, last = keepalive.boot, self.last
         if last is not None and last.boot != boot:
             self.retired.add(last.boot)
@@ -106,15 +109,18 @@ class GuardRecord:
             self.report_sent_after = self.sent.get((boot, keepalive.confirmed[1]), -_NEVER)
 
     def record_grant(self, grant: Grant, boot: str, t_q: float, now: float) -> None:
-        """A grant was made for it; it may be made again for the same keep-alive."""
+        """Record a grant to this guard. Several grants may answer the same keep-alive."""
         self.grant, self.granted_t_q = grant, t_q
         self.sent.setdefault((boot, grant.seq), now)
         while len(self.sent) > _MAX_SENT_GRANTS:
             self.sent.popitem(last=False)
 
     def facts(self, now: float, since: float, opened: Mapping[str, int], *, confirming: bool) -> NodeFacts:
-        """For placement and status; ``since``: an earlier leader may have heard it until then; ``opened``: buckets that
-        may be open there, by seat."""
+        """Return the facts about this guard for placement and status.
+
+        ``since`` is the last time at which an earlier leader may have received a keep-alive from it. ``opened`` holds
+        the buckets that each farm instance may have open on the node.
+        """
         grant, last = self.grant, self.last
         remaining = self.granted_t_q + grant.ttl - now if grant and not grant.probe else 0.0
         return NodeFacts(
@@ -145,44 +151,53 @@ class GuardRecord:
 
 @dataclass(frozen=True, slots=True)
 class GrantRecord:
-    """A grant of this leader named a group for one boot of one node."""
+    """A record that a grant of this leader named a group for one boot of one node."""
 
     epoch: int
     expires_at: float
-    """Leader's clock: after this the guard's own count has ended too."""
+    """The time on the leader's clock by which the grant has also expired on the guard's clock."""
     granted: bool = True
-    """By this leader; False: only counted, from an oath that it did not keep."""
+    """False if this leader did not grant the group and only tracks a quorum override that it did not adopt."""
 
 
 class PossibleHolders:
-    """As one leader knows them."""
+    """Tracks the nodes that may hold each group, as one leader knows them."""
 
     def __init__(self, members: Sequence[str], timing: Timing, ttl_max: float, policy: str, seed_ttl: float) -> None:
         self.freed_by = RULES_BY_POLICY[policy][Right.GRANT].freed_by
-        """When a group may be given to another node."""
+        """The condition under which a group may be given to another node."""
         self.timing, self.ttl_max, self.seed_ttl = timing, max(ttl_max, timing.ttl), seed_ttl
         self.report_lifetime = LOCK_LIFETIME_TTLS * seed_ttl or timing.ttl
-        """Seconds for which a fresh word lets a node act, whatever the TTL becomes: the other waits for so long."""
+        """The seconds for which a fresh report lets a node act. The peer waits this long, even if the TTL changes."""
         self.liveness_timing = timing.relaxed_for(self.ttl_max)
-        """By which the silence of guards is judged."""
+        """The timing by which a guard is judged to be unreachable."""
         self._guards = {name: GuardRecord(place) for place, name in enumerate(members)}
         self._all_nodes = frozenset(self._guards)
-        """One set for all groups: a new leader gives it for each of them."""
+        """All node names. The set is shared because a new leader returns it for every group."""
         self._claimants: dict[str, GuardRecord] = {}
-        """Those that named an oath or leftovers last: mostly none, so a look at a group asks nobody."""
+        """The guards whose last report had a quorum override or a lingering group.
+
+        It is usually empty, so checking a group does not have to visit any guard.
+        """
         self._proof: LeadershipProof | None = None
         self._grant_records: dict[str, dict[tuple[str, str], GrantRecord]] = {}
         self._assignments = Assignments({})
         self._fenced: Mapping[str, str] = {}
 
     def add_member(self, name: str) -> None:
-        """A node that may ask for grants from now on. One that leaves is never forgotten: its last grant must end."""
+        """Add a node that may request grants from now on.
+
+        A node that leaves the cluster is never removed, because its last grant must still expire.
+        """
         self._guards.setdefault(name, GuardRecord(len(self._guards)))
         self._all_nodes |= {name}
 
     def possible_holders(self, group: str, now: float) -> frozenset[str]:
-        """Nodes that may still hold the group by a grant of this leader or, until those are over, of earlier ones: all,
-        then those on which something may linger by the record."""
+        """Return the nodes that may still hold the group by a grant of this leader or of an earlier one.
+
+        Until the grants of earlier leaders have expired, that is every node. After that, it still includes the recorded
+        former holders on which resources may linger.
+        """
         if self._proof is None:
             return self._all_nodes
         if self.freed_by is not FreedBy.EXPIRY:
@@ -207,8 +222,12 @@ class PossibleHolders:
             self._claimants.pop(node, None)
 
     def _track_overrides(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> None:
-        """An oath renewed itself until the first answer of a leader arrived. When that was nobody knows, but it was
-        before the keep-alive that says so: what it renewed is over one TTL after that was heard."""
+        """Record the expiry of each quorum override that has stopped renewing itself.
+
+        An override renews itself until the first answer from a leader arrives. That moment is unknown, but it precedes
+        the keep-alive that reports it. The last renewal has therefore expired one TTL after that keep-alive was
+        received.
+        """
         for group, epoch, self_renewing in keepalive.overrides:
             if not self_renewing and guard.bounded_overrides.get(group) != (keepalive.boot, epoch):
                 guard.bounded_overrides[group] = keepalive.boot, epoch
@@ -224,16 +243,19 @@ class PossibleHolders:
         records[node, boot] = GrantRecord(epoch, expires_at, granted=new.granted or old.granted)
 
     def _overrun(self, group: str, node: str) -> float:
-        """Seconds from ``t_q`` during which something of the group may outlive a grant on this node."""
+        """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on this node."""
         return self._assignments.groups[group].overrun_on(node) if group in self._assignments.groups else 0.0
 
     def _has_unbounded_override(self, node: str, guard: GuardRecord, group: str) -> bool:
-        """Whether the node may hold the group by an oath that no grant of any leader limits."""
+        """Return whether the node may hold the group by a quorum override that no leader's grant limits."""
         return guard.overrides.get(group, (0, False))[1] and not self._is_fenced(node, guard.reported_boot)
 
     def _fenced_boots(self, node: str) -> list[str]:
-        """Boots of its guard that ended with the machine, as an operator or a fence agent said: the recorded one, and
-        those before it, for a guard that is started again may fall silent before this leader counts its word."""
+        """Return the boots of the node's guard that an operator or a fence agent confirmed to have ended.
+
+        These are the recorded boot and all boots before it, because a restarted guard may become unreachable before
+        this leader has accepted a report from it.
+        """
         if node not in self._fenced:
             return []
         last, boots = self._fenced[node], list(self._guards[node].seqs) if node in self._guards else []
@@ -246,8 +268,11 @@ class PossibleHolders:
         return all(self._is_absent(other, group) for other in self._guards if other != node)
 
     def _is_absent(self, node: str, group: str) -> bool:
-        """The guard of this node said that it has nothing of the group, and nothing that this leader sent it since
-        can change that; or an operator swore that its machine is off."""
+        """Return whether the node is known to have nothing of the group.
+
+        Either its guard reported that, and nothing that this leader has sent since can change it, or an operator
+        confirmed that the machine is powered off.
+        """
         guard = self._guards[node]
         if node in self._fenced and (guard.last is None or self._is_fenced(node, guard.last.boot)):
             return not self._has_unbounded_override(node, guard, group)
@@ -262,15 +287,18 @@ class PossibleHolders:
             if other == node
         )
 
-    # ------------------------------------------------------------------ inside: when grants are over
+    # ------------------------------------------------------------------ Grant expiry
     def _earlier_expiry(self, overrun: float) -> float:
-        """When every grant of every earlier leader has ended."""
+        """Return the time at which all grants of all earlier leaders have expired."""
         assert self._proof is not None
         return self._proof.silent_since + with_drift(max(self.ttl_max, overrun))
 
     def _former_holders(self, group: str) -> Iterator[tuple[str, float]]:
-        """Who had the group before, and seconds that what it ran for an earlier leader may outlive its grant. 0 after a
-        release in this term, or on a machine that is off: its boot need not be known, another start has another."""
+        """Yield each former holder of the group with the seconds that its resources may outlive an earlier grant.
+
+        The value is 0 after a release in this term, and for a machine that is powered off. The boot of such a machine
+        need not be known, because a restart gets a new boot ID.
+        """
         assignment = self._assignments.groups.get(group)
         for node, epoch in assignment.previous_holders if assignment is not None else ():
             per_boot = self._guards[node].min_epochs.values() if node in self._guards else ()
@@ -278,8 +306,10 @@ class PossibleHolders:
             yield node, 0.0 if is_clear else self._overrun(group, node)
 
     def _others_expiry(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
-        """When the last grant of this leader that named the group for another node is over (-inf: none is left), or
-        an oath that this leader only counts, unless ``granted_only``."""
+        """Return when this leader's last grant of the group to another node expires, or -inf if none is left.
+
+        Quorum overrides that this leader only tracks count as well, unless ``granted_only`` is set.
+        """
         expiry = -_NEVER
         records = self._grant_records.get(group, {})
         for (other, boot), record in list(records.items()):
@@ -290,14 +320,17 @@ class PossibleHolders:
         return expiry
 
     def _has_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
-        """The guard that was granted this cannot act on it any more. A release counts from that very boot only."""
+        """Return whether the guard can no longer act on this grant. Only a release by the same boot counts."""
         guard = self._guards[node]
         frees_on_expiry = self.freed_by is FreedBy.EXPIRY or not record.granted
         ended = now >= record.expires_at if frees_on_expiry else boot in guard.retired
         return ended or guard.min_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
 
     def _lingering_until(self, node: str, group: str) -> float:
-        """Until when the last word of this guard keeps the group from others (rule 5); -inf: it said nothing of it."""
+        """Return until when this guard's last report withholds the group from other nodes (rule 5).
+
+        Return -inf if the report did not mention the group.
+        """
         guard = self._guards[node]
         if group not in guard.lingering or self._is_fenced(node, guard.reported_boot):
             return -_NEVER
@@ -308,7 +341,7 @@ class PossibleHolders:
         return max(reachable_until, guard.reported_at + with_drift(max(self.ttl_max, overrun)))
 
     def _is_released(self, node: str, group: str, assignment: GroupAssignment) -> bool:
-        """The previous holder's guard confirmed the release, or the operator swore that its machine is off."""
+        """Return whether the previous holder confirmed the release or an operator confirmed that it is powered off."""
         guard = self._guards.get(node)
         if guard is None or guard.last is None:
             return False

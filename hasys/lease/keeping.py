@@ -1,11 +1,15 @@
-"""The guard's side of grants: what this node may act for now, and what must be given up. Pure; time is passed in.
+"""The guard's side of the lease protocol: what this node may act for now, and what it must give up.
 
-The guard's shell calls :meth:`LeaseHolder.expire` at each wake-up (:meth:`LeaseHolder.next_wakeup`), :meth:`LeaseHolder.make_keepalive`
-when one is due, :meth:`LeaseHolder.on_grant` for each verified grant, and carries out the effects in the order given. Every
-method that can extend anything first gives up what ended meanwhile, so that a process which overslept never acts on
-what it believed before it slept. Source of the counting: Gray and Cheriton, "Leases" (SOSP 1989).
+This module does no I/O; the caller passes the time. The guard calls :meth:`LeaseHolder.expire` at each wake-up (see
+:meth:`LeaseHolder.next_wakeup`), :meth:`LeaseHolder.make_keepalive` when a keep-alive is due, and
+:meth:`LeaseHolder.on_grant` for each verified grant. It carries out the returned effects in order.
 
-A group is held by one :class:`~hasys.lease.rights.Right`; the table there says what extends and ends it.
+Every method that can extend a right first gives up whatever has expired, so a process that was suspended never acts on
+what it believed before the pause. The way that lease time is counted comes from Gray and Cheriton, "Leases" (SOSP
+1989).
+
+A group is held by exactly one :class:`~hasys.lease.rights.Right`. The table in that module says what extends and what
+ends each right.
 """
 
 from __future__ import annotations
@@ -42,21 +46,27 @@ from hasys.model.errors import Refused
 from hasys.model.timing import Timing, format_seconds, with_drift
 
 ISOLATION_TTLS = 10
-"""TTLs without any leader after which a node starts again what it has the token of: after a cold start, or when it
-slept. Long enough that a peer which can be heard is heard first: the operator may have moved the group meanwhile."""
+"""The number of TTLs without a leader after which a node restarts the groups whose ownership token it has.
+
+This applies after a cold start or a suspension. The wait is long enough for a reachable peer to answer first, because
+an operator may have moved the group in the meantime.
+"""
 _NEVER = float("inf")
 _CARRIED_OVER = -1
-"""The permitted version of what runs by an earlier epoch or an oath, and goes on until the new plan is there."""
+"""The permitted version of a group that keeps running from an earlier epoch or override until its new plan arrives."""
 _LATE_WAKEUP_SECONDS = 0.005
-"""Seconds of lateness at a wake-up that are worth a word in the reason."""
+"""The wake-up delay above which the reason for a revocation mentions the delay."""
 
 
 class LeaseHolder:
-    """Keeps one node's lease. ``boot`` is new for each start of the guard; ``nonce`` gives 64 unguessable bits.
+    """Holds the lease of one node.
 
-    ``restored`` is what was kept under /run; ``remaining`` says, per group, until when the kernel still carries its
-    lease (own clock). A restored plan without remaining time is given up at the first :meth:`expire`. Of two nodes:
-    ``tokens`` is what an earlier guard kept, by group its epoch, ``taken_over`` what it had taken over.
+    ``boot`` is different for each start of the guard, and ``nonce`` returns 64 unpredictable bits. ``restored`` is the
+    state that was saved under /run. ``remaining`` gives the time on the local clock until which the kernel still
+    carries each group's lease. A restored plan without remaining time is given up by the first call of :meth:`expire`.
+
+    In a two-node cluster, ``tokens`` holds the epoch of each ownership token that an earlier guard saved, and
+    ``taken_over`` lists the groups that it had taken over.
     """
 
     def __init__(
@@ -78,42 +88,43 @@ class LeaseHolder:
         self.schedule = KeepAliveSchedule(stores, timing.keepalive, nonce)
         self.rules = RULES_BY_POLICY[policy]
         self.fence_budget = timing.fence_budget
-        self.ttl = self._seed_ttl = self._renewal_ttl = (
-            timing.ttl
-        )  # the last: an oath goes on so long; leaders count it
+        self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl  # an override renews by the last; leaders rely on it
         self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
-        """Policy arbiter: this node's claims on the disk."""
+        """This node's claims on the arbiter disk (``arbiter`` policy only)."""
         self.isolation_timeout = (
             LOCK_LIFETIME_TTLS if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else ISOLATION_TTLS
         ) * timing.ttl
-        """Seconds without a leader after which what this node had last may start again."""
-        self._awake_since: float | None = None  # own clock: began to run, or overslept last
+        """The seconds without a leader after which the groups that this node ran last may start again."""
+        self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
         self._newest_grant = (-1, -1)
         self._confirmed: tuple[int, int] | None = None
         self.answered_at = -_NEVER
-        """When a leader answered last (own clock)."""
-        self.granted_groups: frozenset[str] = frozenset()  # by the newest grant
+        """The time on the local clock at which a leader last answered."""
+        self.granted_groups: frozenset[str] = frozenset()  # named by the newest grant
         self._lease = NodeLease()
         self.previous_lease_end = -_NEVER
-        """Until when the guard before this one had a lease (own clock)."""
+        """The time on the local clock until which the previous guard had a lease."""
         self._right_ends: dict[str, float] = {}
-        """Group that was given up -> when its own right ended at the latest."""
+        """The latest possible expiry of the right to each group that has been given up."""
         self._tokens = OwnershipTokens(tokens or {})
         restored = restored or HolderState({}, {})
         self.epochs = EpochTracker(node, restored.min_epochs, restored.plans)
         self._held = restore_held_groups(restored, remaining or {}, self._tokens.owned, taken_over)
         self.instances = FarmInstances()
-        self.unprobed: frozenset[str] = frozenset()  # Another machine may hold their addresses.
-        self.contested: frozenset[str] = frozenset()  # may run on a clone of this node: only an operator starts them
+        self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses
+        self.contested: frozenset[str] = frozenset()  # may run on a clone, so only an operator starts them
 
-    # ------------------------------------------------------------------ time
+    # ------------------------------------------------------------------ Time
     def next_wakeup(self, now: float) -> float:
-        """When to call :meth:`expire` and then, if due, :meth:`make_keepalive`."""
+        """Return the time at which to call :meth:`expire` and then, if one is due, :meth:`make_keepalive`."""
         ends = (held.until - self.fence_budget for held in self._held.values())
         return max(now, min(self.schedule.next_at, self._lease.next_change_at, min(ends, default=_NEVER)))
 
     def expire(self, now: float) -> list[Effect]:
-        """Give up what ends within the fence budget. The lease of an address ends in the kernel by itself."""
+        """Give up every group whose right expires within the fence budget.
+
+        The lease of an address expires in the kernel without any action.
+        """
         if self._awake_since is None:
             self._awake_since = now
         effects: list[Effect] = []
@@ -134,13 +145,19 @@ class LeaseHolder:
         self._awake_since = now
 
     def is_isolated(self, now: float) -> bool:
-        """No leader was heard for so long, awake, that what this node had last may start again."""
+        """Return whether no leader has answered for so long that the groups this node ran last may start again.
+
+        Only the time since the guard started or last missed a deadline counts.
+        """
         since = max(now if self._awake_since is None else self._awake_since, self.answered_at)
         return now - since >= self.isolation_timeout
 
-    # ------------------------------------------------------------------ keep-alives
+    # ------------------------------------------------------------------ Keep-alives
     def make_keepalive(self, now: float, health: GuardHealth = UNKNOWN_HEALTH) -> tuple[KeepAlive, tuple[str, ...]]:
-        """The next keep-alive and its stores. Read ``now`` before it is sent; call :meth:`expire` first."""
+        """Return the next keep-alive and the stores to send it to.
+
+        Call :meth:`expire` first, and read ``now`` before the keep-alive is sent.
+        """
         seq, nonce, stores = self.schedule.advance(now)
         message = KeepAlive(
             self.cluster, self.node, self.boot, seq, nonce, self._confirmed,
@@ -161,8 +178,11 @@ class LeaseHolder:
         return message, stores
 
     def self_renew(self, now: float) -> list[Effect]:
-        """Right after a keep-alive left that says what is held, with the time that was read before it: what renews
-        itself goes on for another TTL. A node that overslept does not come here: :meth:`expire` has ended it."""
+        """Extend every self-renewing right by another TTL.
+
+        Call this right after sending a keep-alive that reports the held groups, with the time that was read before
+        sending. A node that missed its deadline renews nothing, because :meth:`expire` has already ended its rights.
+        """
         effects: list[Effect] = []
         held = {group: h for group, h in self._held.items() if self.is_extended_by(h.right, ExtendedBy.SELF)}
         extended = self.extend(
@@ -178,7 +198,10 @@ class LeaseHolder:
         return effects + extended
 
     def extend(self, until: Mapping[str, float]) -> list[Effect]:
-        """Never shorter than they are; what is not permitted yet has nothing in the kernel to be extended."""
+        """Extend the given groups, but never shorten a right.
+
+        The effect omits groups that are not permitted yet, because they have nothing in the kernel to extend.
+        """
         for group, end in until.items():
             self._held[group] = replace(self._held[group], until=max(end, self._held[group].until))
         extended = {
@@ -186,9 +209,12 @@ class LeaseHolder:
         }
         return [Extend(extended)] if extended else []
 
-    # ------------------------------------------------------------------ grants
+    # ------------------------------------------------------------------ Grants
     def on_grant(self, grant: Grant, now: float) -> list[Effect]:
-        """Take a verified grant. Gives up first what ended meanwhile, then what the grant no longer names."""
+        """Process a verified grant.
+
+        First give up the groups that have expired in the meantime, and then those that the grant no longer names.
+        """
         effects = self.expire(now)
         sent = self.schedule.sent.get(grant.nonce)
         if grant.node != self.node or grant.cluster != self.cluster:
@@ -222,8 +248,11 @@ class LeaseHolder:
         self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
 
     def _carry_over(self, grant: Grant) -> list[Effect]:
-        """A leader answered: nothing renews itself beside it. Under an epoch that it gives goes on what is held here by
-        an oath, and what it keeps, for nobody had that in between."""
+        """Stop self-renewal now that a leader has answered, and move running groups to their newly granted epochs.
+
+        A group keeps running under the new epoch if it is held by a quorum override or if the grant continues its old
+        epoch, because no other node held it in between.
+        """
         effects: list[Effect] = []
         named = {group: epoch for group, epoch, _ in grant.groups}
         for group, held in list(self._held.items()):
@@ -234,8 +263,8 @@ class LeaseHolder:
             ):
                 self._held[group] = replace(held, override=replace(held.override, self_renewing=False))
                 effects.append(OverrideBounded(group, held.epoch))
-                # A follower that heard of the override would wait for this node for ever as the next leader. It may
-                # learn of the end once the last self-renewal has expired.
+                # A follower that knows of the override would wait for this node forever if it became the leader. Tell
+                # every store that the override has ended, but only after the last self-renewal has expired.
                 self.schedule.broadcast_at = held.until
             if named.get(group, -1) > held.epoch and (
                 held.override is not None or (group, held.epoch) in grant.continued
@@ -245,9 +274,11 @@ class LeaseHolder:
         return effects
 
     def _revoke_unnamed(self, grant: Grant) -> list[Effect]:
-        """What the newest grant neither names, withholds nor keeps is not ours any more. One that keeps an oath and
-        withholds the epoch that replaces it may arrive behind the one that names that epoch: both were made from the
-        same version."""
+        """Give up the groups that the newest grant does not name, withhold or continue.
+
+        A grant that continues a quorum override and withholds the epoch that replaces it may arrive after the grant
+        that names that epoch, because both were built from the same version of the assignments.
+        """
         own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
         return [
             self._give_up(group, f"revoked by {grant.leader} in term {grant.term}")
@@ -257,6 +288,7 @@ class LeaseHolder:
         ]
 
     def _accept_groups(self, grant: Grant, until: float, now: float) -> list[Effect]:
+        """Hold, permit or extend the groups that the grant names or continues."""
         effects: list[Effect] = []
         extended: dict[str, float] = {}
         for group, epoch, version in grant.groups:
@@ -264,7 +296,7 @@ class LeaseHolder:
                 continue
             held = self._held.get(group)
             if held is None or held.epoch != epoch:
-                self.schedule.expedite(now)  # a holder that reports is asked to stop in order, another one is revoked
+                self.schedule.expedite(now)  # only a reported holder may stop gracefully
                 held = HeldGroup(
                     epoch, version, held.until if held else until, held.permitted_version if held else None
                 )
@@ -279,7 +311,10 @@ class LeaseHolder:
         return effects + self.extend(extended)
 
     def _drop_tokens(self, grant: Grant) -> list[Effect]:
-        """Tokens of groups that this leader neither names nor withholds; what may still run is fenced first."""
+        """Drop the ownership tokens of groups that this leader does not name, withhold or continue.
+
+        A group that may still be running is fenced first.
+        """
         own = {group for group, *_ in grant.groups} | {group for group, _ in (*grant.withheld, *grant.continued)}
         effects: list[Effect] = []
         for group, epoch in self._tokens.owned.items():
@@ -295,7 +330,10 @@ class LeaseHolder:
         return effects
 
     def _permit(self, group: str, now: float) -> list[Effect]:
-        """If its plan is there. An oath permits whatever version the agent planned: there is no leader to name one."""
+        """Permit the group if its plan has arrived.
+
+        A quorum override permits any version that the agent planned, because there is no leader to name one.
+        """
         held, plan = self._held[group], self.epochs.plans.get(group)
         if (
             plan is None
@@ -321,11 +359,13 @@ class LeaseHolder:
         self.epochs.give_up(group, held.epoch)
         return Revoke(group, held.epoch, reason)
 
-    # ------------------------------------------------------------------ the agent's side
+    # ------------------------------------------------------------------ Requests from the agent
     def register_plan(self, group: str, epoch: int, version: int, now: float) -> tuple[str, list[Effect]]:
-        """Note a plan that is already durable; ``permit_state`` or ``pending``, and effects to carry out.
+        """Register a plan that is already durable.
 
-        Raises :class:`StaleEpoch`, and then there are no effects.
+        Return ``permit_state`` or ``pending``, and the effects to carry out.
+
+        Raise :class:`StaleEpoch`, without any effect, if the epoch is stale.
         """
         self.epochs.check(group, epoch)
         effects = self.expire(now)
@@ -335,7 +375,10 @@ class LeaseHolder:
         return self._current_state(group, epoch, now), effects
 
     def permit_state(self, group: str, epoch: int, now: float) -> str:
-        """``permit_state`` or ``pending``, asked right before an effect. Raises :class:`StaleEpoch`."""
+        """Return ``permit_state`` or ``pending`` for an action that is about to start.
+
+        May raise :class:`StaleEpoch`.
+        """
         self.epochs.check(group, epoch)
         return self._current_state(group, epoch, now)
 
@@ -346,17 +389,18 @@ class LeaseHolder:
         return "permitted" if plan.epoch == epoch and held.permitted_version == plan.version else "pending"
 
     def give_up(self, group: str, reason: str) -> list[Effect]:
-        """Revoke one group: its gate failed, or its end was missed."""
+        """Revoke one group, for example because its address filter failed or its deadline was missed."""
         return [self._give_up(group, reason)] if group in self._held else []
 
     def give_up_all(self, reason: str) -> list[Effect]:
-        """Revoke everything held: the agent stayed away, the gate is broken."""
+        """Revoke every held group, for example because the agent is gone or the address filter is broken."""
         return [self._give_up(group, reason) for group in list(self._held)]
 
     def on_released(self, group: str, epoch: int, now: float) -> list[Effect]:
-        """Nothing of the group acts here any more, and that is durable: never again at this epoch or a lower one.
+        """Record that the group has stopped on this node and will never run here at this epoch or a lower one.
 
-        Told to every store at once. Returns the effects for a newer epoch that waited for this.
+        The caller must have persisted this. Every store is notified immediately. Return the effects for a newer epoch
+        that was waiting for the release.
         """
         self.epochs.on_released(group, epoch)
         if group not in self.epochs.fencing:
@@ -366,19 +410,23 @@ class LeaseHolder:
         self.schedule.broadcast_now(now)
         return self._permit(group, now) if group in self._held else []
 
-    # ------------------------------------------------------------------ without a majority
+    # ------------------------------------------------------------------ Operation without a majority
     def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
-        """Hold a group by an operator's oath, at an epoch of this node's own. The caller makes the oath durable.
+        """Hold a group by an operator's quorum override, at an epoch that this node chose.
 
-        Never while a leader answers. Nothing is permitted before every grant of earlier leaders has ended, so that a
-        node that serves without a majority has given up by then. Raises ``Refused`` and :class:`StaleEpoch`.
+        The caller persists the override. Nothing is permitted until all grants of earlier leaders have expired, so that
+        any node that was serving without a majority has given up by then. Raise ``Refused`` while a leader answers, and
+        :class:`StaleEpoch` for a stale epoch.
         """
         return self._begin_override(
             group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.OVERRIDE, now + self.ttl, now
         )
 
     def take_over(self, group: str, epoch: int, now: float) -> QuorumOverride:
-        """The same by the policy of two nodes: no operator asked. Raises as :meth:`start_override` does."""
+        """Hold a group as :meth:`start_override` does, but by the two-node policy instead of an operator's request.
+
+        Raise the same errors as :meth:`start_override`.
+        """
         if not self.is_extended_by(Right.TAKEOVER, ExtendedBy.LOCK):
             return self._begin_override(
                 group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.TAKEOVER, now + self.ttl, now
@@ -386,9 +434,8 @@ class LeaseHolder:
         until = self.claim_table.valid_until(group)
         if until - self.fence_budget <= now:
             raise Refused(f"group {group}: its lock on the arbiter's disk is not here")
-        return self._begin_override(
-            group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now
-        )  # the lock has waited for everything
+        # the lock has already waited
+        return self._begin_override(group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now)
 
     def _begin_override(
         self, group: str, override: QuorumOverride, right: Right, until: float, now: float
@@ -404,11 +451,11 @@ class LeaseHolder:
         return override
 
     def cancel_override(self, group: str) -> None:
-        """The oath of a moment ago could not be made durable: nothing was said or done by it."""
+        """Undo a quorum override that could not be persisted. Nothing has been reported or started under it yet."""
         del self._held[group]
 
     def _resume(self, group: str, now: float) -> list[Effect]:
-        """Start again what this node has the token of."""
+        """Restart a group whose ownership token this node has."""
         plan = self.epochs.plans.get(group)
         until = (
             self.claim_table.valid_until(group) if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else now + self.ttl
@@ -426,50 +473,55 @@ class LeaseHolder:
         return self._permit(group, now)
 
     def on_token_removed(self, group: str, epoch: int, now: float) -> None:
-        """The token of this epoch is off the disk for good. Told to every store at once."""
+        """Record that the token of this epoch has been durably deleted, and notify every store immediately."""
         if self._tokens.on_removed(group, epoch):
             self.schedule.broadcast_now(now)
             held = self._held.get(group)
-            if held is not None and held.right is Right.TOKEN:  # a leader named it again meanwhile
+            if held is not None and held.right is Right.TOKEN:  # a leader granted the group again meanwhile
                 self._held[group] = replace(held, right=Right.GRANT)
         if group not in self._tokens.owned:
             self.claim_table.drop(group)
 
-    # ------------------------------------------------------------------ what others may know
+    # ------------------------------------------------------------------ Queries
     def is_extended_by(self, right: Right, source: ExtendedBy) -> bool:
-        """Whether this extends such a right here."""
+        """Return whether ``source`` extends ``right`` under this node's policy."""
         return right in self.rules and source in self.rules[right].extended_by
 
     def is_busy(self, group: str) -> bool:
-        """The group is held here, or on its way in or out."""
+        """Return whether the group is held or being fenced here, or its ownership token is being removed."""
         return any(group in groups for groups in (self._held, self.epochs.fencing, self._tokens.dropping))
 
     def tokens(self) -> Mapping[str, int]:
-        """What must be on the disk."""
+        """Return the ownership tokens that must be on disk."""
         return dict(self._tokens.owned)
 
     def waiting_tokens(self) -> list[str]:
-        """Return the groups whose token is here and that are neither running nor being given up."""
+        """Return the groups whose ownership token is here and that are neither running nor being given up."""
         running = {group for group, h in self._held.items() if h.permitted_version is not None}
         return sorted(self._tokens.owned.keys() - running - self.epochs.fencing.keys() - self._tokens.dropping.keys())
 
     def overrides(self) -> Mapping[str, QuorumOverride]:
-        """Groups that are held at an epoch of this node's own."""
+        """Return the groups that are held at an epoch that this node chose itself."""
         return {group: held.override for group, held in self._held.items() if held.override is not None}
 
     def holdings(self) -> Mapping[str, HeldGroup]:
-        """What this node may act for now, or will."""
+        """Return the groups that this node may act for, either now or as soon as their plan arrives."""
         return dict(self._held)
 
     def is_carried_over(self, group: str) -> bool:
-        """What runs was permitted at an earlier epoch of this node, or under an oath, until the new plan is there."""
+        """Return whether the group keeps running from an earlier epoch or a quorum override until its new plan
+        arrives.
+        """
         held = self._held.get(group)
         return held is not None and held.permitted_version == _CARRIED_OVER
 
     def last_right_end(self, group: str) -> float:
-        """When every right to run a group that is given up here has ended; others count from then (own clock)."""
+        """Return the time on the local clock by which every right to run a group that was given up has expired.
+
+        Other nodes count their wait from that moment.
+        """
         return max(self._lease.until, self.previous_lease_end, self._right_ends.get(group, -_NEVER))
 
     def lease_status(self, now: float) -> tuple[bool, float, int]:
-        """(valid, seconds remaining, epoch) of the node's lease."""
+        """Return whether the node's lease is valid, the seconds that remain, and its epoch."""
         return self._lease.until > now, max(0.0, self._lease.until - now), self._lease.epoch

@@ -1,12 +1,13 @@
-"""Which stores answer a guard, over which network, with small packets and with the largest: questions and echoes.
+"""The datagrams that test which stores answer a guard, on which network, with small and with full-size packets.
 
-Beside the keep-alives, so that nothing of them depends on it. A guard asks every store of another machine; the store
-sends the question back, as long as it came. Each question tells which others went unanswered: so a store that hears a
-guard knows what that guard does not hear, its own leader's silence included. This is for placement, names and messages;
-nothing here gives or takes authority.
+Probes are separate from keep-alives, so leases do not depend on them. A guard probes every store on another machine,
+and the store sends a reply of the same length. Each request lists the paths on which requests went unanswered. Any
+store that the guard can reach therefore knows which stores it cannot reach, including the leader. The results serve
+placement, names and messages; they never give or take away a right.
 
-Layout, big endian: magic ``HSP1``, kind, length of the node's name, tag of the cluster id (8 bytes), number, name, JSON
-body, spaces up to the wanted length, HMAC-SHA256 cut to 16 bytes over all before it.
+The layout is big-endian: the magic ``HSP1``, the kind, the length of the node name, the tag of the cluster ID (8
+bytes), the number, the name, the JSON body, spaces up to the requested length, and an HMAC-SHA256 of all preceding
+bytes, truncated to 16 bytes.
 """
 
 from __future__ import annotations
@@ -23,22 +24,22 @@ MAGIC = b"HSP1"
 _HEADER = struct.Struct(">4sBB8sQ")
 _REQUEST, _REPLY = 1, 2
 _MAX_LOST_PATHS = 256
-"""Unanswered questions that are told."""
+"""The maximum number of unanswered paths that one request reports."""
 
 
 class NetworkPath(NamedTuple):
-    """To a store of another machine, as one guard goes."""
+    """A path from one guard to a store on another machine."""
 
     store: str
     network: int
-    """Place of the address in the store's list."""
+    """The index of the address in the store's address list."""
     large: bool = False
-    """With a packet as long as the network is said to carry."""
+    """Whether the probe uses the largest packet that the network claims to carry."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeRequest:
-    """Asked on one way; ``lost``: the ways on which the last questions had no answer."""
+    """A probe on one path. ``lost`` lists the paths on which the most recent probes went unanswered."""
 
     node: str
     number: int
@@ -48,7 +49,7 @@ class ProbeRequest:
 
 @dataclass(frozen=True, slots=True)
 class ProbeReply:
-    """The answer to the question with that number."""
+    """The reply to the request with the same number."""
 
     node: str
     number: int
@@ -56,7 +57,7 @@ class ProbeReply:
 
 
 def encode(message: ProbeRequest | ProbeReply, cluster: str, key: bytes, length: int = 0) -> bytes:
-    """The datagram, at least ``length`` bytes long."""
+    """Return the signed datagram, padded to at least ``length`` bytes."""
     lost = [sorted(message.lost)[:_MAX_LOST_PATHS]] if isinstance(message, ProbeRequest) else []
     kind = _REQUEST if lost else _REPLY
     name = message.node.encode()
@@ -67,7 +68,7 @@ def encode(message: ProbeRequest | ProbeReply, cluster: str, key: bytes, length:
 
 
 def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> ProbeRequest | ProbeReply:
-    """The message, verified. Raises :class:`DatagramRefused` and nothing else, whatever the bytes are."""
+    """Verify and decode a datagram. Raise only :class:`DatagramRefused`, whatever the input is."""
     if len(datagram) > MAX_DATAGRAM_BYTES or len(datagram) < _HEADER.size + 1 + MAC_LENGTH or datagram[:4] != MAGIC:
         raise DatagramRefused("not-ours")
     _, kind, length, tag, number = _HEADER.unpack_from(datagram)
@@ -86,7 +87,7 @@ def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None])
 
 
 def _parse_path(raw: object) -> NetworkPath:
-    """Raises ValueError."""
+    """Parse a network path from JSON. Raise ``ValueError`` if it is malformed."""
     if isinstance(raw, list) and [type(part) for part in raw] == [str, int, bool]:
         store, network, large = raw
         if len(store) <= 255 and store.isprintable() and 0 <= network < 256:

@@ -1,4 +1,4 @@
-"""Reads the JSON of lease datagrams strictly: exact lengths, exact types, bounded numbers."""
+"""Strict decoding of the JSON in lease datagrams, with exact lengths, exact types and bounded numbers."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from hasys.model.errors import Refused
 from hasys.model.networks import FaultLevel, InterfaceFault
 
 MAX_TEXT_CHARS = 1_000
-"""Characters."""
+"""The maximum length of a string in a datagram."""
 MICROS_PER_SECOND = 1_000_000
-"""Times are told in microseconds."""
+"""Datagrams carry durations in microseconds."""
 _MAX_GROUPS = 2_000
 
 
 class DatagramRefused(Refused):
-    """The only way a datagram fails. ``reason`` is one of a few words and is what gets counted."""
+    """The only error that a bad datagram causes.
+
+    ``reason`` is one of a few fixed keywords and is used as a counter key.
+    """
 
     def __init__(self, reason: str, detail: str = "") -> None:
         super().__init__(f"lease datagram refused: {reason}{': ' if detail else ''}{detail}")
@@ -25,13 +28,13 @@ class DatagramRefused(Refused):
 
 
 class JsonDecoder:
-    """Each of these returns a value, or raises :class:`DatagramRefused`."""
+    """Validates JSON values. Each method returns the decoded value or raises :class:`DatagramRefused`."""
 
     def refuse(self, detail: str) -> NoReturn:
         raise DatagramRefused("malformed", detail)
 
     def fixed_list(self, value: object, count: int, *defaults: object) -> list[Any]:
-        """So many values; ``defaults``: the last ones, where they may be left out."""
+        """Return a list of exactly ``count`` values. ``defaults`` supplies the trailing values that may be omitted."""
         omitted = count - len(value) if isinstance(value, list) else -1
         if not isinstance(value, list) or not 0 <= omitted <= len(defaults):
             self.refuse(f"expected {count} values")
@@ -43,7 +46,7 @@ class JsonDecoder:
         return value
 
     def rows(self, value: object, *columns: Callable[[object], Any]) -> tuple[Any, ...]:
-        """A list of groups, each with its name and these."""
+        """Decode a list of rows, each of which has a group name followed by one value per decoder in ``columns``."""
         rows = []
         for entry in self.bounded_list(value):
             group, *values = self.fixed_list(entry, 1 + len(columns))

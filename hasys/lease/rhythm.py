@@ -1,9 +1,12 @@
-"""Keep-alives that arrive while the leader is awake for its heartbeats.
+"""Time keep-alives so that they arrive while the leader is awake for its heartbeats.
 
-On a quiet machine a message costs the waking up: the processor's caches belong to others by then. A leader whose guards
-ask just before a round of heartbeats leaves wakes up once for both. It leads them there by the period that each grant
-carries, which is never longer than that of the timings, so no promise depends on it. Before and not after: after it a
-grant would rest on that round or on the one before, as its answers come a little sooner or later.
+On an idle machine, most of the cost of a message is the wake-up, because the CPU caches have gone cold. If the guards
+send their keep-alives just before a heartbeat round, the leader wakes once for both. The leader steers each guard
+toward that moment with the period that every grant carries. The period never exceeds the configured one, so no
+guarantee depends on the alignment.
+
+The target is before the round and not after it. After the round, a grant would rest on either that round or the
+previous one, depending on small differences in when the acknowledgements arrive.
 """
 
 from __future__ import annotations
@@ -11,19 +14,20 @@ from __future__ import annotations
 from hasys.model.timing import Timing
 
 _MIN_HEARTBEAT_RATIO = 0.9
-"""Least part of a keep-alive period that the heartbeat period must be: with other timings more would be sent."""
+"""The smallest ratio of heartbeat period to keep-alive period that is aligned. Below it, alignment adds traffic."""
 _MIN_PERIOD_RATIO = 0.7
-"""Least part of a period that a guard is told, while it is led to its place."""
+"""The shortest period, as a fraction of the configured one, that a guard is given while it moves to its slot."""
 _LEAD_SECONDS, _SPACING_SECONDS = 0.003, 0.001
-"""Seconds before the round for the first guard, and between two of them."""
+"""How long before the round the first guard sends, and the gap between two guards."""
 _SLOTS = 100
-"""Places; with more guards some share one."""
+"""The number of time slots. If there are more guards, some of them share a slot."""
 
 
 def aligned_period(timing: Timing, since_round: float, slot: int) -> float:
-    """Seconds until the next keep-alive of a guard that asks ``since_round`` seconds after one of the leader's rounds.
+    """Return the seconds until the next keep-alive of a guard, which is at most ``timing.keepalive``.
 
-    ``slot`` is its number among the guards. At most ``timing.keepalive``.
+    The guard's current keep-alive arrived ``since_round`` seconds after a heartbeat round. ``slot`` is the index of the
+    guard among all guards.
     """
     heartbeat = timing.heartbeat
     if not _MIN_HEARTBEAT_RATIO * timing.keepalive <= heartbeat <= timing.keepalive:

@@ -1,8 +1,9 @@
-"""By what right a node acts for a group: who gives it, what extends it, what ends it, for each policy. The only place.
+"""The rights by which a node acts for a group, and what gives, extends and ends each right under each policy.
 
-:class:`hasys.lease.keeping.LeaseHolder` (guard) and :class:`hasys.lease.granting.Grantor` (leader) read this table, the page
-docs/reference/rights.md is made from it, and the simulations check that nothing beside it ever occurs. Why it is safe:
-docs/decisions/0002 (grants), 0005 (oaths), 0007 (tokens), 0011 and 0012 (takeovers).
+This table is the single source of these rules. :class:`hasys.lease.keeping.LeaseHolder` (in the guard) and
+:class:`hasys.lease.granting.Grantor` (in the leader) read it, docs/reference/rights.md is generated from it, and the
+simulations check that nothing outside it ever happens. The safety arguments are in docs/decisions: 0002 (grants), 0005
+(quorum overrides), 0007 (ownership tokens), and 0011 and 0012 (takeovers).
 """
 
 from __future__ import annotations
@@ -14,22 +15,25 @@ from enum import Enum, Flag, auto
 from hasys.config import ALONE_ALLOWED, ARBITER, SAFE
 
 LOCK_LIFETIME_TTLS = 5
-"""Policy arbiter: TTLs for which a node acts on what it read on the disk, and after which a still block is nobody's."""
+"""The lifetime of an arbiter lock, in TTLs.
+
+A node acts on what it read from the disk for this long, and a block that is unchanged for this long is abandoned.
+"""
 MAJORITY = ""
-"""Three voters or more have no policy to choose."""
+"""The policy of a cluster with three or more voters, which has no two-node policy to choose."""
 
 
 class Right(Enum):
-    """The value is its name in the docs."""
+    """The basis on which a node acts for a group. Each value is the name that the documentation uses."""
 
     GRANT = "grant"
-    TOKEN = "token"  # noqa: S105 (no password)
+    TOKEN = "token"  # noqa: S105  # not a password
     OVERRIDE = "oath"
     TAKEOVER = "takeover"
 
 
 class ExtendedBy(Flag):
-    """What extends a right."""
+    """The events that extend a right."""
 
     GRANTS = auto()
     SELF = auto()
@@ -44,21 +48,24 @@ EXTENSION_DESCRIPTIONS = {
 
 
 class OnExpiry(Enum):
-    """What happens when its time is over."""
+    """What happens when a right expires."""
 
     FENCE = "the group is fenced"
     BLOCK = "the kernel mutes it; nothing is stopped, for nobody else may have it"
 
 
 class OnProbe(Enum):
-    """What the answer of a leader that has not heard everybody yet does to it."""
+    """How a right is affected by a probe, which is the answer of a leader that is not yet ready to grant."""
 
     REVOKE = "ends it, unless the probe leaves it to this node"
     IGNORE = "changes nothing"
 
 
 class FreedBy(Enum):
-    """When a leader may give the group to another node, beside an operator's word that the machine is off."""
+    """When a leader may give the group to another node.
+
+    An operator's confirmation that the machine is powered off always frees the group as well.
+    """
 
     EXPIRY = "it was released, or the last grant is over for certain"
     REPORT = "its guard said that it has nothing of the group"
@@ -67,7 +74,7 @@ class FreedBy(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RightRule:
-    """One right under one policy."""
+    """The behavior of one right under one policy."""
 
     given_by: str
     extended_by: ExtendedBy
@@ -82,7 +89,7 @@ _OVERRIDE_SOURCE = "an operator swears that no majority exists elsewhere"
 
 
 def _policy_rules(freed_by: FreedBy, **others: RightRule) -> Mapping[Right, RightRule]:
-    """Grants and oaths are alike everywhere, but for what frees them."""
+    """Return the rules of one policy. Grants and quorum overrides differ between policies only in ``freed_by``."""
     return {
         Right.GRANT: RightRule(_GRANT_SOURCE, ExtendedBy.GRANTS, OnExpiry.FENCE, OnProbe.REVOKE, freed_by),
         Right.OVERRIDE: RightRule(
@@ -118,5 +125,5 @@ RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
 
 
 def policy_wire_name(policy: str) -> str:
-    """A policy as keep-alives name it; the first one had no name there."""
+    """Return the name of a policy in keep-alives. ``safe`` is sent as "" because the first policy had no name there."""
     return "" if policy == SAFE else policy

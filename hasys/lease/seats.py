@@ -1,7 +1,8 @@
-"""The node's side of farms: which buckets of its seats are open. Pure.
+"""The node's side of farms: which buckets of its farm instances are open. This module does no I/O.
 
-A bucket is open when the newest grant names it and the application works. Closing needs no permission; what was closed
-opens again by a newer grant alone, so a keep-alive tells all that the grants which it confirms can still open.
+A bucket is open when the newest grant names it and the application is ready. Closing a bucket needs no permission, but
+only a newer grant can reopen it. A keep-alive therefore reports every bucket that the grants it confirms can still
+open.
 """
 
 from __future__ import annotations
@@ -17,25 +18,28 @@ _ALL_BUCKETS = (ALL_BUCKETS, ALL_BUCKETS)
 
 
 class FarmInstances:
-    """Of one keeper. A seat is known from the agent's first word about it until it is given up."""
+    """The farm instances of one lease holder.
+
+    An instance is tracked from the agent's first report about it until it is given up.
+    """
 
     def __init__(self) -> None:
         self.share_seq = 0
-        """Number of the newest grant of buckets in the newest term."""
+        """The share sequence number of the newest grant of buckets in the newest term."""
         self._term = 0
         self._ready: dict[str, bool] = {}
         self._granted: dict[str, tuple[int, int]] = {}
-        """Seat -> what may be open, and what of that is whole."""
+        """The buckets that each instance may have open, and the exclusive ones among them."""
         self._open: dict[str, int] = {}
-        """As the kernel has it."""
+        """The buckets that are open in the kernel."""
         self._draining: dict[str, int] = {}
 
     def __bool__(self) -> bool:
-        """Whether there is anything to tell."""
+        """Return whether there is anything to report in a keep-alive."""
         return bool(self._ready or self._open or self.share_seq)
 
     def on_grant(self, grant: Grant) -> tuple[list[SetBuckets], list[SetBuckets]]:
-        """What to close, before anything is extended, and what to open after it."""
+        """Return the effects that close buckets before the lease is extended, and those that open buckets after it."""
         if grant.term > self._term:
             self._term, self.share_seq = grant.term, 0
         if grant.share_seq <= self.share_seq:
@@ -57,7 +61,10 @@ class FarmInstances:
         return closing, opening
 
     def set_ready(self, instance: str, *, ready: bool) -> list[SetBuckets]:
-        """The application works, or no longer. Raises ``Refused``."""
+        """Record whether the application is ready, and return the effects that close its buckets if it is not.
+
+        Raise ``Refused`` if the node already serves the maximum number of farms.
+        """
         if instance not in self._ready and len(self._ready) >= MAX_INSTANCES_PER_NODE:
             raise Refused(f"group {instance}: a node serves at most {MAX_INSTANCES_PER_NODE} farms")
         self._ready[instance] = ready
@@ -67,40 +74,46 @@ class FarmInstances:
         return [SetBuckets(instance, 0, 0)] if self._open.get(instance) else []
 
     def take_all(self, instance: str) -> list[SetBuckets]:
-        """No other node serves the farm, and no leader is there to say so."""
+        """Open every bucket, because no other node serves the farm and there is no leader to grant them."""
         if not self.is_ready(instance) or self._granted.get(instance) == _ALL_BUCKETS:
             return []
         self._granted[instance] = _ALL_BUCKETS
         return [SetBuckets(instance, *_ALL_BUCKETS)]
 
     def adopt(self, instance: str, owned: int) -> None:
-        """An earlier guard left it open, and it may stay so: the lease runs, and its agent was well."""
+        """Adopt the buckets that the previous guard left open.
+
+        They may stay open because the lease is still valid and the agent was healthy.
+        """
         self._ready[instance], self._granted[instance], self._open[instance] = True, (owned, 0), owned
 
     def is_ready(self, instance: str) -> bool:
         return self._ready.get(instance, False)
 
     def give_up(self, instance: str) -> None:
-        """It is given up here: nothing of it may open again."""
+        """Give the instance up, so that none of its buckets can open again."""
         self._ready.pop(instance, None)
         self._granted.pop(instance, None)
 
     def allowed_buckets(self, instance: str) -> tuple[int, int]:
-        """What may be open now, and what of it is whole."""
+        """Return the buckets that may be open now, and the exclusive ones among them."""
         return self._granted.get(instance, _NO_BUCKETS)
 
     def record_open(self, instance: str, owned: int, draining: int) -> None:
-        """The kernel has it so; ``draining``: given away while clients had connections here."""
+        """Record the buckets that are open in the kernel.
+
+        ``draining`` holds the buckets that were given away while clients still had connections on this node.
+        """
         self._open[instance], self._draining[instance] = owned, draining
         if not owned and instance not in self._ready:
             del self._open[instance], self._draining[instance]
 
     def open_buckets(self) -> dict[str, int]:
-        """Seat -> its buckets, as the kernel has them."""
+        """Return the buckets of each instance that are open in the kernel."""
         return {instance: self._open.get(instance, 0) for instance in {**self._ready, **self._open}}
 
     def report(self) -> tuple[InstanceReport, ...]:
-        """For a keep-alive."""
+        """Return the state of each instance for a keep-alive."""
         return tuple(
             (
                 instance,

@@ -1,8 +1,9 @@
-"""Lease datagrams: keep-alives (guard to stores), grants and hints (store to guard).
+"""The wire format of lease datagrams: keep-alives from guard to store, and grants and hints from store to guard.
 
-Layout, big endian: magic ``HSL``, format 2, kind, length of the node's name, tag of the cluster id (8 bytes), sequence
-number, nonce, name, JSON body, HMAC-SHA256 cut to 16 bytes over all before it. Everything that decides whether a
-datagram is worth parsing stands in the fixed header; the body is parsed only after the HMAC was right.
+The layout is big-endian: the magic ``HSL``, the format version 2, the kind, the length of the node name, the tag of the
+cluster ID (8 bytes), the sequence number, the nonce, the name, the JSON body, and an HMAC-SHA256 of all preceding
+bytes, truncated to 16 bytes. The fixed header has everything needed to decide whether a datagram is worth parsing. The
+body is parsed only after the HMAC has been verified.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from hasys.model.errors import Refused
 from hasys.model.networks import InterfaceFault
 
 MAX_DATAGRAM_BYTES = 60_000
-"""Bytes; longer datagrams are refused before anything is read."""
+"""Longer datagrams are refused before any parsing."""
 MAC_LENGTH = 16
 _HEADER = struct.Struct(">3sBBB8sQQ")
 _MAGIC, _FORMAT = b"HSL", 2
@@ -34,39 +35,42 @@ _MAX_NETWORKS = 32
 _NO_FARMS: list[Any] = [0, []]
 
 GroupEpoch = tuple[str, int]
-"""(group, epoch)"""
+"""A group name and an epoch."""
 InstanceReport = tuple[str, int, int, bool]
-"""(seat of a farm, its open buckets, those given away while clients had connections, whether its application works)"""
+"""A farm instance, its open buckets, its draining buckets, and whether its application is ready.
+
+A bucket is draining if it was given away while clients had connections.
+"""
 BucketShare = tuple[str, int, int]
-"""(seat of a farm, buckets that it may open, those of them that no other living node has connections of)"""
+"""A farm instance, the buckets that it may open, and those of them in which no other live node has connections."""
 
 
 DISK_FAILURE_PREFIX = "disk: "
-"""How the note begins that a store leaves for its guard when it ended because its disk takes no writes."""
+"""The prefix of the message that a store leaves for its guard when it exits because its disk rejects writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuardHealth:
-    """What a guard says about itself; for display and placement, never for authority."""
+    """A guard's report on its own health. It is used for display and placement, and never confers a right."""
 
     armed: bool = True
-    """The gate and what else fencing needs are in place."""
+    """Whether the address filter and everything else that fencing needs are in place."""
     watchdog: str = "none"
     lag: float = 0.0
-    """Seconds by which the guard woke late, worst of the last minute."""
+    """The guard's worst wake-up delay in the last minute, in seconds."""
     agent_connected: bool = False
-    """The agent is connected."""
+    """Whether the agent is connected."""
     version: str = ""
     message: str = ""
-    """Why it is not armed, or why it last fenced."""
+    """Why the guard is not armed, or why it last fenced."""
     networks: tuple[InterfaceFault, ...] = ()
-    """Interfaces that are not well, as the agent told."""
+    """The unhealthy interfaces, as the agent reported them."""
     disk_failed: bool = False
-    """The store ended because its disk takes no writes; ``message`` has its words."""
+    """Whether the store exited because its disk rejects writes. ``message`` then has the store's explanation."""
 
     @property
     def watchdog_timeout(self) -> float:
-        """Seconds of the armed watchdog, which is told as ``NAME 10s``; 0 for ``none``."""
+        """The timeout of the armed watchdog in seconds, parsed from the form ``NAME 10s``. It is 0 for ``none``."""
         timeout = self.watchdog.rpartition(" ")[2]
         try:
             return max(0.0, float(timeout.removesuffix("s"))) if timeout.endswith("s") else 0.0
@@ -75,109 +79,138 @@ class GuardHealth:
 
 
 UNKNOWN_HEALTH = GuardHealth(armed=False)
-"""Of a guard that said nothing yet."""
+"""The health of a guard that has not reported yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeepAlive:
-    """ "I am here, this is what I hold, this is what I let go of." """
+    """A guard's periodic report that it is alive, which groups it holds, and which it has released."""
 
     cluster: str
     node: str
     boot: str
-    """New for each start of the guard: orders ``seq``, and binds ``released`` to the guard that promised it."""
+    """An ID that changes with each start of the guard. It scopes ``seq`` and ties ``released`` to that guard."""
     seq: int
-    """Grows by one with each keep-alive of this boot."""
+    """The sequence number, which increases by one with each keep-alive of this boot."""
     nonce: int
-    """64 random bits; a grant that echoes them is counted from before this keep-alive was sent."""
+    """64 random bits. A grant that echoes them is counted from just before this keep-alive was sent."""
     confirmed: tuple[int, int] | None
-    """Newest grant received: (term, sequence number it echoed)."""
+    """The term of the newest grant received, and the sequence number that it echoed."""
     confirmed_age: float | None
-    """Seconds, on the guard's clock, since that grant arrived."""
+    """The seconds on the guard's clock since that grant arrived."""
     held: tuple[GroupEpoch, ...] = ()
-    """Named by a grant that had not ended when this was sent."""
+    """The groups named by a grant that was still valid when this keep-alive was sent."""
     released: tuple[GroupEpoch, ...] = ()
-    """Floors: this guard never acts again for the group at this epoch or a lower one. Durable before it is said."""
+    """The minimum epochs. This guard never again acts for a group at the given epoch or a lower one.
+
+    Each entry is persisted before it is reported.
+    """
     health: GuardHealth = UNKNOWN_HEALTH
     overrides: tuple[tuple[str, int, bool], ...] = ()
-    """Held by an operator's oath, not by a grant (docs/decisions/0005): (group, epoch that no leader gave, whether it
-    still renews itself because no leader has answered)."""
+    """The groups held by a quorum override instead of a grant (docs/decisions/0005).
+
+    Each entry has the group, an epoch that no leader assigned, and whether the override still renews itself because no
+    leader has answered.
+    """
     retained: tuple[GroupEpoch, ...] | None = None
-    """Where tokens decide (``hasys.lease.rights``): every group that this node may still act for, or may start again by
-    itself, with its epoch. None: leases decide."""
+    """Every group, with its epoch, that this node may still act for or may restart by itself.
+
+    It is set only if the policy uses ownership tokens (``hasys.lease.rights``), and is None if leases alone decide.
+    """
     policy: str = ""
-    """With ``retained``: the policy of two nodes that this guard follows; empty: safe."""
+    """The two-node policy that this guard follows, if ``retained`` is set. An empty string means ``safe``."""
     lingering: tuple[tuple[str, int, bool], ...] = ()
-    """What may still run or be mounted here, granted or not: (group, epoch, whether it is being given up)."""
+    """The groups that may still be running or mounted on the node, whether or not they are granted.
+
+    Each entry has the group, its epoch, and whether it is being given up.
+    """
     cannot_self_fence: bool = False
-    """This machine does not end by itself when it can neither hear a leader nor let go of a disk."""
+    """Whether the machine does not reset itself when it can neither reach a leader nor release a disk."""
     instances: tuple[InstanceReport, ...] = ()
     share_seq: int = 0
-    """``Grant.share_seq`` of the newest grant of buckets that was taken in the term of ``confirmed``; 0: none."""
+    """The ``Grant.share_seq`` of the newest grant of buckets accepted in the term of ``confirmed``, or 0 if none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Authority for the groups it names, until ``send time of the echoed keep-alive - age + ttl`` (guard's clock)."""
+    """Permission for a node to act for the named groups.
+
+    It is valid until ``send time of the echoed keep-alive - age + ttl`` on the guard's clock.
+    """
 
     cluster: str
     leader: str
     term: int
     node: str
     seq: int
-    """Of the keep-alive it echoes."""
+    """The sequence number of the echoed keep-alive."""
     nonce: int
     version: int
-    """Index of the leader's applied state."""
+    """The index of the leader's applied state."""
     age: float
-    """Seconds from ``t_q`` to the making of this grant, on the leader's clock."""
+    """The seconds on the leader's clock from ``t_q`` until this grant was built."""
     ttl: float
     groups: tuple[tuple[str, int, int], ...] = ()
-    """(group, epoch, version of its resources) that this node may act for."""
+    """The group, epoch and resources version of each group that the node may act for."""
     withheld: tuple[GroupEpoch, ...] = ()
-    """Belong to this node, but may not be named now: what it holds of them stays until its own end."""
+    """The groups that are assigned to the node but cannot be granted now. An existing right lasts until it expires."""
     probe: bool = False
-    """Nothing is named because this node confirmed no grant for ``leader_fallback``: confirm this one at once."""
+    """Whether the grant names nothing because the node has confirmed no grant within ``leader_fallback``.
+
+    The guard should confirm a probe immediately.
+    """
     keepalive: float = 0.0
-    """Seconds between keep-alives that the leader's timing asks for; 0: as before."""
+    """The keep-alive interval in seconds that the leader's timing requires, or 0 to leave it unchanged."""
     fence_budget: float = 0.0
-    """Seconds before the end at which the guard must begin to give up; 0: as before."""
+    """The seconds before expiry at which the guard must start to give up, or 0 to leave it unchanged."""
     continued: tuple[GroupEpoch, ...] = ()
-    """Sworn groups that the leader takes over: from now on they live by its grants alone. And earlier epochs of groups
-    that it names: the node never left them, what runs goes on."""
+    """The epochs that the node may continue to run although ``groups`` does not name them.
+
+    These are quorum overrides that the leader adopts, which from now on depend on its grants alone, and earlier epochs
+    of named groups that the node never stopped running.
+    """
     share_seq: int = 0
-    """Grows with each grant of this term that speaks of buckets; 0: this one does not, what is open stays open."""
+    """A number that increases with each grant of buckets in this term.
+
+    It is 0 if this grant does not concern buckets, in which case open buckets stay open.
+    """
     shares: tuple[BucketShare, ...] = ()
-    """What may be open of farms. Of any other seat nothing may."""
+    """The buckets that each farm instance may have open. An instance that is not listed may have none open."""
 
     @property
     def epoch(self) -> int:
-        """Epoch of the node's lease: the term of the leader that grants it."""
+        """The epoch of the node's lease, which is the term of the granting leader."""
         return self.term
 
 
 @dataclass(frozen=True, slots=True)
 class LeaderHint:
-    """From a store that does not lead: who does, as far as it knows. Only makes the guard ask again sooner."""
+    """The reply of a store that is not the leader, naming the leader if it is known.
+
+    Its only effect is that the guard sends its next keep-alive sooner.
+    """
 
     cluster: str
     node: str
     seq: int
     nonce: int
     leader: str
-    """Empty: not known."""
+    """The name of the leader, or "" if it is unknown."""
 
 
 LeaseMessage = KeepAlive | Grant | LeaderHint
 
 
 def derive_key(cluster_secret: bytes, node: str) -> bytes:
-    """The key of one node's datagrams, from the cluster's lease secret (32 bytes)."""
+    """Derive the key for one node's datagrams from the cluster's 32-byte lease secret."""
     return hmac.digest(cluster_secret, b"hasys lease key 1\0" + node.encode(), "sha256")
 
 
 def parse_secret(content: bytes) -> bytes:
-    """The content of lease.secret or node.secret: 64 hex digits. Raises :class:`hasys.model.errors.Refused`."""
+    """Parse the 64 hexadecimal digits in lease.secret or node.secret.
+
+    Raise :class:`hasys.model.errors.Refused` if the content is anything else.
+    """
     try:
         secret = bytes.fromhex(content.decode("ascii").strip())
     except ValueError:
@@ -189,12 +222,12 @@ def parse_secret(content: bytes) -> bytes:
 
 @functools.lru_cache(maxsize=8)
 def cluster_tag(cluster: str) -> bytes:
-    """Eight bytes that tell clusters apart before any key is looked up."""
+    """Return eight bytes that identify the cluster, so that foreign datagrams are rejected before any key lookup."""
     return hashlib.sha256(cluster.encode()).digest()[:8]
 
 
 def encode(message: LeaseMessage, key: bytes) -> bytes:
-    """The datagram. Raises :class:`DatagramRefused` (``too-long``) when it would exceed :data:`MAX_DATAGRAM_BYTES`."""
+    """Return the signed datagram. Raise :class:`DatagramRefused` (``too-long``) above :data:`MAX_DATAGRAM_BYTES`."""
     kind, body = _encode_body(message)
     name = message.node.encode()
     header = _HEADER.pack(_MAGIC, _FORMAT, kind, len(name), cluster_tag(message.cluster), message.seq, message.nonce)
@@ -205,10 +238,10 @@ def encode(message: LeaseMessage, key: bytes) -> bytes:
 
 
 def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None]) -> LeaseMessage:
-    """The message, verified. ``key_of`` gives a node's key, or None for a node that is no member.
+    """Verify and decode a datagram. ``key_of`` returns a node's key, or None if the node is not a member.
 
-    Raises :class:`DatagramRefused` with reason ``too-long``, ``not-ours``, ``foreign-cluster``, ``unknown-node``,
-    ``wrong-key`` or ``malformed``; nothing else, whatever the bytes are.
+    Raise :class:`DatagramRefused` with the reason ``too-long``, ``not-ours``, ``foreign-cluster``, ``unknown-node``,
+    ``wrong-key`` or ``malformed``. No input causes any other exception.
     """
     if len(datagram) > MAX_DATAGRAM_BYTES:
         raise DatagramRefused("too-long", f"{len(datagram)} bytes, at most {MAX_DATAGRAM_BYTES}")
@@ -222,7 +255,10 @@ def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None])
 
 
 def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[str], bytes | None]) -> tuple[str, Any]:
-    """The node that signed a datagram, whose name of that length begins there, and the JSON that follows."""
+    """Verify the signature of a datagram, and return the signing node and the parsed JSON body.
+
+    The node name has ``length`` bytes and begins at offset ``start``. The body follows it.
+    """
     end = start + length
     if length == 0 or end + MAC_LENGTH > len(datagram):
         raise DatagramRefused("malformed", "length of the name")
@@ -240,18 +276,22 @@ def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[st
 
 @functools.lru_cache(maxsize=256)
 def _keyed_hmac(key: bytes) -> hmac.HMAC:
-    """HMAC-SHA-256 (RFC 2104) that has taken the key in: to look the digest up anew is most of a cold one's cost."""
+    """Return a cached HMAC-SHA-256 (RFC 2104) object for the key.
+
+    Looking up the digest is most of the cost of computing an HMAC from scratch.
+    """
     return hmac.new(key, digestmod="sha256")
 
 
 def compute_mac(key: bytes, signed: bytes) -> bytes:
-    """The signature at the end of a datagram."""
+    """Return the signature that ends a datagram."""
     code = _keyed_hmac(key).copy()
     code.update(signed)
     return code.digest()[:MAC_LENGTH]
 
 
 def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
+    """Return the kind and the JSON body of a message."""
     if isinstance(message, KeepAlive):
         h = message.health
         confirmed = (
@@ -265,7 +305,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             _sanitize(h.version),
             _sanitize(h.message),
         ]
-        if h.networks or h.disk_failed:  # left out else: stores of a version that does not know it understand the rest
+        if h.networks or h.disk_failed:  # omitted if empty, so that older stores understand the rest
             health.append([_encode_fault(fault) for fault in h.networks[:_MAX_NETWORKS]])
         if h.disk_failed:
             health.append(True)
@@ -323,7 +363,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
 
 
 def _sanitize(text: str) -> str:
-    """Free text as a receiver accepts it: one printable, bounded line."""
+    """Return free text in the form that a receiver accepts: one printable line of bounded length."""
     return "".join(c if c.isprintable() else " " for c in text[:MAX_TEXT_CHARS])
 
 
@@ -332,17 +372,17 @@ def _encode_fault(fault: InterfaceFault) -> list[Any]:
 
 
 def _ceil_micros(seconds: float) -> int:
-    """Microseconds, rounded against the guard: an age, a delay."""
+    """Convert an age or a delay to microseconds, rounding up so that the error never favors the guard."""
     return math.ceil(seconds * MICROS_PER_SECOND)
 
 
 def _floor_micros(seconds: float) -> int:
-    """Microseconds, rounded against the guard: a life."""
+    """Convert a lifetime to microseconds, rounding down so that the error never favors the guard."""
     return math.floor(seconds * MICROS_PER_SECOND)
 
 
 class _BodyDecoder(JsonDecoder):
-    """Makes the message of one JSON body."""
+    """Decodes the JSON body of one datagram into a message."""
 
     def __init__(self, cluster: str, node: str, seq: int, nonce: int, body: object) -> None:
         self.cluster, self.node, self.seq, self.nonce, self.body = cluster, node, seq, nonce, body
@@ -358,7 +398,7 @@ class _BodyDecoder(JsonDecoder):
         return self.refuse("kind")
 
     def keepalive(self) -> KeepAlive:
-        """What older versions leave out at the end is as it was with them."""
+        """Decode a keep-alive. Trailing fields that older versions omit get the values that those versions imply."""
         boot, confirmed, held, released, health, overrides, retained, policy, lingering, cannot_self_fence, farms = (
             self.fixed_list(self.body, 11, None, "", [], False, _NO_FARMS)
         )
